@@ -29,29 +29,23 @@ pub(crate) struct Cli {
 pub(crate) struct Global {
     /// Comma-separated operator API URLs. The first reachable server is used, and a follower redirects to the leader.
     /// Read-only requests try the next server after 3 s without a response.
-    #[arg(
-        long,
-        global = true,
-        env = "TIDEGATE_SERVER",
-        value_delimiter = ',',
-        value_name = "URL,...",
-        default_value = "http://127.0.0.1:8400"
-    )]
+    #[arg(long, env = "TIDEGATE_SERVER", value_delimiter = ',', value_name = "URL,...")]
+    #[arg(default_value = "http://127.0.0.1:8400")]
     pub(crate) server: Vec<String>,
     /// File (mode 0600) containing the access token.
-    #[arg(long, global = true, env = "TIDEGATE_TOKEN_FILE")]
+    #[arg(long, env = "TIDEGATE_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// TLS settings for https:// servers. A client certificate can replace the token.
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Allow sending the token to another host without TLS, or generating an Envoy bootstrap without TLS. Use only on a trusted network.
-    #[arg(long, global = true)]
+    /// Allow sending the token, or generating an Envoy bootstrap, without TLS. Use only on a trusted network.
+    #[arg(long)]
     pub(crate) insecure_plaintext: bool,
     /// Output format: tables, or versioned JSON for scripts.
-    #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     /// Refresh every second until interrupted. Read-only commands only.
-    #[arg(short, long, global = true)]
+    #[arg(short, long)]
     pub(crate) watch: bool,
 }
 
@@ -63,7 +57,7 @@ pub(crate) enum Output {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Show a summary: outages, the last decision, automation, pending moves and unprotected failure scenarios.
+    /// Show a summary: outages, the last decision, automation, pending moves, and failures that have no plan.
     Status,
     /// Show health verdicts and their evidence.
     Verdicts {
@@ -88,7 +82,7 @@ pub(crate) enum Verb {
     /// Move a database's primary without data loss. Writes pause during the handover.
     Switchover {
         #[command(flatten)]
-        order: DatabaseArgs,
+        common: DatabaseArgs,
         /// Target region, provider or member.
         #[arg(long, value_name = "LOCATION")]
         to: String,
@@ -129,20 +123,7 @@ pub(crate) enum Verb {
     /// Move traffic off a provider or region, in steps limited by the share cap.
     Drain(Drain),
     /// Return traffic to a provider or region, using the slow ramp.
-    Restore {
-        /// Provider or region, such as `aws` or `aws/us-east-1`.
-        #[arg(value_name = "LOCATION")]
-        place: String,
-        /// Restore only this service instead of all.
-        #[arg(long)]
-        service: Option<String>,
-        /// Reason, recorded in the audit log.
-        #[arg(long)]
-        reason: String,
-        /// Preview the result without changing anything.
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Restore(Restore),
     /// List active drains and their progress.
     Drains,
     /// Pause, resume or abort the running ramps.
@@ -159,7 +140,7 @@ pub(crate) enum Verb {
         vantage: String,
         /// Token lifetime, such as `30m` or `1h`; at most one day.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "1h")]
-        lasting_ms: u64,
+        for_ms: u64,
         /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
@@ -171,19 +152,7 @@ pub(crate) enum Verb {
     #[command(subcommand)]
     Store(StoreVerb),
     /// Pause or resume automatic traffic moves.
-    Automation {
-        #[arg(value_enum)]
-        action: SwitchAction,
-        /// Kind of automation to pause or resume.
-        #[arg(long, value_enum, default_value_t = AutomationKind::All)]
-        only: AutomationKind,
-        /// End the pause automatically after this long, such as `30m` or `2h`.
-        #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
-        lasting_ms: Option<u64>,
-        /// Reason, recorded in the audit log.
-        #[arg(long)]
-        reason: String,
-    },
+    Automation(Automation),
     /// Show recent events, oldest first.
     Events {
         /// Keep running and print new events.
@@ -256,7 +225,7 @@ pub(crate) struct DatabaseArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     #[command(flatten)]
-    pub(crate) order: DatabaseArgs,
+    pub(crate) common: DatabaseArgs,
     /// Target region, provider or member. Defaults to the most up-to-date member.
     #[arg(long, value_name = "LOCATION")]
     pub(crate) to: Option<String>,
@@ -279,14 +248,13 @@ fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
     /// Provider or region, such as `aws` or `aws/us-east-1`.
-    #[arg(value_name = "LOCATION")]
-    pub(crate) place: String,
+    pub(crate) location: String,
     /// Drain only this service instead of all.
     #[arg(long)]
     pub(crate) service: Option<String>,
     /// End the drain automatically after this long, such as `2h`.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
-    pub(crate) lasting_ms: Option<u64>,
+    pub(crate) for_ms: Option<u64>,
     /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,
@@ -302,6 +270,35 @@ pub(crate) struct Drain {
     /// With --wait: stop waiting after this long.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "30m")]
     pub(crate) timeout: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// Provider or region, such as `aws` or `aws/us-east-1`.
+    pub(crate) location: String,
+    /// Restore only this service instead of all.
+    #[arg(long)]
+    pub(crate) service: Option<String>,
+    /// Reason, recorded in the audit log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Preview the result without changing anything.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Automation {
+    pub(crate) action: SwitchAction,
+    /// Kind of automation to pause or resume.
+    #[arg(long, value_enum, default_value_t = AutomationKind::All)]
+    pub(crate) only: AutomationKind,
+    /// End the pause automatically after this long, such as `30m` or `2h`.
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
+    pub(crate) for_ms: Option<u64>,
+    /// Reason, recorded in the audit log.
+    #[arg(long)]
+    pub(crate) reason: String,
 }
 
 #[derive(Debug, Subcommand)]
@@ -324,22 +321,22 @@ pub(crate) enum StoreVerb {
 }
 
 #[derive(Debug, Args)]
-#[command(group(clap::ArgGroup::new("word").required(true).args(["trouble", "well", "forget"])))]
+#[command(group(clap::ArgGroup::new("state").required(true).args(["impaired", "healthy", "forget"])))]
 pub(crate) struct ProviderApi {
     /// Provider name, such as `aws`.
     pub(crate) provider: String,
     /// Mark the API as impaired.
-    #[arg(long = "impaired", alias = "trouble")]
-    pub(crate) trouble: bool,
+    #[arg(long, alias = "trouble")]
+    pub(crate) impaired: bool,
     /// Mark the API as healthy, regardless of the probes.
-    #[arg(long = "healthy", alias = "well")]
-    pub(crate) well: bool,
+    #[arg(long, alias = "well")]
+    pub(crate) healthy: bool,
     /// Clear the override and use the probes again.
     #[arg(long)]
     pub(crate) forget: bool,
     /// Duration of the override, such as `30m` or `2h`; at most 7d.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "4h")]
-    pub(crate) lasting_ms: u64,
+    pub(crate) for_ms: u64,
     /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,
@@ -403,7 +400,7 @@ pub(crate) enum ConfigVerb {
         /// Configuration directory.
         dir: PathBuf,
         #[command(flatten)]
-        how: RolloutArgs,
+        options: RolloutArgs,
     },
     /// List past rollouts with their time, author, changes and outcome.
     History,
@@ -412,7 +409,7 @@ pub(crate) enum ConfigVerb {
         /// Revision or rollout number from `config history`. Defaults to the one before the active revision.
         revision: Option<String>,
         #[command(flatten)]
-        how: RolloutArgs,
+        options: RolloutArgs,
     },
     /// Print the configuration's JSON schema.
     Schema,
@@ -515,7 +512,7 @@ pub(crate) enum PkiVerb {
         /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
         /// step.
         #[arg(long = "ca", alias = "authority", value_name = "STEP", value_enum, conflicts_with_all = ["file", "all", "days"])]
-        authority: Option<CaRotationStep>,
+        ca_step: Option<CaRotationStep>,
         /// CA directory.
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
@@ -540,7 +537,7 @@ pub(crate) struct PkiIssue {
     /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
     /// `operator` for a user or program that runs this command.
     #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::as_str)).try_map(|word| word.parse::<ComponentRole>()))]
-    pub(crate) part: ComponentRole,
+    pub(crate) role: ComponentRole,
     /// Certificate name. For a prober, its vantage; for an edge, its client group.
     pub(crate) name: String,
     /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.

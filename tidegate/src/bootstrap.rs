@@ -2,7 +2,7 @@
 
 use crate::args::{BootstrapEnvoy, Global};
 use crate::failure::{Failure, TIMED_OUT};
-use crate::ui::out;
+use crate::ui::print_json;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,9 @@ use tidegate_xds::client::{AdsClient, ClientConfig, ClientEvent, Connect, NodeId
 
 /// Timeout for fetching one group's resources.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Encoded xDS resources, by type and name.
+type Received = BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>;
 
 pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, Failure> {
     let servers = args.xds.iter().map(|s| host_port("--xds", s)).collect::<Result<Vec<_>, _>>()?;
@@ -37,10 +40,10 @@ pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, 
     }
     let source = match &args.static_dir {
         Some(dir) => {
-            let whole =
+            let absolute =
                 std::path::absolute(dir).map_err(|e| Failure::usage(format!("--static {}: {e}", dir.display()), ""))?;
-            write(&whole, &files(&pull(args, identity).await?))?;
-            Source::Files(whole.display().to_string())
+            write(&absolute, &files(&fetch(args, identity).await?))?;
+            Source::Files(absolute.display().to_string())
         }
         None => {
             let tls = identity.map(|identity| tls(access, &identity)).transpose()?;
@@ -54,10 +57,7 @@ pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, 
         admin: host_port("--admin", &args.admin)?,
         source,
     };
-    let text = serde_json::to_string_pretty(&document(&params))
-        .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
-    out!("{text}");
-    Ok(0)
+    print_json(&document(&params))
 }
 
 fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
@@ -70,12 +70,12 @@ fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
 
 /// Builds Envoy's TLS settings, and writes the secret files that point to the certificates next to them.
 fn tls(access: &TlsArgs, identity: &Identity) -> Result<Tls, Failure> {
-    let whole = |file: Option<&PathBuf>| {
+    let absolute = |file: Option<&PathBuf>| {
         let file = std::path::absolute(file.map_or(Path::new(""), PathBuf::as_path));
         file.map_err(|e| Failure::usage(format!("invalid certificate path: {e}"), "use an absolute path"))
     };
-    let (certificate, ca) = (whole(access.tls_cert.as_ref())?, whole(access.tls_ca.as_ref())?);
-    let key = whole(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
+    let (certificate, ca) = (absolute(access.tls_cert.as_ref())?, absolute(access.tls_ca.as_ref())?);
+    let key = absolute(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
     let directory = certificate.parent().unwrap_or(Path::new("/"));
     let text = |path: &Path| path.display().to_string();
     let servers = identity.servers();
@@ -86,13 +86,9 @@ fn tls(access: &TlsArgs, identity: &Identity) -> Result<Tls, Failure> {
 }
 
 /// Fetches the resources currently served to the group, acting as one of its Envoys.
-async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<GroupResources, Failure> {
-    let failed = |e: &dyn std::fmt::Display| {
-        Failure::new(
-            format!("cannot fetch the resources: {e}"),
-            "check that the server is running and that --group is one of its client groups",
-        )
-    };
+async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<GroupResources, Failure> {
+    let next = "check that the server is running and that --group is one of its client groups";
+    let failed = |e: &dyn std::fmt::Display| Failure::new(format!("cannot fetch the resources: {e}"), next);
     let node = NodeIdentity {
         id: format!("{}-files", args.node),
         cluster: args.group.clone(),
@@ -111,7 +107,7 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
         Box::pin(async move { Ok(connect(endpoint, identity.as_deref()).await?) })
     });
     let (client, mut events, task) = AdsClient::spawn(config).map_err(|e| failed(&e))?;
-    let mut received: BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>> = BTreeMap::new();
+    let mut received: Received = BTreeMap::new();
     let mut last = "no server has answered yet".to_owned();
     let pulled = tokio::time::timeout(FETCH_TIMEOUT, async {
         while let Some(event) = events.recv().await {
@@ -146,34 +142,26 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
 }
 
 /// Whether every cluster has its endpoints and every listener its routes.
-fn is_complete(received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
-    let covered = |of: TypeUrl, by: TypeUrl| {
-        received
-            .get(&of)
-            .is_some_and(|of| received.get(&by).is_some_and(|by| of.keys().all(|name| by.contains_key(name))))
+fn is_complete(received: &Received) -> bool {
+    let covered = |parents: TypeUrl, children: TypeUrl| {
+        let both = received.get(&parents).zip(received.get(&children));
+        both.is_some_and(|(parents, children)| parents.keys().all(|name| children.contains_key(name)))
     };
     covered(TypeUrl::Cds, TypeUrl::Eds) && covered(TypeUrl::Lds, TypeUrl::Rds)
 }
 
-fn decode(received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupResources, prost::DecodeError> {
-    fn of<M: Message + Default>(
-        received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>,
-        kind: TypeUrl,
-    ) -> Result<Vec<(String, M)>, prost::DecodeError> {
-        received
-            .get(&kind)
-            .into_iter()
-            .flatten()
-            .map(|(name, bytes)| Ok((name.clone(), M::decode(bytes.as_slice())?)))
-            .collect()
+fn decode(received: &Received) -> Result<GroupResources, prost::DecodeError> {
+    fn all<M: Message + Default>(received: &Received, kind: TypeUrl) -> Result<Vec<(String, M)>, prost::DecodeError> {
+        let resources = received.get(&kind).into_iter().flatten();
+        resources.map(|(name, bytes)| Ok((name.clone(), M::decode(bytes.as_slice())?))).collect()
     }
     Ok(GroupResources {
         // The files use names. The index has no meaning outside the server.
         group: GroupIx(0),
-        clusters: of(received, TypeUrl::Cds)?,
-        endpoints: of(received, TypeUrl::Eds)?,
-        listeners: of(received, TypeUrl::Lds)?,
-        routes: of(received, TypeUrl::Rds)?,
+        clusters: all(received, TypeUrl::Cds)?,
+        endpoints: all(received, TypeUrl::Eds)?,
+        listeners: all(received, TypeUrl::Lds)?,
+        routes: all(received, TypeUrl::Rds)?,
     })
 }
 

@@ -109,11 +109,12 @@ impl Client {
             Some(token) => make(server).bearer_auth(token),
             None => make(server),
         };
-        let live = "point --server or TIDEGATE_SERVER at a running server; edges keep serving without one";
+        let use_running_server =
+            "point --server or TIDEGATE_SERVER at a running server; edges keep serving without one";
         let limit = read_timeout.unwrap_or(Duration::MAX);
         let Ok((sent, untrusted)) = timeout(limit, with_rejection_reason(request.send())).await else {
             let why = format!("server {server}: connected, but no response within {limit:?}");
-            return Ok(ServerOutcome::Unreachable(Failure::new(why, live).retryable()));
+            return Ok(ServerOutcome::Unreachable(Failure::new(why, use_running_server).retryable()));
         };
         let response = match sent {
             Ok(response) => response,
@@ -128,15 +129,12 @@ impl Client {
                 let next = if outcome_unknown {
                     "the request may have been applied: check `tidegate audit` before retrying"
                 } else {
-                    live
+                    use_running_server
                 };
                 let why = refused.unwrap_or_else(|| format!("{why} ({causes})"));
                 let failure = Failure::new(format!("server {server}: {why}"), next).retryable();
-                return if e.is_connect() || read_timeout.is_some() {
-                    Ok(ServerOutcome::Unreachable(failure))
-                } else {
-                    Err(failure)
-                };
+                let try_next = e.is_connect() || read_timeout.is_some();
+                return if try_next { Ok(ServerOutcome::Unreachable(failure)) } else { Err(failure) };
             }
         };
         if response.status().is_success() {
@@ -150,20 +148,16 @@ impl Client {
                 Ok(ServerOutcome::NotReady(Failure::from(error)))
             }
             Ok(error) => Err(Failure::from(error)),
-            Err(_) => Err(Failure::new(
-                format!("server {server} answered {status}: {}", body.trim()),
-                "check that this is a Tidegate server",
-            )),
+            Err(_) => {
+                let what = format!("server {server} answered {status}: {}", body.trim());
+                Err(Failure::new(what, "check that this is a Tidegate server"))
+            }
         }
     }
 
     async fn read<T: DeserializeOwned>(&self, response: Response) -> Result<T, Failure> {
-        response.json().await.map_err(|e| {
-            Failure::new(
-                format!("cannot parse the server's response: {e}"),
-                "check that the server and this command have the same version",
-            )
-        })
+        let next = "check that the server and this command have the same version";
+        response.json().await.map_err(|e| Failure::new(format!("cannot parse the server's response: {e}"), next))
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
@@ -172,11 +166,7 @@ impl Client {
         self.read(response).await
     }
 
-    pub(crate) async fn post<B: Serialize + Sync, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-    ) -> Result<T, Failure> {
+    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
         let limit = Duration::from_secs(30);
         let make = |server: &str| self.http.post(format!("{server}{path}")).timeout(limit).json(body);
         let response = self.send(false, make).await?;
@@ -227,12 +217,12 @@ impl Client {
 /// Chooses the URL for the leader that `follower` redirects to, preferring the matching entry in `servers`. During a
 /// migration to TLS, a server may advertise the wrong scheme.
 fn leader_url<'a>(servers: &'a [String], follower: &str, leader: &'a str) -> Result<&'a str, Failure> {
-    let at =
+    let address =
         |url: &str| Url::parse(url).ok().map(|url| (url.host_str().map(str::to_owned), url.port_or_known_default()));
-    let secret = |url: &str| Url::parse(url).is_ok_and(|url| url.scheme() == "https");
-    let configured = servers.iter().find(|server| at(server).is_some() && at(server) == at(leader));
+    let uses_tls = |url: &str| Url::parse(url).is_ok_and(|url| url.scheme() == "https");
+    let configured = servers.iter().find(|server| address(server).is_some() && address(server) == address(leader));
     let url_to_use = configured.map_or(leader, String::as_str);
-    if secret(follower) && !secret(url_to_use) {
+    if uses_tls(follower) && !uses_tls(url_to_use) {
         return Err(Failure::new(
             format!("{follower} redirects to {url_to_use}, which uses plaintext; not following the redirect"),
             "start that server with certificates, or pass it explicitly with --server",
@@ -244,13 +234,10 @@ fn leader_url<'a>(servers: &'a [String], follower: &str, leader: &'a str) -> Res
 /// Reads a file that only its owner may access. Errors call it `what` and mention `flag`.
 pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
+    let unusable = |why: String, next: String| Failure::usage(format!("{what} {shown}{why}"), next);
     let text = secret::read_owner_only(path).map_err(|error| match error {
-        SecretError::Unreadable { error, .. } => {
-            Failure::usage(format!("{what} {shown}: {error}"), format!("set it with {flag}"))
-        }
-        SecretError::Exposed { .. } => {
-            Failure::usage(format!("{what} {shown} can be read by others"), format!("chmod 600 {shown}"))
-        }
+        SecretError::Unreadable { error, .. } => unusable(format!(": {error}"), format!("set it with {flag}")),
+        SecretError::Exposed { .. } => unusable(" can be read by others".to_owned(), format!("chmod 600 {shown}")),
     })?;
     Ok(text.trim().to_owned())
 }
@@ -261,21 +248,18 @@ mod tests {
 
     #[test]
     fn redirect_prefers_configured_url_and_never_downgrades_tls() {
-        let onward = |configured: &[&str], follower: &str, leader: &str| {
+        let redirect = |configured: &[&str], follower: &str, leader: &str| {
             let configured: Vec<String> = configured.iter().map(|s| (*s).to_owned()).collect();
             leader_url(&configured, follower, leader).map(str::to_owned).map_err(|failure| failure.message)
         };
         let (a, b) = ("https://10.0.1.5:8400", "https://10.0.2.5:8400");
-        assert_eq!(onward(&[a], a, b), Ok(b.to_owned()));
-        assert_eq!(onward(&[a, b], a, "http://10.0.2.5:8400"), Ok(b.to_owned()), "the configured URL wins");
+        assert_eq!(redirect(&[a], a, b), Ok(b.to_owned()));
+        assert_eq!(redirect(&[a, b], a, "http://10.0.2.5:8400"), Ok(b.to_owned()), "the configured URL wins");
         for plain in ["http://10.0.2.5:8400", "HTTP://10.0.2.5:8400", "http://127.0.0.1:8400"] {
-            assert!(onward(&[a], a, plain).is_err_and(|why| why.contains("uses plaintext")), "{plain}");
+            assert!(redirect(&[a], a, plain).is_err_and(|why| why.contains("uses plaintext")), "{plain}");
         }
         let plain = "http://10.0.2.5:8400";
-        assert_eq!(
-            onward(&[], "http://10.0.1.5:8400", plain),
-            Ok(plain.to_owned()),
-            "the token has its own plaintext check"
-        );
+        let from_plaintext = redirect(&[], "http://10.0.1.5:8400", plain);
+        assert_eq!(from_plaintext, Ok(plain.to_owned()), "the token has its own plaintext check");
     }
 }

@@ -3,17 +3,16 @@
 use crate::actions::print_done;
 use crate::args::{ConfigVerb, Output};
 use crate::client::Client;
-use crate::failure::{Failure, PENDING};
-use crate::show;
-use crate::ui::out;
-use crate::ui::state;
+use crate::failure::{DENIED, Failure, PENDING};
+use crate::ui::{out, print_json, print_marked, show, state};
 use crate::{diff, rollout};
 use serde::Serialize;
 use std::path::Path;
+use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
-use tidegate_domain::{Fleet, PolicyMask};
+use tidegate_domain::{Fleet, PolicyMask, Subject};
 use tidegate_planner::health::detectability;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
@@ -23,14 +22,8 @@ pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
 }
 
 fn invalid_config(dir: &Path, diagnostics: &Diagnostics) -> Failure {
-    let count = match diagnostics.errors() {
-        1 => "1 error".to_owned(),
-        n => format!("{n} errors"),
-    };
-    Failure::new(
-        format!("TG-2003 {count} in {}:\n{diagnostics}", dir.display()),
-        "fix the errors and check again; nothing was changed",
-    )
+    let what = format!("TG-2003 {} in {}:\n{diagnostics}", counted(diagnostics.errors(), "error"), dir.display());
+    Failure::new(what, "fix the errors and check again; nothing was changed")
 }
 
 pub(crate) async fn config(
@@ -40,39 +33,30 @@ pub(crate) async fn config(
 ) -> Result<u8, Failure> {
     match verb {
         ConfigVerb::Check { dir } => check(out, dir),
-        ConfigVerb::Reload { dir, yes_remove, accept_gap, dry_run, reason } => {
+        &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, dry_run, ref reason } => {
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
-            let request = ReloadRequest {
-                documents,
-                yes_remove: *yes_remove,
-                accept_gap: *accept_gap,
-                dry_run: *dry_run,
-                reason: reason.clone(),
-            };
+            let request = ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: reason.clone() };
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
-            let pending = *dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
+            let pending = dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
             Ok(if pending { PENDING } else { 0 })
         }
         ConfigVerb::Diff { old, new: Some(new) } => diff::offline(out, old, new),
         ConfigVerb::Diff { old: dir, new: None } => rollout::diff(&client()?, out, dir).await,
-        ConfigVerb::Apply { dir, how } => rollout::apply(&client()?, out, dir, how).await,
+        ConfigVerb::Apply { dir, options } => rollout::apply(&client()?, out, dir, options).await,
         ConfigVerb::History => rollout::history(&client()?, out).await,
-        ConfigVerb::Rollback { revision, how } => rollout::rollback(&client()?, out, revision.as_deref(), how).await,
-        ConfigVerb::Schema => {
-            let text = serde_json::to_string_pretty(&json_schema())
-                .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
-            out!("{text}");
-            Ok(0)
+        ConfigVerb::Rollback { revision, options } => {
+            rollout::rollback(&client()?, out, revision.as_deref(), options).await
         }
+        ConfigVerb::Schema => print_json(&json_schema()),
     }
 }
 
 /// The compiled policy of a directory.
 pub(crate) fn bundle(loaded: &Loaded) -> Result<Bundle, Failure> {
     Bundle::compile(loaded.policy.clone())
-        .map_err(|e| Failure::new(format!("TG-2004 {e}"), "`tidegate policy check DIR` shows more").with_code(4))
+        .map_err(|e| Failure::new(format!("TG-2004 {e}"), "`tidegate policy check DIR` shows more").with_code(DENIED))
 }
 
 /// JSON output of `config check`.
@@ -147,16 +131,14 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
         (Err(diagnostics), Output::Json) => {
             let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();
             let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
-            show(out, &checked, |_| {})?;
-            return Ok(1);
+            return print_json(&checked).and(Ok(1));
         }
         (Err(diagnostics), Output::Table) => return Err(invalid_config(dir, &diagnostics)),
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);
-    let diagnostic = |f: &tidegate_controller::policy::PolicyEvaluationError| {
-        format!("policy for {} to {}: {}", f.class, f.country, f.message)
-    };
+    let policy_errors =
+        outcome.errors.iter().map(|e| format!("policy for {} to {}: {}", e.class, e.country, e.message));
     let checked = CheckOutput {
         api_version: tidegate_api::VERSION,
         ok: outcome.errors.is_empty(),
@@ -167,13 +149,13 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
         endpoints: fleet.endpoints.len(),
         vantages: fleet.vantages.len(),
         diagnostics: loaded.warnings.iter().map(DiagnosticLine::from).collect(),
-        policy_errors: outcome.errors.iter().map(diagnostic).collect(),
+        policy_errors: policy_errors.collect(),
         losses: losses(fleet),
         gaps: gaps(fleet, &outcome.mask),
         pod_starts: pod_starts(fleet, &outcome.mask),
     };
     show(out, &checked, |checked| print_checked(checked, &loaded.warnings))?;
-    Ok(if checked.ok { 0 } else { 4 })
+    Ok(if checked.ok { 0 } else { DENIED })
 }
 
 fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
@@ -189,41 +171,31 @@ fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
     let detection = detectability(fleet);
-    let line = |lost: String, can: bool, why: String| LossLine { lost, detectable: can, why };
-    let providers =
-        detection.providers.into_iter().map(|(p, can, why)| line(fleet.providers[p.at()].name.to_string(), can, why));
-    let regions =
-        detection.regions.into_iter().map(|(r, can, why)| line(fleet.regions[r.at()].name.to_string(), can, why));
-    providers.chain(regions).collect()
+    let providers = detection.providers.into_iter().map(|(p, detectable, why)| (Subject::Provider(p), detectable, why));
+    let regions = detection.regions.into_iter().map(|(r, detectable, why)| (Subject::Region(r), detectable, why));
+    let line = |(lost, detectable, why)| LossLine { lost: fleet.subject_name(lost), detectable, why };
+    providers.chain(regions).map(line).collect()
 }
 
 fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
-    for warning in warnings {
-        out!("{} {warning}", state("warning"));
-    }
-    for diagnostic in &checked.policy_errors {
-        out!("{} {diagnostic}", state("failed"));
-    }
+    print_marked("warning", warnings);
+    print_marked("failed", &checked.policy_errors);
     for LossLine { lost, detectable, why } in &checked.losses {
         out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "warning" }));
     }
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));
     }
-    for gap in &checked.gaps {
-        out!("{} {gap}", state("warning"));
-    }
-    let count = |n: usize, one: &str, many: &str| format!("{n} {}", if n == 1 { one } else { many });
-    eprintln!(
-        "revision {}: {}, {}, {}, {}, {}; {}",
-        checked.revision.as_deref().unwrap_or("none"),
-        count(checked.regions, "region", "regions"),
-        count(checked.services, "service", "services"),
-        count(checked.classes, "class", "classes"),
-        count(checked.endpoints, "endpoint", "endpoints"),
-        count(checked.vantages, "vantage", "vantages"),
-        count(checked.gaps.len(), "gap", "gaps")
-    );
+    print_marked("warning", &checked.gaps);
+    let counts = [
+        counted(checked.regions, "region"),
+        counted(checked.services, "service"),
+        format!("{} {}", checked.classes, if checked.classes == 1 { "class" } else { "classes" }),
+        counted(checked.endpoints, "endpoint"),
+        counted(checked.vantages, "vantage"),
+    ];
+    let revision = checked.revision.as_deref().unwrap_or("none");
+    eprintln!("revision {revision}: {}; {}", counts.join(", "), counted(checked.gaps.len(), "gap"));
 }
 
 /// The loaded files, in the form sent to the server.

@@ -7,11 +7,10 @@ mod tariffs;
 use crate::args::{Output, duration_ms};
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{age, out, state, table};
+use crate::ui::{age, out, print_each, print_marked, show, state, table};
 use clap::Subcommand;
 use std::path::PathBuf;
-use tidegate_api::{AccountLine, Accounting, CostFeeds, CostReport};
+use tidegate_api::{AccountLine, Accounting, CostFeeds, CostReport, NoticeLine};
 use tidegate_domain::{Millis, PicoDollars};
 
 #[derive(Debug, Subcommand)]
@@ -50,15 +49,14 @@ pub(crate) async fn cost(
     verb: &CostVerb,
 ) -> Result<u8, Failure> {
     match verb {
-        CostVerb::Explain { service } => breakdown::explain(&client()?, out, service).await?,
-        CostVerb::Report => show(out, &client()?.get("/v1/cost/report").await?, report)?,
-        CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds)?,
-        CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs)?,
-        CostVerb::Tariffs { shipped: true, .. } => tariffs::print(out, &tidegate_config::shipped_tariffs())?,
-        CostVerb::Tariffs { .. } => tariffs::print(out, &crate::rollout::live(&client()?).await?.1.tariffs)?,
-        CostVerb::Export { dir, last } => export::export(&client()?, out, dir, *last).await?,
+        CostVerb::Explain { service } => breakdown::explain(&client()?, out, service).await,
+        CostVerb::Report => show(out, &client()?.get("/v1/cost/report").await?, report),
+        CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds),
+        CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs),
+        CostVerb::Tariffs { shipped: true, .. } => tariffs::print(out, &tidegate_config::shipped_tariffs()),
+        CostVerb::Tariffs { .. } => tariffs::print(out, &crate::rollout::live(&client()?).await?.1.tariffs),
+        CostVerb::Export { dir, last } => export::export(&client()?, out, dir, *last).await,
     }
-    Ok(0)
 }
 
 pub(crate) fn dollars(micros: i64) -> String {
@@ -77,66 +75,56 @@ fn or_dash<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
     value.map_or_else(|| "-".to_owned(), format_value)
 }
 
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
-}
-
 fn footnote(accounting: &Accounting) {
     let (method, price) = (&accounting.carbon_method, dollars(accounting.carbon_price_micros));
-    out!("estimated, not read from bills · carbon: location-based, {method}, at {price} a tonne");
+    out!("costs are estimates, not bills · carbon is location-based ({method}) and priced at {price} a tonne");
     if accounting.hour_ms != Millis::HOUR.0 {
         out!("rehearsal: {} represents one hour", age(accounting.hour_ms));
     }
 }
 
 fn report(all: &CostReport) {
-    let row = |who: [String; 2], of: &[AccountLine]| {
-        let sum = |part: fn(&AccountLine) -> i64| of.iter().map(part).fold(0, i64::saturating_add);
+    let row = |labels: [String; 2], accounts: &[AccountLine]| {
+        let sum = |part: fn(&AccountLine) -> i64| accounts.iter().map(part).fold(0, i64::saturating_add);
         let (paid, best) = (sum(|a| a.paid_micros), sum(|a| a.best_micros));
         let figures = [
-            or_dash(of.iter().map(|a| a.booked_ms).max(), age),
+            or_dash(accounts.iter().map(|a| a.booked_ms).max(), age),
             dollars(paid),
             dollars(best),
             or_dash((best > 0).then(|| paid as f64 / best as f64), |ratio| format!("{ratio:.3}")),
             dollars(sum(|a| a.bound_micros)),
-            format!("{} for {}", sum(|a| a.moves.into()), dollars(sum(|a| a.moving_micros))),
+            format!("{}, costing {}", sum(|a| a.moves.into()), dollars(sum(|a| a.moving_micros))),
             dollars(sum(|a| a.forgone_micros)),
-            mass(of.iter().map(|a| a.carbon_mg).fold(0, u64::saturating_add)),
+            mass(accounts.iter().map(|a| a.carbon_mg).fold(0, u64::saturating_add)),
         ];
-        who.into_iter().chain(figures).collect()
+        labels.into_iter().chain(figures).collect()
     };
-    let who = |a: &AccountLine| [a.class.clone(), a.group.as_deref().unwrap_or("all").to_owned()];
-    let mut rows: Vec<Vec<String>> = all.accounts.chunks(1).map(|a| row(who(&a[0]), a)).collect();
+    let labels = |a: &AccountLine| [a.class.clone(), a.group.as_deref().unwrap_or("all").to_owned()];
+    let mut rows: Vec<Vec<String>> = all.accounts.chunks(1).map(|a| row(labels(&a[0]), a)).collect();
     rows.extend((rows.len() > 1).then(|| row(["total".to_owned(), String::new()], &all.accounts)));
-    out!(
-        "{}",
-        table(&["CLASS", "CLIENTS", "PERIOD", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"], rows)
-    );
+    let header = ["CLASS", "CLIENTS", "PERIOD", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"];
+    out!("{}", table(&header, rows));
+    out!("BOUND: the most that Tidegate guarantees to pay, however wrong its forecasts were");
     out!("BEST: the best permitted choice in hindsight · FORGONE: savings missed because rules blocked a move");
     let over: Vec<&str> =
         all.accounts.iter().filter(|a| a.paid_micros > a.bound_micros).map(|a| a.class.as_str()).collect();
     let allowance = dollars(all.accounts.iter().map(|a| a.allowance_micros).fold(0, i64::saturating_add));
     if over.is_empty() {
-        out!(
-            "{} certificate: every class paid at most its BOUND, including {allowance} forced by rules and safety moves",
-            state("ok")
-        );
+        let forced = format!("{allowance} forced by rules and safety moves");
+        out!("{} cost bound: every class paid at most its BOUND, which includes {forced}", state("ok"));
     } else {
-        out!("{} certificate: {} paid more than the BOUND; please report this", state("failed"), over.join(", "));
+        out!("{} cost bound: {} paid more than the BOUND; report this as a bug", state("failed"), over.join(", "));
     }
-    let of = |spent, most: Option<i64>| {
-        dollars(spent) + &most.map_or_else(String::new, |most| format!(" of {}", dollars(most)))
+    let against = |spent, budget: Option<i64>| match budget {
+        Some(budget) => format!("{} of {}", dollars(spent), dollars(budget)),
+        None => dollars(spent),
     };
     let rows = all.month.iter().map(|s| {
         let grade = if s.over_budget { format!("{}: over its budget", state("warning")) } else { state("ok") };
-        vec![
-            s.service.clone(),
-            of(s.total_micros, s.total_budget_micros),
-            of(s.moves_micros, s.moves_budget_micros),
-            grade,
-        ]
+        let total = against(s.total_micros, s.total_budget_micros);
+        vec![s.service.clone(), total, against(s.moves_micros, s.moves_budget_micros), grade]
     });
-    out!("\n{}", table(&["SERVICE", "THIS MONTH", "ON MOVES", "BUDGET"], rows.collect()));
+    out!("\n{}", table(&["SERVICE", "THIS MONTH", "SPENT ON MOVES", "BUDGET"], rows));
     footnote(&all.accounting);
 }
 
@@ -153,10 +141,10 @@ fn feeds(all: &CostFeeds) {
     if all.feeds.is_empty() {
         out!("this server has no feeds: start it with --signals FILE");
     } else {
-        out!("{}", table(&["FEED", "KIND", "STATE", "LAST GOOD", "POLLS FAILED"], rows.collect()));
+        out!("{}", table(&["FEED", "KIND", "STATE", "LAST SUCCESS", "POLLS FAILED"], rows));
     }
     for feed in &all.feeds {
-        feed.failing.iter().for_each(|why| out!("{} {}: {why}", state("failed"), feed.name));
+        print_each(&format!("{} {}: ", state("failed"), feed.name), &feed.failing);
     }
     let rows = all.pools.iter().map(|p| {
         vec![
@@ -168,18 +156,13 @@ fn feeds(all: &CostFeeds) {
             state(if p.stale { "stale" } else { "ok" }),
         ]
     });
-    out!("\n{}", table(&["POOL", "ON DEMAND", "SPOT", "CO2e/kWh", "OLDEST FIGURE", "STATE"], rows.collect()));
-    let others =
-        all.rejected.iter().filter(|(_, n)| **n > 0).map(|(why, n)| format!(", {n} {}", why.replace('_', " ")));
-    out!("readings: {} accepted{}", all.accepted, others.collect::<String>());
-    all.suspect_figures.iter().for_each(|why| out!("{} rejected: {why}", state("warning")));
-    all.persistence_errors.iter().for_each(|why| out!("{} {why}", state("warning")));
-    for notice in &all.notices {
-        out!(
-            "{} {} is being evicted and gets no traffic for {}",
-            state("warning"),
-            notice.endpoint,
-            age(notice.left_ms)
-        );
+    out!("\n{}", table(&["POOL", "ON DEMAND", "SPOT", "CO2e/kWh", "AGE OF OLDEST VALUE", "STATE"], rows));
+    let rejected = all.rejected.iter().filter(|(_, count)| **count > 0);
+    let rejected = rejected.map(|(why, count)| format!(", {count} rejected ({})", why.replace('_', " ")));
+    out!("readings: {} accepted{}", all.accepted, rejected.collect::<String>());
+    print_each(&format!("{} rejected: ", state("warning")), &all.suspect_figures);
+    print_marked("warning", &all.persistence_errors);
+    for NoticeLine { endpoint, left_ms } in &all.notices {
+        out!("{} {endpoint} is being evicted and gets no traffic for {}", state("warning"), age(*left_ms));
     }
 }

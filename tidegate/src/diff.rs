@@ -3,9 +3,8 @@
 use crate::args::Output;
 use crate::config::{bundle, load};
 use crate::failure::{Failure, PENDING};
-use crate::plan::text;
-use crate::show;
-use crate::ui::{out, out_raw, state, table};
+use crate::plan::describe_split;
+use crate::ui::{out, print_each, short, show, state, table};
 use serde::Serialize;
 use std::path::Path;
 use tidegate_api::tokens::hex;
@@ -60,8 +59,8 @@ fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
 fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {
     let (before, after) = (steady(old)?, steady(new)?);
     let same = |a: &SplitLine, b: &SplitLine| (&a.class, &a.group) == (&b.class, &b.group);
-    let line = |of: &SplitLine, before: Option<&SplitLine>, after: Option<&SplitLine>| {
-        let (class, group) = (of.class.clone(), of.group.clone());
+    let line = |split: &SplitLine, before: Option<&SplitLine>, after: Option<&SplitLine>| {
+        let (class, group) = (split.class.clone(), split.group.clone());
         WeightLine { class, group, before: before.cloned(), after: after.cloned() }
     };
     let gone = before.iter().filter(|b| !after.iter().any(|a| same(a, b))).map(|b| line(b, Some(b), None));
@@ -94,8 +93,7 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
 
 pub(crate) fn print(diff: &Diff) {
     if diff.same {
-        out!("no change");
-        return;
+        return out!("no change");
     }
     for line in diff.change.to_string().lines().filter(|_| !diff.change.same) {
         match line.strip_prefix("WIDENS") {
@@ -104,22 +102,16 @@ pub(crate) fn print(diff: &Diff) {
             None => out!("  {line}"),
         }
     }
-    for lifted in &diff.widens[diff.change.widenings.len()..] {
-        out!("{}  {lifted}", state("WIDENS"));
-    }
+    print_each(&format!("{}  ", state("WIDENS")), &diff.widens[diff.change.widenings.len()..]);
     if diff.policies[0] != diff.policies[1] {
-        let short = |hash: &str| hash.get(..12).unwrap_or(hash).to_owned();
         out!("  policy  bundle {} -> {}", short(&diff.policies[0]), short(&diff.policies[1]));
     }
     if !diff.weights.is_empty() {
-        let side = |line: &Option<SplitLine>| line.as_ref().map_or_else(|| "none".to_owned(), text);
+        let side = |line: &Option<SplitLine>| line.as_ref().map_or_else(|| "none".to_owned(), describe_split);
         let row = |w: &WeightLine| vec![w.class.clone(), w.group.clone(), side(&w.before), side(&w.after)];
-        out_raw!("\n");
-        out!("{}", table(&["CLASS", "CLIENTS", "NOW (ALL HEALTHY)", "THEN"], diff.weights.iter().map(row).collect()));
+        out!("\n{}", table(&["CLASS", "CLIENTS", "NOW (ALL HEALTHY)", "AFTERWARDS"], diff.weights.iter().map(row)));
     }
-    for violation in &diff.refusals {
-        out!("{} this is refused without --yes-remove: {violation}", state("warning"));
-    }
+    print_each(&format!("{} this is refused without --yes-remove: ", state("warning")), &diff.refusals);
 }
 
 /// Compares two directories without a server.

@@ -5,9 +5,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::reads::{print_votes, verdict_table};
 use crate::runbooks;
-use crate::show;
-use crate::ui::out;
-use crate::ui::{age, percent, state, table, when};
+use crate::ui::{age, out, percent, print_each, short, show, state, table, when};
 use serde::Serialize;
 use tidegate_api::{Code, DecisionDetail, Explanation, LocationLine, VerdictLine};
 use tidegate_domain::{Name, RegionName};
@@ -31,24 +29,22 @@ pub(crate) async fn explain(
         "service" | "provider" | "endpoint" => {
             let name = Name::new(name).map_err(|e| Failure::usage(format!("invalid {about} name: {e}"), form))?;
             let explanation: Explanation = client()?.get(&format!("/v1/explain/{about}/{name}")).await?;
-            show(out, &explanation, |e| print_explanation(e, about != "service"))?;
+            show(out, &explanation, |e| print_explanation(e, about != "service"))
         }
         "region" => {
             let name = region(name)?;
             let explanation: Explanation = client()?.get(&format!("/v1/explain/region/{name}")).await?;
-            show(out, &explanation, |e| print_explanation(e, true))?;
+            show(out, &explanation, |e| print_explanation(e, true))
         }
         "decision" => {
             let id = decision_id(name)?;
-            let decision: DecisionDetail = client()?.get(&format!("/v1/decisions/{id}")).await?;
-            show(out, &decision, print_decision)?;
+            show(out, &client()?.get(&format!("/v1/decisions/{id}")).await?, print_decision)
         }
-        "workload" => return crate::kubernetes::explain(&client()?, out, name).await,
-        "database" => return crate::replicas::explain(&client()?, out, name).await,
-        "runbook" => return runbooks::print(out, name),
-        other => return Err(Failure::usage(format!("cannot explain a `{other}`"), form)),
+        "workload" => crate::kubernetes::explain(&client()?, out, name).await,
+        "database" => crate::replicas::explain(&client()?, out, name).await,
+        "runbook" => runbooks::print(out, name),
+        other => Err(Failure::usage(format!("cannot explain a `{other}`"), form)),
     }
-    Ok(0)
 }
 
 fn region(name: &str) -> Result<RegionName, Failure> {
@@ -79,24 +75,14 @@ struct CodePage {
 fn explain_code(out: Output, text: &str) -> Result<u8, Failure> {
     let Some(code) = Code::parse(text) else {
         let known: Vec<&str> = Code::ALL.iter().map(|c| c.text()).collect();
-        return Err(Failure::usage(
-            format!("there is no code {text}"),
-            format!(
-                "the codes are {}; for a code from a newer server, use that version of this command",
-                known.join(", ")
-            ),
-        ));
+        let next =
+            format!("the codes are {}; a newer server's code needs that version of this command", known.join(", "));
+        return Err(Failure::usage(format!("there is no code {text}"), next));
     };
     let page = PAGES.iter().find(|(text, _)| *text == code.text()).map_or(code.title(), |(_, page)| *page);
-    let page = CodePage {
-        api_version: tidegate_api::VERSION,
-        code: code.text(),
-        title: code.title(),
-        exit_code: code.exit(),
-        page,
-    };
-    show(out, &page, |p| out!("{}", p.page))?;
-    Ok(0)
+    let (api_version, title, exit_code) = (tidegate_api::VERSION, code.title(), code.exit());
+    let page = CodePage { api_version, code: code.text(), title, exit_code, page };
+    show(out, &page, |p| out!("{}", p.page))
 }
 
 macro_rules! pages {
@@ -115,27 +101,21 @@ pages!(
 /// or disputed verdicts.
 fn print_explanation(e: &Explanation, votes: bool) {
     out!("{}", e.about);
-    for message in &e.messages {
-        out!("  {message}");
-    }
-    for message in &e.would_change {
-        out!("  what would change it: {message}");
-    }
+    print_each("  ", &e.messages);
+    print_each("  what would change it: ", &e.would_change);
     print_locations(&e.locations);
     let shown: Vec<_> = e.verdicts.iter().filter(|v| v.kind != "endpoint" || v.health != "healthy").collect();
     if !shown.is_empty() {
         out!("\n{}", verdict_table(&shown));
     }
-    for verdict in e.verdicts.iter().filter(|v| (votes && v.kind != "endpoint") || matters(v)) {
-        print_votes(verdict);
-    }
+    e.verdicts.iter().filter(|v| (votes && v.kind != "endpoint") || is_notable(v)).for_each(print_votes);
     for (i, event) in e.recent_events.iter().enumerate() {
         out!("{}{}", if i == 0 { "\nhistory\n" } else { "" }, crate::history::line(event));
     }
 }
 
 /// Whether a verdict is unhealthy or its votes differ.
-fn matters(verdict: &VerdictLine) -> bool {
+fn is_notable(verdict: &VerdictLine) -> bool {
     verdict.health != "healthy" || verdict.votes.windows(2).any(|w| w[0].vote != w[1].vote)
 }
 
@@ -164,17 +144,15 @@ fn print_locations(locations: &[LocationLine]) {
             p.reasons.join("; "),
         ]
     });
-    out!("\n{}", table(&["CLASS", "CLIENTS", "REGION", "", "SHARE", "WHY"], rows.collect()));
+    out!("\n{}", table(&["CLASS", "CLIENTS", "REGION", "STATE", "SHARE", "WHY"], rows));
 }
 
 fn print_decision(d: &DecisionDetail) {
     out!("decision #{} at {}: {}", d.line.id, when(d.line.at_ms), d.line.summary);
-    for message in &d.moves {
-        out!("  {message}");
-    }
+    print_each("  ", &d.moves);
     out!("  generation {} · term {} · planner {}", d.line.generation, d.term, d.planner);
     out!("  fleet {} · policy {}", short(&d.fleet), short(&d.policy));
-    out!("  input {} · output {} (`tidegate replay {}` compares)", short(&d.input), short(&d.output), d.line.id);
+    out!("  input {} · output {} (verify with `tidegate replay {}`)", short(&d.input), short(&d.output), d.line.id);
     match d.acked_after_ms {
         Some(ms) => out!("  all edges acknowledged it {} after the decision", age(ms)),
         None => out!("  not all edges have acknowledged it, or the server has restarted since"),
@@ -190,13 +168,7 @@ fn print_decision(d: &DecisionDetail) {
     if !unhealthy.is_empty() {
         out!("\n{}", verdict_table(&unhealthy));
     }
-    for verdict in d.verdicts.iter().filter(|v| matters(v)) {
-        print_votes(verdict);
-    }
-}
-
-fn short(hash: &str) -> &str {
-    hash.get(..12).unwrap_or(hash)
+    d.verdicts.iter().filter(|v| is_notable(v)).for_each(print_votes);
 }
 
 #[cfg(test)]
@@ -219,27 +191,15 @@ mod tests {
 
     #[test]
     fn votes_that_differ_are_shown() {
-        let vote = |vote: &str| tidegate_api::VoteLine {
-            vantage: "aws-1".to_owned(),
-            location: "aws/us-east-1".to_owned(),
-            vote: vote.to_owned(),
-            why: None,
-            age_ms: Some(1),
-        };
+        let vote = |vote: &str| tidegate_api::VoteLine { vote: vote.to_owned(), ..Default::default() };
         let line = |health: &str, votes: &[&str]| VerdictLine {
-            kind: "region".to_owned(),
-            name: "aws/us-east-1".to_owned(),
             health: health.to_owned(),
-            for_ms: 1,
-            voters: 2,
-            eligible: 2,
-            agreeing: 2,
-            agreeing_providers: 2,
             votes: votes.iter().map(|v| vote(v)).collect(),
+            ..Default::default()
         };
-        assert!(!matters(&line("healthy", &["up", "up", "up"])));
-        assert!(matters(&line("healthy", &["up", "up", "down"])));
-        assert!(matters(&line("down", &["down"])));
+        assert!(!is_notable(&line("healthy", &["up", "up", "up"])));
+        assert!(is_notable(&line("healthy", &["up", "up", "down"])));
+        assert!(is_notable(&line("down", &["down"])));
     }
 
     #[test]

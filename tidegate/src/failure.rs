@@ -1,18 +1,21 @@
 //! Exit codes, and the error type of commands: a message and a suggested next step.
 
-use std::fmt;
 use tidegate_api::{ApiError, Code};
 use tidegate_identity::IdentityError;
 
 /// Changes pending.
 pub(crate) const PENDING: u8 = 3;
-/// Timed out.
+/// Denied by policy.
+pub(crate) const DENIED: u8 = 4;
 pub(crate) const TIMED_OUT: u8 = 5;
+/// A safety rule would be broken.
+pub(crate) const UNSAFE: u8 = 6;
 /// Invalid arguments, or a problem with a file that they name.
 pub(crate) const USAGE: u8 = 2;
 
 /// A failed command.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}{}{next}", if .next.is_empty() { "" } else { "\nnext: " })]
 pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) message: String,
@@ -38,6 +41,11 @@ impl Failure {
     pub(crate) fn usage(message: impl Into<String>, next: impl Into<String>) -> Self {
         Self { code: USAGE, ..Self::new(message, next) }
     }
+    /// A policy that does not compile or evaluate.
+    pub(crate) fn invalid_policy(error: impl std::fmt::Display) -> Self {
+        Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`").with_code(DENIED)
+    }
+
     pub(crate) fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
     }
@@ -57,10 +65,7 @@ impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let code = error.catalogued();
         let mut message = format!("{} {}: {}", error.code, code.title(), error.message);
-        for detail in &error.details {
-            message.push_str("\n  - ");
-            message.push_str(detail);
-        }
+        message.extend(error.details.iter().map(|detail| format!("\n  - {detail}")));
         let changed = if error.state_changed { " (something was changed before it failed)" } else { "" };
         let after = match code {
             Code::NotReady | Code::StoreUnavailable => RetryAdvice::Retry,
@@ -69,15 +74,5 @@ impl From<ApiError> for Failure {
             _ => RetryAdvice::Stop,
         };
         Self { code: code.exit(), message: message + changed, next: error.remedy, after }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
-        if !self.next.is_empty() {
-            write!(f, "\nnext: {}", self.next)?;
-        }
-        Ok(())
     }
 }

@@ -4,9 +4,7 @@ use crate::args::Output;
 use crate::client::Client;
 use crate::explain::decision_id;
 use crate::failure::{Failure, RetryAdvice};
-use crate::show;
-use crate::ui::out;
-use crate::ui::{state, table, when};
+use crate::ui::{out, print_each, short, show, state, table, when};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -42,7 +40,7 @@ pub(crate) async fn events(
         seen.set(seen.get().max(event.sequence));
         !denied || matches!(event.kind.as_str(), "refused" | "nacked")
     };
-    let show = |event: &EventLine| match out {
+    let print_event = |event: &EventLine| match out {
         Output::Json => {
             let line = VersionedEvent { api_version: tidegate_api::VERSION, event };
             out!("{}", serde_json::to_string(&line).unwrap_or_default());
@@ -62,12 +60,12 @@ pub(crate) async fn events(
             }
         };
         client.events("/v1/events?from=0&denied=true", keep).await?;
-        newest.into_inner().iter().for_each(show);
+        newest.into_inner().iter().for_each(print_event);
         first = format!("/v1/events?follow=true&from={}&denied=true", seen.get());
     }
     let print = |event: EventLine| {
         if wanted(&event) {
-            show(&event);
+            print_event(&event);
         }
     };
     if !follow {
@@ -91,16 +89,16 @@ async fn follow_with_resume(
     seen: &Cell<u64>,
     print: impl Fn(EventLine),
 ) -> Result<(), Failure> {
-    let (mut ever, mut warned) = (false, false);
+    let (mut ever_connected, mut warned) = (false, false);
     loop {
         let before = seen.get();
         let outcome = client.events(&path, &print).await;
-        let came = seen.get() > before || outcome.is_ok();
-        ever |= came;
+        let connected = seen.get() > before || outcome.is_ok();
+        ever_connected |= connected;
         match outcome {
-            Err(failure) if !ever || failure.after != RetryAdvice::Retry => return Err(failure),
+            Err(failure) if !ever_connected || failure.after != RetryAdvice::Retry => return Err(failure),
             // Print once per outage, not once per second.
-            _ if warned && !came => {}
+            _ if warned && !connected => {}
             _ => eprintln!("tidegate: the stream was cut off after event {}; resuming from there", seen.get()),
         }
         warned = true;
@@ -125,9 +123,7 @@ pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
         audit.next = next.filter(|n| *n > after);
     }
     show(out, &audit, |a| {
-        for act in &a.actions {
-            out!("{}", line(act));
-        }
+        print_each("", a.actions.iter().map(line));
         match &a.chain_error {
             None => eprintln!("{} the journal's hash chain is intact over {} entries", state("ok"), a.entries_checked),
             Some(error) => eprintln!("{} TG-3004: the journal's hash chain is broken: {error}", state("failed")),
@@ -161,17 +157,11 @@ pub(crate) async fn decisions(client: &Client, out: Output) -> Result<u8, Failur
     let all = every_decision(client).await?;
     let decisions = Decisions { api_version: tidegate_api::VERSION.to_owned(), decisions: all };
     show(out, &decisions, |d| {
-        let rows = d.decisions.iter().map(|d| {
-            vec![
-                format!("#{}", d.line.id),
-                when(d.line.at_ms),
-                format!("@{}", d.line.generation),
-                d.line.summary.clone(),
-            ]
-        });
-        out!("{}", table(&["DECISION", "AT", "GENERATION", "WHAT"], rows.collect()));
-    })?;
-    Ok(0)
+        let lines = d.decisions.iter().map(|d| &d.line);
+        let rows =
+            lines.map(|d| vec![format!("#{}", d.id), when(d.at_ms), d.generation.to_string(), d.summary.clone()]);
+        out!("{}", table(&["DECISION", "TIME", "GENERATION", "SUMMARY"], rows));
+    })
 }
 
 /// JSON output of `replay`.
@@ -182,28 +172,25 @@ struct Replayed {
 }
 
 pub(crate) async fn replay(client: &Client, out: Output, id: &str) -> Result<u8, Failure> {
-    let ids: Vec<u64> = if id == "all" {
-        every_decision(client).await?.iter().map(|d| d.line.id).collect()
-    } else {
-        vec![decision_id(id)?]
+    let ids = match id {
+        "all" => every_decision(client).await?.iter().map(|d| d.line.id).collect(),
+        _ => vec![decision_id(id)?],
     };
     let mut replays = Vec::new();
     for id in ids {
-        replays.push(client.post::<_, Replay>(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await?);
+        replays.push(client.post::<Replay>(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await?);
     }
     let replayed = Replayed { api_version: tidegate_api::VERSION, replays };
     show(out, &replayed, |replayed| {
         for r in &replayed.replays {
             // A different planner version may legitimately decide differently, so this does not indicate tampering.
-            let (word, what) = match (r.same, &r.other_planner) {
-                (true, _) => (state("ok"), "replays identically:".to_owned()),
-                (false, Some(of)) => (
-                    state("warning"),
-                    format!("was made by another planner version ({of}); this one produces different output of"),
-                ),
-                (false, None) => (state("failed"), "TG-3003: DIFFERS from the record; the replay produced".to_owned()),
+            let (mark, result) = match (r.same, &r.other_planner) {
+                (true, _) => ("ok", "replays identically".to_owned()),
+                (false, Some(version)) => ("warning", format!("differs, but was made by planner version {version}")),
+                (false, None) => ("failed", "DIFFERS from the record (TG-3003)".to_owned()),
             };
-            out!("{word} decision {} {what} {} bytes ({})", r.id, r.bytes, r.got.get(..12).unwrap_or(&r.got));
+            let output = format!("{} bytes ({})", r.bytes, short(&r.got));
+            out!("{} decision {} {result}: the replay produced {output}", state(mark), r.id);
         }
     })?;
     Ok(u8::from(replayed.replays.iter().any(|r| !r.same)))

@@ -3,8 +3,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{age, out, state, table};
+use crate::ui::{age, out, print_each, show, state, table};
 use tidegate_api::{ClusterLine, Clusters, PodPoolLine, WorkloadLine, Workloads};
 
 pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure> {
@@ -13,21 +12,17 @@ pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure
         if found.clusters.is_empty() {
             return out!("No clusters are configured. Declare a document of kind Cluster.");
         }
-        let header = ["CLUSTER", "REGION", "STATE", "REACH", "WANTED", "READY", "PODS MAX", "FREE"];
-        out!("{}", table(&header, found.clusters.iter().map(cluster_row).collect()));
+        let header = ["CLUSTER", "REGION", "STATE", "REACHED VIA", "WANTED", "READY", "POD LIMIT", "FREE CAPACITY"];
+        out!("{}", table(&header, found.clusters.iter().map(cluster_row)));
         for cluster in found.clusters.iter().filter(|cluster| cluster.state != "ok") {
             let cause = match cluster.api_error.as_str() {
                 "" => "check that its cluster-agent is running and can reach this server",
                 error => error,
             };
-            out!(
-                "{}: no response for {}, showing the last known counts; {cause}",
-                cluster.name,
-                age(cluster.api_age_ms)
-            );
+            let silence = age(cluster.api_age_ms);
+            out!("{}: no response for {silence}, showing the last known counts; {cause}", cluster.name);
         }
-    })?;
-    Ok(0)
+    })
 }
 
 fn cluster_row(cluster: &ClusterLine) -> Vec<String> {
@@ -58,10 +53,9 @@ pub(crate) async fn workloads(client: &Client, out: Output) -> Result<u8, Failur
         // An empty forbidden cluster is the normal case, and only noise here.
         let shown = pools().filter(|(_, pool)| pool.permitted || pool.replicas > 0 || !pool.problems.is_empty());
         let rows = shown.map(|(workload, pool)| [vec![workload.name.clone()], pool_row(pool)].concat());
-        out!("{}", table(&[&["WORKLOAD"], &POOL_HEADER[..]].concat(), rows.collect()));
+        out!("{}", table(&[&["WORKLOAD"], &POOL_HEADER[..]].concat(), rows));
         pools().for_each(|(workload, pool)| print_problems(workload, pool));
-    })?;
-    Ok(0)
+    })
 }
 
 const POOL_HEADER: [&str; 7] = ["CLUSTER", "WANTED", "READY", "SERVING", "INCOMING", "STANDBY", "STATE"];
@@ -95,25 +89,19 @@ pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<
         false => w.classes.iter().any(|class| class == name) || format!("{}/{}", w.namespace, w.deployment) == name,
     });
     if found.workloads.is_empty() {
-        let fix = if known.is_empty() {
-            "declare a Placement".to_owned()
-        } else {
-            format!("use one of: {}", known.join(", "))
-        };
+        let known = known.join(", ");
+        let fix = if known.is_empty() { "declare a Placement".to_owned() } else { format!("use one of: {known}") };
         return Err(Failure::usage(format!("the fleet has no workload `{}`", name.escape_debug()), fix));
     }
-    show(out, &found, |found| found.workloads.iter().for_each(print_explanation))?;
-    Ok(0)
+    show(out, &found, |found| found.workloads.iter().for_each(print_explanation))
 }
 
 fn print_explanation(workload: &WorkloadLine) {
     let WorkloadLine { name, namespace, deployment, scaled_by, sizing, .. } = workload;
     out!("workload {name}: Deployment {namespace}/{deployment}, scaled by {scaled_by}");
     out!("  {sizing}; follows the residency rules of {}", workload.classes.join(", "));
-    for wait in &workload.waits {
-        out!("  waiting: {wait}");
-    }
-    out!("\n{}\n", table(&POOL_HEADER, workload.clusters.iter().map(pool_row).collect()));
+    print_each("  waiting: ", &workload.waits);
+    out!("\n{}\n", table(&POOL_HEADER, workload.clusters.iter().map(pool_row)));
     for pool in &workload.clusters {
         out!("{} ({}): {}", pool.cluster, pool.region, pool.reason);
     }

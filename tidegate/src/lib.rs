@@ -29,12 +29,11 @@ mod runbooks;
 mod store;
 mod ui;
 
-use crate::ui::{out, out_raw};
-use args::{Cli, ConfigVerb, Output, ProviderVerb, StoreVerb, Verb};
+use crate::ui::out_raw;
+use args::{Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
 use clap::{CommandFactory, Parser};
 use client::Client;
 use failure::Failure;
-use serde::Serialize;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -43,14 +42,9 @@ pub fn main() -> ExitCode {
     // Install one crypto provider for the whole program. The only possible error is that one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let cli = Cli::parse();
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("tidegate: cannot start the async runtime: {error}");
-            return ExitCode::from(1);
-        }
-    };
-    match runtime.block_on(run(&cli)) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}"), ""));
+    match runtime.and_then(|runtime| runtime.block_on(run(&cli))) {
         Ok(code) => ExitCode::from(if code == 0 { ui::stdout_exit_code() } else { code }),
         Err(failure) => {
             eprintln!("tidegate: {failure}");
@@ -62,16 +56,16 @@ pub fn main() -> ExitCode {
 /// Runs the command, repeatedly with `--watch`.
 async fn run(cli: &Cli) -> Result<u8, Failure> {
     if !cli.global.watch {
-        return once(cli).await;
+        return run_once(cli).await;
     }
-    if let Some(instead) = not_watched(&cli.verb) {
+    if let Some(instead) = watch_refusal(&cli.verb) {
         return Err(Failure::usage("--watch only works with read-only commands; nothing was done", instead));
     }
     loop {
-        if ui::terminal() {
+        if ui::stdout_is_terminal() {
             out_raw!("\x1b[2J\x1b[H");
         }
-        match once(cli).await {
+        match run_once(cli).await {
             // A usage error will not go away on retry.
             Err(failure) if failure.code == failure::USAGE => return Err(failure),
             Err(failure) => eprintln!("tidegate: {failure}"),
@@ -86,7 +80,7 @@ async fn run(cli: &Cli) -> Result<u8, Failure> {
 
 /// Returns a hint if the command cannot be used with `--watch`, because it writes or already waits. The match is
 /// exhaustive so that a new write command cannot be repeated by accident.
-fn not_watched(verb: &Verb) -> Option<&'static str> {
+fn watch_refusal(verb: &Verb) -> Option<&'static str> {
     match verb {
         Verb::Status
         | Verb::Verdicts { .. }
@@ -110,11 +104,11 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
         Verb::Cost(_) => None,
         Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
         Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
-        Verb::Restore { .. } | Verb::Ramp { .. } => Some("omit -w; `tidegate splits -w` shows the effect"),
+        Verb::Restore(_) | Verb::Ramp { .. } => Some("omit -w; `tidegate splits -w` shows the effect"),
         Verb::Switchover { .. } | Verb::Promote(_) => Some("omit -w: the command already waits for the new primary"),
         Verb::JoinToken { .. } => Some("omit -w: a token is shown only once"),
         Verb::Provider(ProviderVerb::Api(_)) => Some("omit -w; `tidegate verdicts -w` shows the findings"),
-        Verb::Automation { .. } => Some("omit -w; `tidegate status -w` shows the automation state"),
+        Verb::Automation(_) => Some("omit -w; `tidegate status -w` shows the automation state"),
         Verb::Config(ConfigVerb::Apply { .. } | ConfigVerb::Rollback { .. }) => {
             Some("omit -w: the command already waits for the rollout; `tidegate config history -w` shows its progress")
         }
@@ -131,7 +125,7 @@ fn not_watched(verb: &Verb) -> Option<&'static str> {
     }
 }
 
-async fn once(cli: &Cli) -> Result<u8, Failure> {
+async fn run_once(cli: &Cli) -> Result<u8, Failure> {
     let out = cli.global.output;
     let client = || Client::new(&cli.global);
     match &cli.verb {
@@ -140,7 +134,7 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Members => reads::members(&client()?, out).await,
         Verb::Edges => reads::edges(&client()?, out).await,
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
-        Verb::Switchover { order, to } => promote::switchover(&client()?, out, order, to).await,
+        Verb::Switchover { common, to } => promote::switchover(&client()?, out, common, to).await,
         Verb::Promote(args) => promote::promote(&client()?, out, args).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
         Verb::Workloads => kubernetes::workloads(&client()?, out).await,
@@ -151,18 +145,14 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Cost(verb) => cost::cost(client, out, verb).await,
         Verb::Notice(verb) => notice::notice(&cli.global, verb).await,
         Verb::Drain(drain) => actions::drain(&client()?, out, drain).await,
-        Verb::Restore { place, service, reason, dry_run } => {
-            actions::restore(&client()?, out, place, service.as_deref(), reason, *dry_run).await
-        }
+        Verb::Restore(args) => actions::restore(&client()?, out, args).await,
         Verb::Drains => actions::drains(&client()?, out).await,
-        Verb::JoinToken { vantage, lasting_ms, reason } => {
-            actions::join_token(&client()?, out, vantage, *lasting_ms, reason).await
+        Verb::JoinToken { vantage, for_ms, reason } => {
+            actions::join_token(&client()?, out, vantage, *for_ms, reason).await
         }
         Verb::Ramp { action, reason } => actions::ramp(&client()?, out, *action, reason).await,
         Verb::Provider(ProviderVerb::Api(args)) => actions::provider_api(&client()?, out, args).await,
-        Verb::Automation { action, only, lasting_ms, reason } => {
-            actions::automation(&client()?, out, *action, *only, *lasting_ms, reason).await
-        }
+        Verb::Automation(args) => actions::automation(&client()?, out, args).await,
         Verb::Events { follow, last, denied } => history::events(&client()?, out, *follow, *last, *denied).await,
         Verb::Audit => history::audit(&client()?, out).await,
         Verb::Decisions => history::decisions(&client()?, out).await,
@@ -184,17 +174,4 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
             Ok(0)
         }
     }
-}
-
-/// Prints `value` as JSON, or calls `table` for human-readable output.
-fn show<T: Serialize>(out: Output, value: &T, table: impl FnOnce(&T)) -> Result<(), Failure> {
-    match out {
-        Output::Json => {
-            let text = serde_json::to_string_pretty(value)
-                .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
-            out!("{text}");
-        }
-        Output::Table => table(value),
-    }
-    Ok(())
 }

@@ -4,8 +4,7 @@
 use crate::args::{Global, duration_ms};
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice};
-use crate::show;
-use crate::ui::out;
+use crate::ui::{print_each, print_if_changed, show};
 use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
@@ -40,7 +39,7 @@ pub(crate) enum NoticeVerb {
         endpoint: String,
         /// Duration of the notice, such as `10m`; at most one hour.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "10m")]
-        lasting_ms: u64,
+        for_ms: u64,
         /// Reason, recorded in the audit log.
         #[arg(long)]
         reason: String,
@@ -73,7 +72,7 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
         NoticeVerb::Watch { endpoint, cloud, metadata } => {
             return watch_metadata(&servers, endpoint, *cloud, metadata.as_deref()).await;
         }
-        NoticeVerb::Give { endpoint, lasting_ms, reason } => (endpoint.clone(), *lasting_ms, reason.clone()),
+        NoticeVerb::Give { endpoint, for_ms, reason } => (endpoint.clone(), *for_ms, reason.clone()),
         NoticeVerb::Withdraw { endpoint, reason } => (endpoint.clone(), 0, reason.clone()),
     };
     let request = NoticeRequest { endpoint, for_ms, reason, dry_run: false };
@@ -91,7 +90,7 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
             }
         }
     }
-    show(global.output, &all, |all| all.messages.iter().for_each(|message| out!("{message}")))?;
+    show(global.output, &all, |all| print_each("", &all.messages))?;
     if code == 0 {
         check_all_notified(global).await?;
     }
@@ -107,11 +106,8 @@ async fn check_all_notified(global: &Global) -> Result<(), Failure> {
     if alive.len() <= global.server.len() {
         return Ok(());
     }
-    let what = format!(
-        "only {} of {} servers were notified, and servers do not forward notices",
-        global.server.len(),
-        alive.len()
-    );
+    let (notified, total) = (global.server.len(), alive.len());
+    let what = format!("only {notified} of {total} servers were notified, and servers do not forward notices");
     Err(Failure::new(what, format!("run it again with --server {}", alive.join(","))))
 }
 
@@ -151,9 +147,8 @@ async fn watch_metadata(
                 Err(_) => {}
             }
             for status in feeds.status().iter().filter(|status| status.polls > 0) {
-                let how =
-                    status.failing.values().next().map_or_else(|| "answers".to_owned(), |why| format!("fails: {why}"));
-                print_if_changed(&mut last, format!("the metadata service {how}"));
+                let state = status.failing.values().next().map_or("answers".to_owned(), |why| format!("fails: {why}"));
+                print_if_changed(&mut last, format!("the metadata service {state}"));
             }
         }
     };
@@ -163,20 +158,13 @@ async fn watch_metadata(
     }
 }
 
-fn print_if_changed(last: &mut String, now: String) {
-    if *last != now {
-        eprintln!("{now}");
-        *last = now;
-    }
-}
-
 impl Server<'_> {
     async fn send(&self, request: &NoticeRequest) -> Result<Done, Failure> {
-        let silent =
+        let timed_out =
             |_| Failure::new(format!("no answer within {REQUEST_TIMEOUT:?}"), "it is safe to retry").retryable();
         // Build a new client each time, because a watcher outlives its first token and certificate.
         let client = Client::new(&Global { server: vec![self.0.to_owned()], ..self.1.clone() })?;
-        timeout(REQUEST_TIMEOUT, client.post("/v1/notices", request)).await.map_err(silent)?
+        timeout(REQUEST_TIMEOUT, client.post("/v1/notices", request)).await.map_err(timed_out)?
     }
 
     fn describe(&self, answer: Result<Done, Failure>) -> String {

@@ -3,11 +3,9 @@
 
 use crate::args::{CaRotationStep as StepArg, Output, PkiIssue, PkiVerb};
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::out;
+use crate::ui::{out, show};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_identity::ca::{CA, CA_KEY, CaRotationStep, CertificateAuthority, issued};
 use tidegate_identity::{Certificate, ComponentId, ComponentRole, day};
 
@@ -32,17 +30,17 @@ fn line(file: &Path, certificate: &Certificate) -> Line {
     Line { file: file.display().to_string(), id, hosts, ends_ms: certificate.not_after * 1_000 }
 }
 
-fn print(out: Output, certificates: Vec<Line>) -> Result<(), Failure> {
+fn print(out: Output, certificates: Vec<Line>) -> Result<u8, Failure> {
     show(out, &Written { api_version: tidegate_api::VERSION, certificates }, |written| {
-        for of in &written.certificates {
-            let hosts = if of.hosts.is_empty() { String::new() } else { format!(", for {}", of.hosts.join(", ")) };
-            out!("{}: {}{hosts}, until {}", of.file, of.id, day(of.ends_ms / 1_000));
+        for Line { file, id, hosts, ends_ms } in &written.certificates {
+            let hosts = if hosts.is_empty() { String::new() } else { format!(", for {}", hosts.join(", ")) };
+            out!("{file}: {id}{hosts}, until {}", day(ends_ms / 1_000));
         }
     })
 }
 
 fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_secs()).unwrap_or(i64::MAX))
+    crate::ui::now_ms() / 1_000
 }
 
 /// Warns when the CA's expiry shortens a certificate, because renewing it will not help.
@@ -57,10 +55,8 @@ pub(crate) fn pki(out: Output, verb: &PkiVerb) -> Result<u8, Failure> {
     match verb {
         PkiVerb::Init { dir, trust_domain, days } => init(out, dir, trust_domain, *days)?,
         PkiVerb::Issue(args) => issue(out, args)?,
-        PkiVerb::Rotate { authority: Some(step), dir, .. } => rotate_ca(out, *step, dir)?,
-        PkiVerb::Rotate { file, all, dir, days, .. } => {
-            rotate(out, &CertificateAuthority::open(dir)?, file, (*all, *days))?
-        }
+        PkiVerb::Rotate { ca_step: Some(step), dir, .. } => rotate_ca(out, *step, dir)?,
+        PkiVerb::Rotate { file, all, dir, days, .. } => rotate(out, dir, file, *all, *days)?,
     }
     Ok(0)
 }
@@ -83,8 +79,8 @@ fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure>
 }
 
 fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
-    let who = ComponentId::new(args.part, &args.name).map_err(|error| Failure::usage(error.to_string(), ""))?;
-    if !who.role.accepts_connections() && !args.san.is_empty() {
+    let component = ComponentId::new(args.role, &args.name).map_err(|error| Failure::usage(error.to_string(), ""))?;
+    if !component.role.accepts_connections() && !args.san.is_empty() {
         return Err(Failure::usage(
             "--san is only for servers and agents: other components accept no connections",
             "omit --san",
@@ -92,34 +88,36 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
     }
     let issuer = CertificateAuthority::open(&args.dir)?;
     let mut hosts = args.san.clone();
-    if who.role.accepts_connections() {
-        hosts
-            .extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().filter(|h| !args.san.contains(h)));
+    if component.role.accepts_connections() {
+        let loopback = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        hosts.extend(loopback.into_iter().filter(|host| !args.san.contains(host)));
     }
-    let file = args.out.clone().unwrap_or_else(|| args.dir.join(format!("{}.pem", who.name)));
-    let new_certificate = issuer.issue(&who, &hosts, now(), args.days, &file)?;
+    let file = args.out.clone().unwrap_or_else(|| args.dir.join(format!("{}.pem", component.name)));
+    let new_certificate = issuer.issue(&component, &hosts, now(), args.days, &file)?;
     print(out, vec![line(&file, &new_certificate)])?;
     warn_if_capped_by_ca(&issuer, &new_certificate);
-    if who.role.accepts_connections() && args.san.is_empty() {
+    if component.role.accepts_connections() && args.san.is_empty() {
         eprintln!("valid only for localhost: to reach it from other hosts, pass `--san` with the address they use");
     }
     let name = file.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
     let files = format!("--tls-cert /etc/tidegate/{name} --tls-ca /etc/tidegate/{CA}");
-    let start = match who.role {
+    let start = match component.role {
         ComponentRole::Server => format!("xds-server {files} ..."),
         ComponentRole::Agent => format!("replica-agent run --config FILE {files} ..."),
         ComponentRole::Cluster => format!("cluster-agent --cluster NAME --server https://HOST:8401 {files} ..."),
-        ComponentRole::Prober => format!("health-prober --name {} {files} --server https://HOST:8401 ...", who.name),
+        ComponentRole::Prober => {
+            format!("health-prober --name {} {files} --server https://HOST:8401 ...", component.name)
+        }
         ComponentRole::Edge => format!(
             "edge-proxy --group {0} {files} --server https://HOST:8401 ...\n  \
              or, for an Envoy: tidegate bootstrap envoy --group {0} {files} --node NODE --xds HOST:8401 > envoy.json",
-            who.name
+            component.name
         ),
         ComponentRole::Operator => format!(
             "tidegate {files} --server https://HOST:8400 status\n  \
              to use it without a token, add this line to the server's token file (viewer, operator or admin):\n  \
              {} operator - {}",
-            who.name,
+            component.name,
             tidegate_api::tokens::CERTIFICATE
         ),
     };
@@ -135,13 +133,8 @@ fn is_due(certificate: &Certificate, now: i64) -> bool {
     (certificate.not_after - now) * 3 < certificate.not_after - certificate.not_before
 }
 
-fn rotate(
-    out: Output,
-    issuer: &CertificateAuthority,
-    files: &[PathBuf],
-    (all, days): (bool, Option<u32>),
-) -> Result<(), Failure> {
-    let now = now();
+fn rotate(out: Output, dir: &Path, files: &[PathBuf], all: bool, days: Option<u32>) -> Result<(), Failure> {
+    let (issuer, now) = (CertificateAuthority::open(dir)?, now());
     let found = if files.is_empty() {
         issuer.issued()
     } else {
@@ -158,15 +151,11 @@ fn rotate(
     }
     print(out, renewed)?;
     if let Some(new_certificate) = &last {
-        warn_if_capped_by_ca(issuer, new_certificate);
+        warn_if_capped_by_ca(&issuer, new_certificate);
     }
     if let Some((file, certificate)) = rest.iter().min_by_key(|(_, certificate)| certificate.not_after) {
-        eprintln!(
-            "not due: {}; the first to expire is {}, on {}",
-            rest.len(),
-            file.display(),
-            day(certificate.not_after)
-        );
+        let (file, expiry) = (file.display(), day(certificate.not_after));
+        eprintln!("certificates not due: {}; the first to expire is {file}, on {expiry}", rest.len());
     }
     if last.is_some() {
         eprintln!(

@@ -4,12 +4,10 @@ use crate::args::Output;
 use crate::client::Client;
 use crate::config::{bundle, load};
 use crate::cost::dollars;
-use crate::failure::Failure;
-use crate::show;
-use crate::ui::out;
-use crate::ui::{percent, state, table};
+use crate::failure::{Failure, UNSAFE};
+use crate::ui::{out, percent, print_each, print_marked, shares, show, state, table};
 use std::path::Path;
-use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, render};
+use tidegate_api::{CostOutlook, LaterMove, PodStartLine, SplitLine, WhatIf, render};
 use tidegate_domain::{Fleet, Name, RegionName, Subject};
 use tidegate_planner::contingencies;
 
@@ -32,7 +30,7 @@ pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out
     if found.cost.is_none() && !price.is_empty() {
         return Err(Failure::new("the server ignored --price", "it is older than this command: upgrade it"));
     }
-    answer(out, &found, "NOW")
+    report(out, &found, "NOW")
 }
 
 /// Plans from configuration files, starting with everything healthy.
@@ -46,12 +44,12 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
         return Err(Failure::new("the planner produced no plan", "report this as a bug"));
     };
     let planned = render::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
-    answer(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "STEADY")
+    report(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "ALL HEALTHY")
 }
 
-fn answer(out: Output, planned: &WhatIf, before: &str) -> Result<u8, Failure> {
+fn report(out: Output, planned: &WhatIf, before: &str) -> Result<u8, Failure> {
     show(out, planned, |p| print(p, before))?;
-    Ok(if planned.gaps.is_empty() { 0 } else { 6 })
+    Ok(if planned.gaps.is_empty() { 0 } else { UNSAFE })
 }
 
 fn is_location(text: &str) -> bool {
@@ -66,48 +64,38 @@ fn find_location(fleet: &Fleet, text: &str) -> Result<Subject, Failure> {
     };
     found.ok_or_else(|| {
         let known: Vec<String> = fleet.regions.iter().map(|r| r.name.to_string()).collect();
-        Failure::usage(
-            format!("the fleet has no provider or region `{text}`"),
-            format!("use a provider or one of: {}", known.join(", ")),
-        )
+        let next = format!("use a provider or one of: {}", known.join(", "));
+        Failure::usage(format!("the fleet has no provider or region `{text}`"), next)
     })
 }
 
 /// A short description of how a split is served.
-pub(crate) fn text(line: &SplitLine) -> String {
+pub(crate) fn describe_split(line: &SplitLine) -> String {
     match line.serving.as_str() {
-        "routed" => {
-            let shares: Vec<String> =
-                line.weights.iter().map(|w| format!("{} {}", w.region, percent(w.share_bps))).collect();
-            let shed = if line.shed_bps > 0 { format!(" · {} shed", percent(line.shed_bps)) } else { String::new() };
-            shares.join(" · ") + &shed
-        }
+        "routed" if line.shed_bps > 0 => format!("{} · {} shed", shares(&line.weights), percent(line.shed_bps)),
+        "routed" => shares(&line.weights),
         "wrong-jurisdiction" => "451: wrong jurisdiction".to_owned(),
         _ => "503: no region available".to_owned(),
     }
 }
 
-fn print(planned: &WhatIf, steady: &str) {
+fn print(planned: &WhatIf, before_heading: &str) {
     let rows = planned.before.iter().enumerate().map(|(i, before)| {
         let then = match planned.after.get(i) {
             None => "no plan: unchanged".to_owned(),
             Some(after) if before == after => "as before".to_owned(),
-            Some(after) => text(after),
+            Some(after) => describe_split(after),
         };
-        vec![before.class.clone(), before.group.clone(), text(before), then]
+        vec![before.class.clone(), before.group.clone(), describe_split(before), then]
     });
     let header =
-        if planned.lost.is_empty() { "THEN".to_owned() } else { format!("WITHOUT {}", planned.lost.join(", ")) };
-    out!("{}", table(&["CLASS", "CLIENTS", steady, &header], rows.collect()));
+        if planned.lost.is_empty() { "AFTERWARDS".to_owned() } else { format!("WITHOUT {}", planned.lost.join(", ")) };
+    out!("{}", table(&["CLASS", "CLIENTS", before_heading, &header], rows));
     for start in &planned.pod_starts {
         out!("{} {start}", state(if start.fits { "ok" } else { "warning" }));
     }
-    for database in &planned.databases {
-        out!("{database}");
-    }
-    for gap in &planned.gaps {
-        out!("{} {gap}", state("warning"));
-    }
+    print_each("", &planned.databases);
+    print_marked("warning", &planned.gaps);
     if planned.gaps.is_empty() {
         out!("{} everything is served within every limit", state("ok"));
     }
@@ -119,23 +107,14 @@ fn print(planned: &WhatIf, steady: &str) {
 fn print_outlook(outlook: &CostOutlook) {
     let prices = if outlook.prices.is_empty() { "current prices".to_owned() } else { outlook.prices.join(", ") };
     out!("\nover the next day, at {prices}, if nothing else changes:");
-    for later in &outlook.moves {
-        let minutes = later.after_ms / 60_000;
-        out!(
-            "  after {}:{:02} h  {} at {}: {}",
-            minutes / 60,
-            minutes % 60,
-            later.class,
-            later.group,
-            later.decision.message
-        );
+    for LaterMove { after_ms, class, group, decision } in &outlook.moves {
+        let minutes = after_ms / 60_000;
+        out!("  after {}:{:02} h  {class} at {group}: {}", minutes / 60, minutes % 60, decision.message);
     }
     if outlook.moves.is_empty() {
-        out!("  no cost moves");
+        out!("  no traffic would move to save cost");
     }
-    for refused in &outlook.refused {
-        out!("  still blocked  {refused}");
-    }
+    print_each("  still blocked  ", &outlook.refused);
     let [now, then, end] =
         [outlook.hourly_now_micros, outlook.hourly_at_once_micros, outlook.hourly_end_micros].map(dollars);
     out!("hourly cost: {now} now, {then} right after the change, {end} after a day");

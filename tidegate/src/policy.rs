@@ -3,10 +3,8 @@
 
 use crate::args::{Output, PolicyVerb};
 use crate::config::load;
-use crate::failure::Failure;
-use crate::show;
-use crate::ui::out;
-use crate::ui::state;
+use crate::failure::{DENIED, Failure};
+use crate::ui::{out, print_each, print_marked, short, show, state};
 use serde::Serialize;
 use tidegate_api::tokens::hex;
 use tidegate_controller::policy::{Bundle, run_tests};
@@ -24,7 +22,8 @@ struct PolicyCheckOutput {
 }
 
 /// `an economic move`, `a safety move`.
-fn kind(word: &str) -> String {
+fn move_phrase(kind: tidegate_domain::MoveKind) -> String {
+    let word = kind.as_str();
     let article = if word.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
     format!("{article} {word} move")
 }
@@ -38,21 +37,14 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         PolicyVerb::Diff(args) => return crate::backtest::command::diff(out, args),
     };
     let loaded = load(dir)?;
-    let policy_failure = |e: tidegate_controller::policy::PolicyError| {
-        Failure::new(format!("TG-2004 {e}"), "fix the policy; see `tidegate explain TG-2004`").with_code(4)
-    };
-    let bundle = Bundle::compile(loaded.policy.clone()).map_err(policy_failure)?;
-    let tests = run_tests(&bundle, &loaded.policy_tests).map_err(policy_failure)?;
+    let bundle = Bundle::compile(loaded.policy.clone()).map_err(Failure::invalid_policy)?;
+    let tests = run_tests(&bundle, &loaded.policy_tests).map_err(Failure::invalid_policy)?;
     let outcome = bundle.mask(&loaded.fleet, None);
-    let denials =
-        outcome.decisions.iter().filter(|d| !d.answer.allow).map(|d| {
-            format!("{} may not go to {} for {}: {}", d.class, d.country, kind(d.kind.as_str()), d.answer.reason)
-        });
-    let widenings = outcome
-        .decisions
-        .iter()
-        .filter(|d| d.widening_refused)
-        .map(|d| format!("{} to {} for {}", d.class, d.country, kind(d.kind.as_str())));
+    let denials = outcome.decisions.iter().filter(|d| !d.answer.allow);
+    let denials = denials
+        .map(|d| format!("{} may not go to {} for {}: {}", d.class, d.country, move_phrase(d.kind), d.answer.reason));
+    let widenings = outcome.decisions.iter().filter(|d| d.widening_refused);
+    let widenings = widenings.map(|d| format!("{} to {} for {}", d.class, d.country, move_phrase(d.kind)));
     let errors =
         outcome.errors.iter().map(|f| format!("{} to {} ({}): {}", f.class, f.country, f.kind.as_str(), f.message));
     let checked = PolicyCheckOutput {
@@ -68,25 +60,14 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         for (name, passed, what) in &c.tests {
             out!("{} {name} {what}", state(if *passed { "ok" } else { "failed" }));
         }
-        for error in &c.errors {
-            out!("{} {error}", state("failed"));
-        }
-        for denial in &c.denials {
-            out!("- {denial}");
-        }
-        for widening in &c.widenings_refused {
-            out!(
-                "{} the policy allows {widening}, but the configuration forbids it and takes precedence",
-                state("warning")
-            );
-        }
-        eprintln!(
-            "bundle {} · {} tests · {} denials · {} widenings refused",
-            c.bundle.get(..12).unwrap_or_default(),
-            c.tests.len(),
-            c.denials.len(),
-            c.widenings_refused.len()
-        );
+        print_marked("failed", &c.errors);
+        print_each("- ", &c.denials);
+        let overruled =
+            |widening| format!("the policy allows {widening}, but the configuration forbids it and takes precedence");
+        print_marked("warning", c.widenings_refused.iter().map(overruled));
+        let (bundle, tests, denials, refused) =
+            (short(&c.bundle), c.tests.len(), c.denials.len(), c.widenings_refused.len());
+        eprintln!("bundle {bundle} · {tests} tests · {denials} denials · {refused} overruled by the configuration");
     })?;
-    Ok(if failed { 4 } else { 0 })
+    Ok(if failed { DENIED } else { 0 })
 }

@@ -26,10 +26,8 @@ fn files(path: &Path, into: &mut Vec<PathBuf>) {
         let wanted = ["md", "yml", "yaml", "service", "rs"];
         let wanted = path.extension().is_some_and(|e| wanted.iter().any(|w| e == *w));
         // Commands in tests are not hints.
-        let test = ["tests.rs", "alerts_test.yml", "cost_alerts_test.yml", "printed.rs"]
-            .iter()
-            .any(|name| path.ends_with(name));
-        if wanted && !test {
+        let tests = ["tests.rs", "alerts_test.yml", "cost_alerts_test.yml", "printed.rs"];
+        if wanted && !tests.iter().any(|name| path.ends_with(name)) {
             into.push(path.to_owned());
         }
         return;
@@ -99,24 +97,12 @@ fn words(command: &str) -> Vec<String> {
 /// Expands `pause|resume` into one command per alternative.
 fn alternatives(words: &[String]) -> Vec<Vec<String>> {
     let Some(at) = words.iter().position(|w| w.contains('|')) else { return vec![words.to_vec()] };
-    let one = |choice: &str| {
-        let mut words = words.to_vec();
-        words[at] = choice.to_owned();
-        words
-    };
-    words[at].split('|').map(one).collect()
+    words[at].split('|').map(|choice| [&words[..at], &[choice.to_owned()], &words[at + 1..]].concat()).collect()
 }
 
 /// Whether the words only name a command, as prose does: `tidegate drain`, `tidegate config check`.
 fn names_a_verb(words: &[String]) -> bool {
-    let mut tree = Cli::command();
-    words.iter().all(|word| match tree.find_subcommand(word).cloned() {
-        Some(next) => {
-            tree = next;
-            true
-        }
-        None => false,
-    })
+    words.iter().try_fold(&Cli::command(), |tree, word| tree.find_subcommand(word)).is_some()
 }
 
 #[test]

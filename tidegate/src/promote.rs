@@ -1,11 +1,10 @@
 //! `switchover` and `promote`: sends the command and waits until writes are served again.
 
-use crate::args::{self, Output};
+use crate::args::{DatabaseArgs, Output, Promote};
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::replicas::print;
-use crate::show;
-use crate::ui::{age, out};
+use crate::ui::{age, out, show};
 use std::time::Duration;
 use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
 use tidegate_domain::Name;
@@ -13,45 +12,33 @@ use tidegate_domain::Name;
 /// Interval between progress polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) async fn switchover(
-    client: &Client,
-    out: Output,
-    flags: &args::DatabaseArgs,
-    to: &str,
-) -> Result<u8, Failure> {
-    send_command(client, out, flags, DatabaseOrder::Switchover { to: to.to_owned() }).await
+pub(crate) async fn switchover(client: &Client, out: Output, args: &DatabaseArgs, to: &str) -> Result<u8, Failure> {
+    send(client, out, args, DatabaseOrder::Switchover { to: to.to_owned() }).await
 }
 
-pub(crate) async fn promote(client: &Client, out: Output, promote_args: &args::Promote) -> Result<u8, Failure> {
-    let command = if promote_args.destroyed.is_empty() {
-        DatabaseOrder::Promote { to: promote_args.to.clone(), break_glass: promote_args.loss_bound }
+pub(crate) async fn promote(client: &Client, out: Output, args: &Promote) -> Result<u8, Failure> {
+    let command = if args.destroyed.is_empty() {
+        DatabaseOrder::Promote { to: args.to.clone(), break_glass: args.loss_bound }
     } else {
-        DatabaseOrder::Attest { destroyed: promote_args.destroyed.clone() }
+        DatabaseOrder::Attest { destroyed: args.destroyed.clone() }
     };
-    send_command(client, out, &promote_args.order, command).await
+    send(client, out, &args.common, command).await
 }
 
-async fn send_command(
-    client: &Client,
-    out: Output,
-    flags: &args::DatabaseArgs,
-    command: DatabaseOrder,
-) -> Result<u8, Failure> {
-    let name = Name::new(&flags.database)
+async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: DatabaseOrder) -> Result<u8, Failure> {
+    let name = Name::new(&args.database)
         .map_err(|e| Failure::usage(format!("invalid database name: {e}"), "`tidegate replicas` lists them"))?;
-    let reason = flags.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
-    let request = DatabaseRequest { command, reason, dry_run: flags.dry_run };
+    let reason = args.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
+    let request = DatabaseRequest { command, reason, dry_run: args.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
-    let Some(epoch) = answer.epoch.filter(|_| !flags.dry_run) else {
-        show(out, &answer, |answer| out!("{}\nnothing was changed", answer.steps.join("\n")))?;
-        return Ok(0);
+    let Some(epoch) = answer.epoch.filter(|_| !args.dry_run) else {
+        return show(out, &answer, |answer| out!("{}\nnothing was changed", answer.steps.join("\n")));
     };
     eprintln!("{}", answer.steps.join("\n"));
-    let ended =
-        tokio::time::timeout(Duration::from_millis(flags.timeout), wait_for_outcome(client, name.as_str(), epoch))
-            .await;
+    let outcome = wait_for_outcome(client, name.as_str(), epoch);
+    let ended = tokio::time::timeout(Duration::from_millis(args.timeout), outcome).await;
     let database = ended.map_err(|_| {
-        let why = format!("{name} is still not accepting writes after {}", age(flags.timeout));
+        let why = format!("{name} is still not accepting writes after {}", age(args.timeout));
         Failure::new(why, "the server is still working on it; watch with `tidegate replicas -w`").with_code(TIMED_OUT)
     })??;
     let found = Databases { api_version: answer.api_version, databases: vec![database.clone()] };

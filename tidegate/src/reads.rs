@@ -3,30 +3,21 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
-use crate::show;
-use crate::ui::out;
-use crate::ui::{age, percent, state, table, when};
+use crate::ui::{age, out, percent, shares, show, state, table, when};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tidegate_api::render::plain_label;
 use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
 use tidegate_api::{Checks, EdgeLine, Edges, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts};
 
 pub(crate) async fn status(client: &Client, out: Output) -> Result<u8, Failure> {
-    let status: Status = client.get("/v1/status").await?;
-    show(out, &status, print_status)?;
-    Ok(0)
+    show(out, &client.get("/v1/status").await?, print_status)
 }
 
 fn print_status(s: &Status) {
-    out!(
-        "{}  fleet {} · policy {} · server {} · term {}",
-        state(&s.summary),
-        s.fleet,
-        s.policy,
-        s.server_version,
-        s.term
-    );
+    let Status { fleet, policy, server_version, term, .. } = s;
+    out!("{}  fleet {fleet} · policy {policy} · server {server_version} · term {term}", state(&s.summary));
     if let Some(leader) = &s.leader {
         let who = match (leader.here, leader.name.as_str()) {
             (true, name) => format!("{name} (this server)"),
@@ -36,28 +27,29 @@ fn print_status(s: &Status) {
         };
         out!("leader       {who}");
     }
-    let down: Vec<String> =
-        s.unhealthy.iter().map(|u| format!("{} {} for {} ({})", u.what, u.health, age(u.for_ms), u.evidence)).collect();
+    let describe = |u: &tidegate_api::UnhealthySubject| {
+        let subject = u.what.strip_prefix("place ").unwrap_or(&u.what);
+        format!("{subject} {} for {} ({})", plain_label(&u.health), age(u.for_ms), u.evidence)
+    };
+    let down: Vec<String> = s.unhealthy.iter().map(describe).collect();
     out!("down         {}", if down.is_empty() { "nothing".to_owned() } else { down.join("; ") });
     match &s.decision {
-        Some(d) => out!("decided      #{} at {}: {}", d.id, when(d.at_ms), d.summary),
-        None => out!("decided      nothing yet"),
+        Some(d) => out!("decision     #{} at {}: {}", d.id, when(d.at_ms), d.summary),
+        None => out!("decision     none yet"),
     }
     out!("automation   safety {} · economic {}", switch(&s.automation_safety), switch(&s.automation_economic));
     out!("waiting for  {}", listed(&s.waits, "nothing"));
-    out!("unprotected  {}", listed(&s.unprotected, "nothing: every single failure has a plan"));
+    out!("unprotected  {}", listed(&s.unprotected, "nothing: there is a plan for losing any one provider or region"));
     out!("alarms       {}", listed(&s.alarms, "none"));
     out!("edges        {} of {} acknowledged generation {}", s.edges_acked, s.edges, s.generation);
-    out!(
-        "probers      {} of {} eligible · last cycle {} ago",
-        s.vantages_eligible,
-        s.vantages_configured,
-        age(s.last_cycle_age_ms)
-    );
-    let drains: Vec<String> =
-        s.drains.iter().map(|d| format!("#{} {} by {} ({}), {}", d.id, d.location, d.by, d.reason, d.phase)).collect();
-    let plain = if s.insecure_plaintext { " · INSECURE: plaintext beyond loopback" } else { "" };
-    out!("drains       {} · store {}{plain}", listed(&drains, "none"), s.store);
+    let (eligible, configured, cycle) = (s.vantages_eligible, s.vantages_configured, age(s.last_cycle_age_ms));
+    out!("probers      {eligible} of {configured} can vote · last planning cycle {cycle} ago");
+    let describe = |d: &tidegate_api::DrainState| {
+        format!("#{} {} by {} ({}), {}", d.id, d.location, d.by, d.reason, plain_label(&d.phase))
+    };
+    out!("drains       {}", listed(&s.drains.iter().map(describe).collect::<Vec<_>>(), "none"));
+    let insecure = if s.insecure_plaintext { " · INSECURE: the server uses plaintext beyond loopback" } else { "" };
+    out!("store        {}{insecure}", s.store);
     if let Some(cost) = &s.cost {
         out!("cost         {cost}");
     }
@@ -84,42 +76,31 @@ fn switch(s: &SwitchState) -> String {
 pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<u8, Failure> {
     let verdicts: Verdicts = client.get("/v1/verdicts").await?;
     show(out, &verdicts, |v| {
-        let shown: Vec<&VerdictLine> =
+        let mut shown: Vec<&VerdictLine> =
             v.verdicts.iter().filter(|v| all || v.kind != "endpoint" || v.health != "healthy").collect();
         out!("{}", verdict_table(&shown));
         for f in &v.findings {
-            out!("{} {} is {} for {}: {}", f.kind, f.name, f.finding, age(f.for_ms), f.evidence);
+            let kind = if f.kind == "place" { "service" } else { &f.kind };
+            out!("{kind} {} is {} for {}: {}", f.name, plain_label(&f.finding), age(f.for_ms), f.evidence);
         }
-        let (most, with_votes) = if all { (usize::MAX, shown) } else { (VOTED_MAX, unhealthy(&shown)) };
-        for verdict in with_votes.iter().take(most) {
-            print_votes(verdict);
+        shown.retain(|v| all || v.health != "healthy");
+        let most = if all { usize::MAX } else { VOTED_MAX };
+        shown.iter().take(most).for_each(|verdict| print_votes(verdict));
+        if shown.len() > most {
+            out!("to see the votes on {} more, run `tidegate verdicts --all`", shown.len() - most);
         }
-        if with_votes.len() > most {
-            out!("votes on {} more: `tidegate verdicts --all`", with_votes.len() - most);
-        }
-    })?;
-    Ok(0)
+    })
 }
 
 /// Without `--all`, votes are shown for at most this many unhealthy subjects.
 const VOTED_MAX: usize = 12;
 
-fn unhealthy<'a>(shown: &[&'a VerdictLine]) -> Vec<&'a VerdictLine> {
-    shown.iter().copied().filter(|v| v.health != "healthy").collect()
-}
-
 pub(crate) fn verdict_table(verdicts: &[&VerdictLine]) -> comfy_table::Table {
     let rows = verdicts.iter().map(|v| {
-        vec![
-            v.kind.clone(),
-            v.name.clone(),
-            state(&v.health),
-            age(v.for_ms),
-            format!("{} of {}", v.eligible, v.voters),
-            agreeing(v),
-        ]
+        let eligible = format!("{} of {}", v.eligible, v.voters);
+        vec![v.kind.clone(), v.name.clone(), state(&v.health), age(v.for_ms), eligible, agreeing(v)]
     });
-    table(&["KIND", "NAME", "VERDICT", "FOR", "ELIGIBLE", "AGREEING"], rows.collect())
+    table(&["KIND", "NAME", "VERDICT", "DURATION", "ELIGIBLE VOTERS", "AGREEING"], rows)
 }
 
 /// Formats the number of agreeing voters and their providers, avoiding the `6 of 7` form of the adjacent column.
@@ -132,18 +113,14 @@ fn agreeing(v: &VerdictLine) -> String {
 }
 
 pub(crate) fn print_votes(verdict: &VerdictLine) {
-    if verdict.votes.is_empty() {
-        return;
+    let votes = verdict.votes.iter().map(|v| {
+        let why = v.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+        let when = v.age_ms.map_or("(no report)".to_owned(), |ms| format!("{} ago", age(ms)));
+        format!("{} ({}) {}{why} {when}", v.vantage, v.location, v.vote)
+    });
+    if !verdict.votes.is_empty() {
+        out!("votes on {} {}: {}", verdict.kind, verdict.name, votes.collect::<Vec<_>>().join(" · "));
     }
-    let votes: Vec<String> = verdict
-        .votes
-        .iter()
-        .map(|v| {
-            let why = v.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
-            format!("{} ({}) {}{why} {}", v.vantage, v.location, v.vote, v.age_ms.map_or("never".to_owned(), age))
-        })
-        .collect();
-    out!("votes on {} {}: {}", verdict.kind, verdict.name, votes.join(" · "));
 }
 
 pub(crate) async fn members(client: &Client, out: Output) -> Result<u8, Failure> {
@@ -161,13 +138,13 @@ pub(crate) async fn members(client: &Client, out: Output) -> Result<u8, Failure>
                 clock(m.ahead_ms, m.ahead_error_ms),
             ]
         });
-        let heads = ["MEMBER", "REGION", "GOSSIP", "VOTES", "REPORT", "REFERENCES", "FAILING", "CLOCK"];
-        out!("{}", table(&heads, rows.collect()));
+        let heads =
+            ["MEMBER", "REGION", "GOSSIP", "CAN VOTE", "REPORT AGE", "REFERENCES UP", "TARGETS DOWN", "CLOCK SKEW"];
+        out!("{}", table(&heads, rows));
         if !m.servers.is_empty() {
             out!("\n{}", server_table(&m.servers));
         }
-    })?;
-    Ok(0)
+    })
 }
 
 /// Formats a clock offset from the queried server.
@@ -185,10 +162,10 @@ fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
             s.version.clone(),
             clock(s.ahead_ms, s.ahead_error_ms),
             s.edges.to_string(),
-            format!("@{}", s.generation),
+            s.generation.to_string(),
         ]
     });
-    table(&["SERVER", "ROLE", "STATE", "VERSION", "CLOCK", "EDGES", "GENERATION"], rows.collect())
+    table(&["SERVER", "ROLE", "STATE", "VERSION", "CLOCK SKEW", "EDGES", "GENERATION"], rows)
 }
 
 /// JSON output of `version`.
@@ -213,8 +190,8 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     }
     let members: Members = client.get("/v1/members").await?;
     let edges: Edges = client.get("/v1/edges").await?;
-    let there = members.servers.iter().filter(|s| s.state != "silent");
-    let mut servers: BTreeMap<String, String> = there.map(|s| (s.name.clone(), s.version.clone())).collect();
+    let running = members.servers.iter().filter(|s| s.state != "silent");
+    let mut servers: BTreeMap<String, String> = running.map(|s| (s.name.clone(), s.version.clone())).collect();
     if servers.is_empty() {
         let status: Status = client.get("/v1/status").await?;
         servers.insert("server".to_owned(), status.server_version);
@@ -223,23 +200,17 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     let probers: BTreeMap<String, String> = reporting.map(|m| (m.name.clone(), m.version.clone())).collect();
     let own = |e: &EdgeLine| Some((e.node.clone(), e.agent.strip_prefix(OWN_EDGE)?.to_owned()));
     let edges: BTreeMap<String, String> = edges.edges.iter().filter_map(own).collect();
-    let components = |all: &BTreeMap<String, String>| -> Vec<ComponentInfo> {
-        all.iter().map(|(name, v)| ComponentInfo { name: name.clone(), version: v.clone(), ahead: None }).collect()
-    };
-    let all = [&servers, &probers, &edges].map(components);
+    let component = |(name, version): (String, String)| ComponentInfo { name, version, ahead: None };
+    let all = [&servers, &probers, &edges].map(|all| all.clone().into_iter().map(component).collect::<Vec<_>>());
     let mixed = versions(&all.concat()).len() > 1;
     let found = Versions { api_version: tidegate_api::VERSION, command, servers, probers, edges, mixed };
     show(out, &found, |v| {
-        for (kind, components) in
-            ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty())
-        {
-            out!("{kind:<8} {}", versions_summary(components));
-        }
+        let kinds = ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty());
+        kinds.for_each(|(kind, components)| out!("{kind:<8} {}", versions_summary(components)));
         if v.mixed {
             out!("{} mixed versions are running: see `tidegate explain runbook mixed-versions`", state("warning"));
         }
-    })?;
-    Ok(0)
+    })
 }
 
 /// User agent prefix of Tidegate's own edge proxies.
@@ -250,51 +221,37 @@ pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
     show(out, &edges, |e| {
         let rows = e.edges.iter().map(|edge| {
             let cell = |kind: &str| {
-                edge.types
-                    .iter()
-                    .find(|t| t.kind == kind)
-                    .map_or("-".to_owned(), |t| format!("{} @{}", state(&t.state), t.acked))
+                let resource = edge.types.iter().find(|t| t.kind == kind);
+                resource.map_or("-".to_owned(), |t| format!("{} @{}", state(&t.state), t.acked))
             };
-            vec![
-                edge.node.clone(),
-                edge.group.clone(),
-                edge.agent.clone(),
-                edge.server.clone(),
-                cell("CDS"),
-                cell("EDS"),
-                cell("LDS"),
-                cell("RDS"),
-            ]
+            let identity = [&edge.node, &edge.group, &edge.agent, &edge.server].map(String::clone);
+            [identity, ["CDS", "EDS", "LDS", "RDS"].map(cell)].concat()
         });
-        out!("{}", table(&["NODE", "GROUP", "AGENT", "SERVER", "CDS", "EDS", "LDS", "RDS"], rows.collect()));
+        out!("{}", table(&["NODE", "GROUP", "AGENT", "SERVER", "CDS", "EDS", "LDS", "RDS"], rows));
         for (edge, t) in e.edges.iter().flat_map(|edge| edge.types.iter().map(move |t| (edge, t))) {
             if let (Some(generation), Some(message)) = (t.nacked, &t.error) {
                 out!("{} rejected {} of generation {generation}: {message}", edge.node, t.kind);
             }
         }
-        eprintln!("committed generation {}", e.generation);
-    })?;
-    Ok(0)
+        eprintln!("committed generation {} (@N is the generation that an edge last acknowledged)", e.generation);
+    })
 }
 
 pub(crate) async fn splits(client: &Client, out: Output) -> Result<u8, Failure> {
     let splits: Splits = client.get("/v1/splits").await?;
     show(out, &splits, |s| {
         let rows = s.splits.iter().map(|s| {
-            let weights: Vec<String> =
-                s.weights.iter().map(|w| format!("{} {}", w.region, percent(w.share_bps))).collect();
             let how = match s.serving.as_str() {
                 "routed" if s.shed_bps > 0 => format!("routed, {} shed", percent(s.shed_bps)),
                 "wrong-jurisdiction" => "451: wrong jurisdiction".to_owned(),
                 "no-place" => "503: no region available".to_owned(),
                 other => other.to_owned(),
             };
-            vec![s.class.clone(), s.group.clone(), how, weights.join(" · ")]
+            vec![s.class.clone(), s.group.clone(), how, shares(&s.weights)]
         });
-        out!("{}", table(&["CLASS", "CLIENTS", "SERVED", "SHARES"], rows.collect()));
+        out!("{}", table(&["CLASS", "CLIENTS", "SERVED", "SHARES"], rows));
         eprintln!("generation {}", s.generation);
-    })?;
-    Ok(0)
+    })
 }
 
 pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) -> Result<u8, Failure> {
@@ -303,29 +260,16 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) ->
         let answer = client.get::<Checks>("/v1/checks").await;
         let over = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
         // Do not wait on a non-retryable error, such as a missing token.
-        let (checks, passed) = match answer {
-            Ok(checks) => {
-                let passed = checks.checks.iter().all(|c| c.grade != "failed");
-                (checks, passed)
+        match answer {
+            Ok(checks) if checks.checks.iter().all(|c| c.grade != "failed") => return show(out, &checks, print_checks),
+            Ok(checks) if over => {
+                show(out, &checks, print_checks)?;
+                return Ok(if wait_ms.is_some() { TIMED_OUT } else { 1 });
             }
-            Err(failure) if wait_ms.is_some() && failure.after == RetryAdvice::Retry => {
-                if over {
-                    return Err(failure.with_code(TIMED_OUT));
-                }
-                tokio::time::sleep(CHECK_INTERVAL).await;
-                continue;
-            }
-            Err(failure) => return Err(failure),
-        };
-        if passed || over {
-            show(out, &checks, print_checks)?;
-            return Ok(match (passed, wait_ms) {
-                (true, _) => 0,
-                (false, Some(_)) => TIMED_OUT,
-                (false, None) => 1,
-            });
+            Err(failure) if wait_ms.is_none() || failure.after != RetryAdvice::Retry => return Err(failure),
+            Err(failure) if over => return Err(failure.with_code(TIMED_OUT)),
+            Ok(_) | Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -337,7 +281,7 @@ fn print_checks(checks: &Checks) {
         let help = if c.grade == "ok" { "" } else { help(&c.name) };
         vec![state(&c.grade), title(&c.name).to_owned(), c.found.clone(), c.hint.clone(), help.to_owned()]
     });
-    out!("{}", table(&["", "CHECK", "FOUND", "HINT", "HELP"], rows.collect()));
+    out!("{}", table(&["", "CHECK", "FOUND", "WHAT TO DO", "READ MORE"], rows));
 }
 
 /// The label of a check in the table. Its name in JSON output is fixed.
@@ -352,6 +296,10 @@ fn title(check: &str) -> &str {
         "one server drives" => "a leader is elected",
         "the servers hear each other" => "the servers reach each other",
         "automation acts" => "automation is on",
+        "edges hold the committed plan" => "edges have acknowledged the plan",
+        "no problem follows the traffic" => "no failure has followed moved traffic",
+        "no alarm stands" => "no alarm is active",
+        "the configuration directory is what runs" => "the configuration directory matches the active revision",
         other => other,
     }
 }

@@ -3,8 +3,8 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{age, out, state, table, when};
+use crate::ui::{age, out, print_each, show, state, table, when};
+use tidegate_api::render::plain_label;
 use tidegate_api::{BlockerLine, DatabaseLine, Databases};
 
 async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure> {
@@ -14,10 +14,8 @@ async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure>
         found.databases.retain(|database| database.name == only);
         if found.databases.is_empty() {
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(Failure::usage(
-                format!("database `{only}` is not managed by Tidegate"),
-                format!("managed databases: {known}"),
-            ));
+            let what = format!("database `{only}` is not managed by Tidegate");
+            return Err(Failure::usage(what, format!("managed databases: {known}")));
         }
     }
     Ok(found)
@@ -29,13 +27,11 @@ pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -
             out!("no managed databases: configure them with `xds-server --databases DIR`");
         }
         found.databases.iter().for_each(print);
-    })?;
-    Ok(0)
+    })
 }
 
 pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<u8, Failure> {
-    show(out, &find(client, Some(name)).await?, |found| found.databases.iter().for_each(print_why))?;
-    Ok(0)
+    show(out, &find(client, Some(name)).await?, |found| found.databases.iter().for_each(print_why))
 }
 
 fn print_why(database: &DatabaseLine) {
@@ -54,11 +50,11 @@ fn print_why(database: &DatabaseLine) {
     }
     if database.serves {
         out!("if the primary were lost now:");
-        let is_free = |name: &&String| {
+        let is_promotable = |name: &&String| {
             database.primary.as_ref() != Some(name)
                 && database.outlook.iter().all(|line| line.member.as_ref() != Some(name))
         };
-        for name in database.members.iter().map(|member| &member.name).filter(is_free) {
+        for name in database.members.iter().map(|member| &member.name).filter(is_promotable) {
             out!("  {name} could be promoted");
         }
         database.outlook.iter().for_each(print_blocker);
@@ -89,7 +85,7 @@ pub(crate) fn print(database: &DatabaseLine) {
             format!("{} ({})", member.name, member.number),
             member.region.clone(),
             state(&member.health),
-            member.runs.clone(),
+            plain_label(&member.runs).to_owned(),
             if member.leased { "held" } else { "none" }.to_owned(),
             member.position.clone().unwrap_or_else(|| "unknown".to_owned()),
             match member.lag_ms {
@@ -101,26 +97,18 @@ pub(crate) fn print(database: &DatabaseLine) {
             member.last_seen_ms.map_or_else(|| "never".to_owned(), age),
         ]
     });
-    let heads = ["MEMBER", "REGION", "VERDICT", "ROLE", "LEASE", "POSITION", "LAG", "COUNTED", "SEEN"];
-    out!("{}", table(&heads, rows.collect()));
-    for route in &database.routes {
-        out!("route {route}");
-    }
+    let heads = ["MEMBER", "REGION", "VERDICT", "ROLE", "LEASE", "POSITION", "LAG", "COUNTED", "LAST SEEN"];
+    out!("{}", table(&heads, rows));
+    print_each("route ", &database.routes);
     if !database.blockers.is_empty() {
-        let what = if database.phase == "blocked" {
-            "promotion is blocked"
-        } else {
-            "the primary is down, but failover cannot start"
-        };
-        out!("{what}:");
+        let is_blocked = database.phase == "blocked";
+        out!("{}:", if is_blocked { "promotion is blocked" } else { "the primary is down, but failover cannot start" });
     }
     database.blockers.iter().for_each(print_blocker);
     if !database.remedies.is_empty() {
         out!("minimum to unblock: {}", database.remedies.join("; "));
     }
-    for risk in &database.risks {
-        out!("at risk: {risk}");
-    }
+    print_each("at risk: ", &database.risks);
     if let Some(promotion) = &database.last_promotion {
         out!("last promotion: {}", promotion.message());
     }

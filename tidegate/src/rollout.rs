@@ -5,12 +5,12 @@ use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
-use crate::show;
-use crate::ui::{ignore_stdout_errors, out, state, table, when};
+use crate::ui::{ignore_stdout_errors, out, print_if_changed, show, state, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
+use tidegate_api::render::plain_label;
 use tidegate_api::{
     Code, Configuration, Document, Done, RolloutBegun, RolloutLine, RolloutRequest, Rollouts, WithdrawRequest,
 };
@@ -22,10 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CHANGES_SHOWN: usize = 3;
 
 /// Parses a configuration received from the server.
-fn read(of: &Configuration) -> Result<Loaded, Failure> {
-    let texts = of.documents.iter().map(|d| (d.name.clone(), d.text.clone())).collect();
+fn read(config: &Configuration) -> Result<Loaded, Failure> {
+    let texts = config.documents.iter().map(|d| (d.name.clone(), d.text.clone())).collect();
     load_documents(texts).map_err(|errors| {
-        let what = format!("this command cannot read the server's revision {}:\n{errors}", of.revision);
+        let what = format!("this command cannot read the server's revision {}:\n{errors}", config.revision);
         Failure::new(what, "run `tidegate version` to check that the server and this command have the same version")
     })
 }
@@ -50,11 +50,11 @@ struct Applied<'a> {
     rollout: Option<RolloutLine>,
 }
 
-pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, how: &RolloutArgs) -> Result<u8, Failure> {
+pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &RolloutArgs) -> Result<u8, Failure> {
     let new = load(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
-    send(client, out, (new, documents), how).await
+    send(client, out, (new, documents), options).await
 }
 
 /// Shows the changes, asks for confirmation, starts the rollout and waits for it.
@@ -62,7 +62,7 @@ async fn send(
     client: &Client,
     out: Output,
     (new, documents): (Loaded, Vec<Document>),
-    how: &RolloutArgs,
+    options: &RolloutArgs,
 ) -> Result<u8, Failure> {
     let (from, old) = live(client).await?;
     let diff = between(&old, &new)?;
@@ -71,28 +71,28 @@ async fn send(
     }
     let ended = |rollout: Option<RolloutLine>| {
         let applied = Applied { api_version: tidegate_api::VERSION, diff: &diff, rollout };
-        if out == Output::Json { show(out, &applied, |_| {}) } else { Ok(()) }
+        show(out, &applied, |_| {})
     };
     if diff.same {
-        return ended(None).map(|()| 0);
+        return ended(None);
     }
     let request = |dry_run| RolloutRequest {
         documents: documents.clone(),
         from: Some(from.clone()),
-        edge: how.edge.clone(),
-        at_once: how.at_once,
-        yes_remove: how.yes_remove,
-        accept_gap: how.accept_gap,
+        edge: options.edge.clone(),
+        at_once: options.at_once,
+        yes_remove: options.yes_remove,
+        accept_gap: options.accept_gap,
         dry_run,
-        reason: how.reason.clone(),
+        reason: options.reason.clone(),
     };
     // Do a dry run first, so that errors appear before the prompt.
     let preview: RolloutBegun = client.post("/v1/config/rollouts", &request(true)).await?;
     preview.messages.iter().for_each(|message| eprintln!("{message}"));
-    if how.dry_run {
-        return ended(None).map(|()| PENDING);
+    if options.dry_run {
+        return ended(None).and(Ok(PENDING));
     }
-    if !how.yes {
+    if !options.yes {
         confirm()?;
         // The server only compares revisions, which a policy-only change does not affect.
         if !between(&old, &live(client).await?.1)?.same {
@@ -143,15 +143,12 @@ async fn wait_for_rollout(client: &Client, id: u64) -> Result<RolloutLine, Failu
     loop {
         let progress = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
             Ok(line) if line.ended_ms.is_some() => return Ok(line),
-            Ok(RolloutLine { edge, stage, why, .. }) if why.is_empty() => format!("edge {edge}: {stage}"),
-            Ok(RolloutLine { edge, stage, why, .. }) => format!("edge {edge}: {stage} ({why})"),
+            Ok(line) if line.why.is_empty() => format!("edge {}: {}", line.edge, plain_label(&line.stage)),
+            Ok(line) => format!("edge {}: {} ({})", line.edge, plain_label(&line.stage), line.why),
             Err(failure) if failure.after == RetryAdvice::Retry => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
-        if progress != last_printed {
-            eprintln!("{progress}");
-            last_printed = progress;
-        }
+        print_if_changed(&mut last_printed, progress);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -163,14 +160,13 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
             let more = r.changes.len().saturating_sub(CHANGES_SHOWN);
             let mut what: Vec<String> = r.changes.iter().take(CHANGES_SHOWN).cloned().collect();
             what.extend((more > 0).then(|| format!("and {more} more")));
-            let stage = if r.active { "on".to_owned() } else { r.stage.clone() };
-            let outcome = if r.why.is_empty() { state(&stage) } else { format!("{} ({})", state(&stage), r.why) };
+            let stage = if r.active { "active" } else { &r.stage };
+            let outcome = if r.why.is_empty() { state(stage) } else { format!("{} ({})", state(stage), r.why) };
             let id = r.id.to_string();
             vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), what.join("\n"), outcome]
         });
-        out!("{}", table(&["ID", "SENT", "REVISION", "BY", "WHY", "CHANGED", "OUTCOME"], rows.collect()));
-    })?;
-    Ok(0)
+        out!("{}", table(&["ID", "SUBMITTED", "REVISION", "BY", "REASON", "CHANGES", "OUTCOME"], rows));
+    })
 }
 
 /// Rolls back the running canary or, if there is none, rolls out an earlier revision.
@@ -178,19 +174,19 @@ pub(crate) async fn rollback(
     client: &Client,
     out: Output,
     revision: Option<&str>,
-    how: &RolloutArgs,
+    options: &RolloutArgs,
 ) -> Result<u8, Failure> {
     let found: Rollouts = client.get("/v1/config/rollouts").await?;
     let canary = found.rollouts.iter().find(|r| r.ended_ms.is_none());
-    if let (Some(canary), None, false) = (canary, revision, how.dry_run) {
-        let request = WithdrawRequest { id: Some(canary.id), reason: how.reason.clone() };
+    if let (Some(canary), None, false) = (canary, revision, options.dry_run) {
+        let request = WithdrawRequest { id: Some(canary.id), reason: options.reason.clone() };
         let done: Done = client.post("/v1/config/withdraw", &request).await?;
-        return show(out, &done, crate::actions::print_done).map(|()| 0);
+        return show(out, &done, crate::actions::print_done);
     }
     let wanted = earlier(&found.rollouts, revision)?;
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
-    send(client, out, (loaded, old.documents), how).await
+    send(client, out, (loaded, old.documents), options).await
 }
 
 /// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had

@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::out;
+use crate::ui::{out, show};
 use serde::Serialize;
 
 /// Path prefix used in an alert's `runbook` annotation.
@@ -88,13 +87,10 @@ pub(crate) fn named(path: &str) -> Option<&str> {
 pub(crate) fn print(out: Output, name: &str) -> Result<u8, Failure> {
     let Some((name, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         let known: Vec<&str> = PAGES.iter().map(|(name, _)| *name).collect();
-        return Err(Failure::usage(
-            format!("there is no runbook {name}"),
-            format!("available runbooks: {}", known.join(", ")),
-        ));
+        let next = format!("available runbooks: {}", known.join(", "));
+        return Err(Failure::usage(format!("there is no runbook {name}"), next));
     };
-    show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| out!("{}", r.page))?;
-    Ok(0)
+    show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| out!("{}", r.page))
 }
 
 #[cfg(test)]
@@ -106,8 +102,8 @@ mod tests {
     fn every_runbook_is_built_in() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(FOLDER);
         let files = std::fs::read_dir(folder).unwrap().map(|f| f.unwrap().file_name().into_string().unwrap());
-        let there: BTreeSet<String> = files.map(|f| f.trim_end_matches(".md").to_owned()).collect();
-        assert_eq!(there, PAGES.iter().map(|(name, _)| (*name).to_owned()).collect());
+        let on_disk: BTreeSet<String> = files.map(|f| f.trim_end_matches(".md").to_owned()).collect();
+        assert_eq!(on_disk, PAGES.iter().map(|(name, _)| (*name).to_owned()).collect());
         assert_eq!(named("docs/runbooks/provider-down.md"), Some("provider-down"));
         assert_eq!(named("service"), None);
     }

@@ -3,8 +3,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{out, state, when};
+use crate::ui::{out, show, state, when};
 use serde::Serialize;
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, BufWriter, Write};
@@ -79,25 +78,15 @@ fn read(file: &Path) -> Result<Contents, BackupError> {
         }
     }
     let (made_at_ms, version) = (reader.head().at.0, reader.head().version.clone());
-    Ok(Contents {
-        api_version: tidegate_api::VERSION,
-        file: file.display().to_string(),
-        made_at_ms,
-        version,
-        keys,
-        blobs,
-        bytes,
-    })
+    let (api_version, file) = (tidegate_api::VERSION, file.display().to_string());
+    Ok(Contents { api_version, file, made_at_ms, version, keys, blobs, bytes })
 }
 
 fn print_contents(out: Output, contents: &Contents) -> Result<u8, Failure> {
     show(out, contents, |c| {
         let Contents { api_version: _, file, made_at_ms, version, keys, blobs, bytes } = c;
         let at = when(*made_at_ms);
-        out!(
-            "{} {file} is complete: created {at} by version {version}, {keys} keys, {blobs} blobs, {bytes} bytes",
-            state("ok")
-        );
-    })?;
-    Ok(0)
+        let size = format!("{keys} keys, {blobs} blobs, {bytes} bytes");
+        out!("{} {file} is complete: created {at} by version {version}, {size}", state("ok"));
+    })
 }

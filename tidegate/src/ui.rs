@@ -1,10 +1,16 @@
 //! Output helpers. Data goes to stdout and messages to stderr. Colour is used only on a terminal, is never the only
 //! signal, and respects NO_COLOR.
 
+use crate::args::Output;
+use crate::failure::Failure;
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
+use serde::Serialize;
 use std::fmt;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use tidegate_api::RegionShare;
+use tidegate_api::render::plain_label;
+use time::OffsetDateTime;
 
 /// Prints to stdout as `println!` does, but ends quietly when the reader has gone (`tidegate … | head`).
 macro_rules! out {
@@ -17,7 +23,7 @@ macro_rules! out_raw {
 pub(crate) use {out, out_raw};
 
 /// 0 while stdout works; otherwise the resulting exit code plus one.
-static LOST: AtomicU8 = AtomicU8::new(0);
+static STDOUT_FAILURE: AtomicU8 = AtomicU8::new(0);
 /// Whether the command continues after stdout fails.
 static IGNORE_STDOUT_ERRORS: AtomicBool = AtomicBool::new(false);
 
@@ -28,13 +34,13 @@ pub(crate) fn ignore_stdout_errors() {
 
 /// The exit code caused by a stdout failure, or 0.
 pub(crate) fn stdout_exit_code() -> u8 {
-    LOST.load(Ordering::Relaxed).saturating_sub(1)
+    STDOUT_FAILURE.load(Ordering::Relaxed).saturating_sub(1)
 }
 
 /// Writes to stdout. A closed pipe (`tidegate … | head`) is not an error. Other failures, such as a full disk, are,
 /// because truncated output could be mistaken for complete output.
 pub(crate) fn put(args: fmt::Arguments<'_>) {
-    if LOST.load(Ordering::Relaxed) != 0 {
+    if STDOUT_FAILURE.load(Ordering::Relaxed) != 0 {
         return;
     }
     let mut stdout = std::io::stdout().lock();
@@ -46,22 +52,59 @@ pub(crate) fn put(args: fmt::Arguments<'_>) {
     if !IGNORE_STDOUT_ERRORS.load(Ordering::Relaxed) {
         std::process::exit(i32::from(code));
     }
-    LOST.store(code + 1, Ordering::Relaxed);
+    STDOUT_FAILURE.store(code + 1, Ordering::Relaxed);
 }
 
-/// Whether stdout is a terminal.
-pub(crate) fn terminal() -> bool {
+/// Prints `value` as JSON, or calls `print` for human-readable output. Returns the exit code 0.
+pub(crate) fn show<T: Serialize>(out: Output, value: &T, print: impl FnOnce(&T)) -> Result<u8, Failure> {
+    if out == Output::Json {
+        return print_json(value);
+    }
+    print(value);
+    Ok(0)
+}
+
+/// Prints `value` as indented JSON. Returns the exit code 0.
+pub(crate) fn print_json(value: &impl Serialize) -> Result<u8, Failure> {
+    let text = serde_json::to_string_pretty(value).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
+    out!("{text}");
+    Ok(0)
+}
+
+/// Prints each item on its own line, after `prefix`.
+pub(crate) fn print_each(prefix: &str, items: impl IntoIterator<Item = impl fmt::Display>) {
+    items.into_iter().for_each(|item| out!("{prefix}{item}"));
+}
+
+/// Prints each item on its own line, after a state such as `warning`.
+pub(crate) fn print_marked(mark: &str, items: impl IntoIterator<Item = impl fmt::Display>) {
+    print_each(&format!("{} ", state(mark)), items);
+}
+
+/// Prints `line` to stderr unless it repeats the `last` one.
+pub(crate) fn print_if_changed(last: &mut String, line: String) {
+    if *last != line {
+        eprintln!("{line}");
+        *last = line;
+    }
+}
+
+pub(crate) fn stdout_is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
 /// Whether stdout may carry colour.
 fn colours() -> bool {
-    terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
+    stdout_is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
 
 const RESET: &str = "\x1b[0m";
-const PAINTS: [(&str, Color); 3] =
-    [("\x1b[32m", Color::DarkGreen), ("\x1b[33m", Color::DarkYellow), ("\x1b[31m", Color::DarkRed)];
+/// A colour as an escape sequence, and as a table cell's colour.
+type Paint = (&'static str, Color);
+const GREEN: Paint = ("\x1b[32m", Color::DarkGreen);
+const YELLOW: Paint = ("\x1b[33m", Color::DarkYellow);
+const RED: Paint = ("\x1b[31m", Color::DarkRed);
+const PAINTS: [Paint; 3] = [GREEN, YELLOW, RED];
 
 /// Formats a state with its icon, in colour if allowed.
 pub(crate) fn state(word: &str) -> String {
@@ -69,26 +112,21 @@ pub(crate) fn state(word: &str) -> String {
 }
 
 fn painted(word: &str, colours: bool) -> String {
-    let (icon, colour) = match word {
-        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" | "steady" => ("+", Some(0)),
-        "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" | "not sent" | "unheard" => {
-            ("!", Some(1))
-        }
-        "down" | "failed" | "nacked" | "outage" | "alarm" | "off" | "excluded" | "silent" | "rolled back" => {
-            ("x", Some(2))
-        }
-        "stalled" | "blocked" | "unreachable" | "api unreachable" | "agent unreachable" => ("x", Some(2)),
-        "WIDENS" => ("!", Some(2)),
-        _ => ("-", None),
+    let (icon, (escape, _)) = match word {
+        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" | "active" | "steady" => ("+", GREEN),
+        "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" => ("!", YELLOW),
+        "not sent" | "unheard" => ("!", YELLOW),
+        "down" | "failed" | "nacked" | "outage" | "alarm" | "off" | "excluded" | "silent" => ("x", RED),
+        "rolled back" | "stalled" | "blocked" | "unreachable" | "api unreachable" | "agent unreachable" => ("x", RED),
+        "WIDENS" => ("!", RED),
+        _ => return format!("- {}", plain_label(word)),
     };
-    match colour {
-        Some(n) if colours => format!("{}{icon} {word}{RESET}", PAINTS[n].0),
-        _ => format!("{icon} {word}"),
-    }
+    let word = plain_label(word);
+    if colours { format!("{escape}{icon} {word}{RESET}") } else { format!("{icon} {word}") }
 }
 
 /// A borderless table that fits the terminal.
-pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> Table {
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_header(header.to_vec());
     for row in rows {
@@ -108,6 +146,21 @@ pub(crate) fn percent(bps: u16) -> String {
     if bps.is_multiple_of(100) { format!("{} %", bps / 100) } else { format!("{}.{:02} %", bps / 100, bps % 100) }
 }
 
+/// Formats weights as `aws/us-east-1 60 % · gcp/europe-west4 40 %`.
+pub(crate) fn shares(weights: &[RegionShare]) -> String {
+    weights.iter().map(|w| format!("{} {}", w.region, percent(w.share_bps))).collect::<Vec<_>>().join(" · ")
+}
+
+/// The first 12 digits of a hash.
+pub(crate) fn short(hash: &str) -> &str {
+    hash.get(..12).unwrap_or(hash)
+}
+
+/// The current time in Unix milliseconds.
+pub(crate) fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
+
 /// Formats milliseconds as a short duration.
 pub(crate) fn age(ms: u64) -> String {
     match ms {
@@ -118,19 +171,12 @@ pub(crate) fn age(ms: u64) -> String {
     }
 }
 
-/// Formats Unix milliseconds as a UTC date and time, using Howard Hinnant's civil-from-days algorithm.
+/// Formats Unix milliseconds as a UTC date and time.
 pub(crate) fn when(ms: i64) -> String {
-    let (days, of_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1_460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let (day, month) = (doy - (153 * mp + 2) / 5 + 1, if mp < 10 { mp + 3 } else { mp - 9 });
-    let year = yoe + era * 400 + i64::from(month <= 2);
-    let s = of_day / 1000;
-    format!("{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}.{:03}Z", s / 3600, s / 60 % 60, s % 60, of_day % 1000)
+    let Ok(at) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000) else {
+        return "a date out of range".to_owned();
+    };
+    format!("{} {:02}:{:02}:{:02}.{:03}Z", at.date(), at.hour(), at.minute(), at.second(), at.millisecond())
 }
 
 #[cfg(test)]
@@ -138,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_civil() {
+    fn times_are_formatted_in_utc() {
         assert_eq!(when(0), "1970-01-01 00:00:00.000Z");
         assert_eq!(when(951_782_400_123), "2000-02-29 00:00:00.123Z");
         assert_eq!(when(-1), "1969-12-31 23:59:59.999Z");
@@ -146,9 +192,7 @@ mod tests {
     #[test]
     fn colour_takes_no_width() {
         let shown = |colours: bool| {
-            let row = |name: &str, word: &str| {
-                vec![name.to_owned(), format!("{} @7", painted(word, colours)), "x".to_owned()]
-            };
+            let row = |name: &str, word| vec![name.into(), format!("{} @7", painted(word, colours)), "x".into()];
             let rows =
                 vec![row("edge-de-1", "synced"), row("e", "not sent"), row("edge", "nacked"), row("edges", "else")];
             let mut table = table(&["NODE", "CDS", "LAST"], rows);
@@ -163,19 +207,15 @@ mod tests {
             "no colour: {coloured:?}"
         );
         // Every colour sequence starts with ESC [ and ends with m.
-        let mut plain = String::new();
-        let mut rest = coloured.as_str();
-        while let Some(at) = rest.find("\x1b[") {
-            plain.push_str(&rest[..at]);
-            rest = &rest[at + rest[at..].find('m').expect("an end") + 1..];
-        }
-        plain.push_str(rest);
+        let mut pieces = coloured.split("\x1b[");
+        let start = pieces.next().unwrap().to_owned();
+        let plain = pieces.fold(start, |text, piece| text + piece.split_once('m').expect("the sequence ends").1);
         assert_eq!(plain, shown(false));
         let columns: Vec<_> = plain.lines().map(|l| l.rfind(['L', 'x']).expect("a last column")).collect();
         assert!(columns.windows(2).all(|w| w[0] == w[1]), "{plain}");
     }
     #[test]
-    fn shares_and_ages() {
+    fn percentages_and_durations_are_formatted() {
         assert_eq!(percent(3400), "34 %");
         assert_eq!(percent(3333), "33.33 %");
         assert_eq!(age(1500), "1.5 s");

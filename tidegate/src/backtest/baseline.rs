@@ -18,9 +18,9 @@ pub enum Baseline {
     Greedy20Dwell,
     /// Moves if four hours at current prices pay for the move.
     FourHour,
-    /// Moves when another layout would have saved the cost of the move, within the flap budget.
+    /// Moves when another layout would have saved the cost of the move. Flaps no more often than the optimum.
     RentOrBuy,
-    /// Borodin, Linial and Saks, JACM 39 (1992); within the flap budget.
+    /// The work function algorithm of Borodin, Linial and Saks, JACM 39 (1992). Flaps no more often than the optimum.
     WorkFunction,
 }
 
@@ -68,7 +68,7 @@ impl Baseline {
 #[derive(Debug)]
 pub struct MoveTracker<'a> {
     game: &'a Game,
-    /// `None` if there is no flap budget.
+    /// The optimum so far, whose number of flaps is the player's flap budget. `None` if there is no budget.
     optimum: Option<Hindsight<'a>>,
     constrained: bool,
     hops: Vec<Hop>,
@@ -106,9 +106,10 @@ impl<'a> MoveTracker<'a> {
     #[must_use]
     pub fn can_move(&self, to: usize) -> bool {
         let (hop, flap) = self.hop(to);
-        let rested = self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.dwell_time);
-        let spent = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
-        !self.constrained || (rested && !spent && !self.game.is_frozen(hop.tick))
+        let dwell_over =
+            self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.dwell_time);
+        let out_of_flaps = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
+        !self.constrained || (dwell_over && !out_of_flaps && !self.game.is_frozen(hop.tick))
     }
     /// Moves, whether allowed or not.
     pub fn move_to(&mut self, to: usize) {

@@ -2,15 +2,11 @@
 
 use crate::args::Output;
 use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
-use crate::failure::{Failure, PENDING};
-use crate::show;
-use crate::ui::{out, out_raw, state};
+use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
+use crate::ui::{out, out_raw, show, state};
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
-
-const DENIED: u8 = 4;
-const UNSAFE: u8 = 6;
 
 #[derive(Debug, Args)]
 struct ReplayArgs {
@@ -62,10 +58,7 @@ impl From<BacktestError> for Failure {
     fn from(error: BacktestError) -> Self {
         match &error {
             BacktestError::Input { hint, .. } => Self::usage(error.to_string(), hint),
-            BacktestError::Policy(_) => {
-                Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`")
-                    .with_code(DENIED)
-            }
+            BacktestError::Policy(_) => Self::invalid_policy(error),
         }
     }
 }

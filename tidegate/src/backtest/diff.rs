@@ -89,6 +89,7 @@ impl PolicyDiff {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum PolicyOutcome {
     Denied,
+    /// The policy allows it, but the configuration forbids it.
     Overruled,
     Allowed,
 }
@@ -97,7 +98,7 @@ type PolicyOutcomes = BTreeMap<(String, Jurisdiction, &'static str), PolicyOutco
 /// Results of one policy in one case, keyed by name because the two policies may have different fleets.
 struct Side {
     origin: Origin,
-    unplaced: Vec<String>,
+    country_notes: Vec<String>,
     outcomes: PolicyOutcomes,
     /// Destination and reason, by class and time.
     steps: BTreeMap<(String, u64), (String, String)>,
@@ -116,10 +117,8 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
     for ((title, old_cases), (_, new_cases)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
-        let pairs = old_cases
-            .par_iter()
-            .zip(new_cases)
-            .map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
+        let pairs = old_cases.par_iter().zip(new_cases);
+        let pairs = pairs.map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
         for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
             let Origin { trace, source, prices, .. } = &sides[0].origin;
             diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));
@@ -127,10 +126,8 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
                 let [was, is] =
                     sides.each_ref().map(|side| side.outcomes.get(key).copied().unwrap_or(PolicyOutcome::Denied));
                 if was != is {
-                    changed
-                        .entry((is > was, was.max(is) != PolicyOutcome::Allowed, key.0.clone(), key.1))
-                        .or_default()
-                        .insert(key.2);
+                    let overruled = was.max(is) != PolicyOutcome::Allowed;
+                    changed.entry((is > was, overruled, key.0.clone(), key.1)).or_default().insert(key.2);
                 }
             }
             compare(&sides, &mut diff);
@@ -194,7 +191,7 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
     let score = MoveUnit::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
     Ok(Side {
         origin: case.origin.clone(),
-        unplaced: fleets::unknown_country_notes(fleet).collect(),
+        country_notes: fleets::unknown_country_notes(fleet).collect(),
         outcomes: policy_outcomes(fleet, policy, countries)?,
         steps,
         score,
@@ -211,20 +208,13 @@ fn policy_outcomes(
     let mut wider = fleet.clone();
     let serving = || fleet.regions.iter().filter(|r| !r.vantage_only);
     let absent = countries.iter().filter(|country| serving().all(|r| r.jurisdiction != **country));
-    wider
-        .regions
-        .extend(absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() })));
+    let added = absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() }));
+    wider.regions.extend(added);
     // Recompile, because cached decisions are not logged again.
     let answers = Policy::of(&policy.name, policy.texts.clone())?.evaluate(&wider)?.decisions;
     let allowed = answers.into_iter().filter(|d| d.answer.allow || d.widening_refused);
-    Ok(allowed
-        .map(|d| {
-            (
-                (d.class, d.country, d.kind.as_str()),
-                if d.answer.allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled },
-            )
-        })
-        .collect())
+    let outcome = |allow| if allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled };
+    Ok(allowed.map(|d| ((d.class, d.country, d.kind.as_str()), outcome(d.answer.allow))).collect())
 }
 
 fn compare(sides: &[Side; 2], diff: &mut PolicyDiff) {
@@ -238,23 +228,14 @@ fn compare(sides: &[Side; 2], diff: &mut PolicyDiff) {
         };
         let [old, new] = sides.each_ref().map(|side| placement(side).unwrap_or_else(|| "nowhere".to_owned()));
         if old != new {
-            let whys = sides
-                .iter()
-                .zip(["old", "new"])
-                .filter_map(|(side, who)| Some(format!("{who}: {}", side.steps.get(&now)?.1)));
-            let why = whys.collect::<Vec<_>>().join(" · ");
-            diff.differences.push(Difference {
-                origin: sides[0].origin.clone(),
-                after_ms,
-                class: now.0,
-                old,
-                new,
-                why,
-            });
+            let reason = |(side, label): (&Side, &str)| Some(format!("{label}: {}", side.steps.get(&now)?.1));
+            let why = sides.iter().zip(["old", "new"]).filter_map(reason).collect::<Vec<_>>().join(" · ");
+            let origin = sides[0].origin.clone();
+            diff.differences.push(Difference { origin, after_ms, class: now.0, old, new, why });
         }
     }
     for (at, side) in sides.iter().enumerate() {
-        diff.notes.extend(side.unplaced.iter().cloned());
+        diff.notes.extend(side.country_notes.iter().cloned());
         diff.cost[at] += dollars(side.score.cost);
         diff.carbon_kg[at] += side.score.carbon_kg;
         diff.slo_minutes[at] += side.score.slo_minutes;

@@ -2,6 +2,7 @@
 
 use crate::backtest::plots;
 use crate::backtest::study::{PRODUCT, Report, Study};
+use crate::backtest::summary::Row;
 use crate::backtest::tables::Table;
 
 /// Longer tables are folded.
@@ -16,7 +17,7 @@ impl Report {
         format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><title>Tidegate backtest</title>\
-             <style>{}</style></head><body><h1>Tidegate backtest</h1><p>The controller that ships, under {}, beside simpler \
+             <style>{}</style></head><body><h1>Tidegate backtest</h1><p>Tidegate under {}, compared with simpler \
              rules and an optimum that knows the future.</p>\n{body}</body></html>\n",
             include_str!("page.css"),
             escaped(&self.policy)
@@ -35,13 +36,8 @@ fn table(table: &Table) -> String {
     };
     let row = |row: &Vec<String>| {
         let bad = row.iter().any(|text| text == "DISQUALIFIED" || text == "NOT SERVED" || text.starts_with("MISSED"));
-        let class = if bad {
-            "bad"
-        } else if row[0] == PRODUCT {
-            "own"
-        } else {
-            ""
-        };
+        let highlight = if row[0] == PRODUCT { "own" } else { "" };
+        let class = if bad { "bad" } else { highlight };
         format!("<tr class=\"{class}\">{}</tr>\n", cells("td", row))
     };
     let (open, rows) =
@@ -63,16 +59,15 @@ fn study(study: &Study) -> String {
     let (Some((own, colour)), Some(timeline_data)) = (coloured.first(), &study.timeline) else { return head };
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
+    let excess_flaps = match (own.flaps_above_optimum, own.flaps_above_with_shares) {
+        (single, 0) => (single.to_string(), "more flaps than the optimum"),
+        (single, split) => (format!("{single} + {split}"), "more flaps than the optimum: single-site + split"),
+    };
     let figures = [
         (above(own.ratio.mean), "above the optimum, mean"),
         (above(own.ratio.worst), "in the worst case"),
         (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves per class per day"),
-        match own.flaps_above_with_shares {
-            0 => (own.flaps_above_optimum.to_string(), "more flaps than the optimum"),
-            more => {
-                (format!("{} + {more}", own.flaps_above_optimum), "more flaps than the optimum: single-site + split")
-            }
-        },
+        excess_flaps,
         (own.total.violations().to_string(), "violations"),
     ];
     let figures = figures.map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>")).concat();
@@ -82,23 +77,17 @@ fn study(study: &Study) -> String {
     let legend = legend.collect::<Vec<_>>().concat();
     let caption = format!("{}. Blue: Tidegate. Dark: the optimum. Shaded: no spot capacity.", timeline_data.caption);
     let timeline = figure("Where the load ran", &caption, &plots::timeline(timeline_data, *colour));
-    let ringed = "Circled: on the Pareto front of dollars, carbon and SLO minutes.";
+    let circled = "Circled: on the Pareto front of dollars, carbon and SLO minutes.";
+    let front = |title, axis, value: fn(&Row) -> f64| figure(title, circled, &plots::front(rows, axis, value));
+    let marks = "Dot: the mean, with its 95 % confidence interval. Cross: the worst case. Hollow: disqualified.";
     let plots = [
-        figure(
-            "Distance from the optimum",
-            "Dot: the mean, with its 95 % confidence interval. Cross: the worst case. Hollow: disqualified.",
-            &plots::ranking(rows),
-        ),
+        figure("Distance from the optimum", marks, &plots::ranking(rows)),
         figure("By migration cost", "The mean for each migration cost.", &plots::by_migration(rows)),
-        figure("Cost and carbon", ringed, &plots::front(rows, "kg CO2e", |row| row.total.carbon_kg)),
+        front("Cost and carbon", "kg CO2e", |row| row.total.carbon_kg),
         if coloured.iter().any(|(row, _)| row.total.slo_minutes > 0.0) {
-            figure("Cost and slow responses", ringed, &plots::front(rows, "SLO minutes", |row| row.total.slo_minutes))
+            front("Cost and slow responses", "SLO minutes", |row| row.total.slo_minutes)
         } else {
-            figure(
-                "Cost and number of moves",
-                ringed,
-                &plots::front(rows, "economic moves", |row| f64::from(row.total.economic_moves)),
-            )
+            front("Cost and number of moves", "economic moves", |row| f64::from(row.total.economic_moves))
         },
     ];
     format!(

@@ -22,9 +22,9 @@ pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> Cost
     let (mut sum, moved) = (CostTerms::default(), gains(from, to).map(|w| u64::from(w.share.get())).sum());
     for (lost, won) in gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won))) {
         let terms = subject.costing.moving(lost.region, won.region);
-        CostTerm::ALL
-            .into_iter()
-            .for_each(|t| sum[t] += terms[t].share(lost.share).mul_div(u64::from(won.share.get()), moved));
+        for term in CostTerm::ALL {
+            sum[term] += terms[term].share(lost.share).mul_div(u64::from(won.share.get()), moved);
+        }
     }
     sum
 }
@@ -52,14 +52,12 @@ pub(crate) fn game(subject: &MoveUnit, rates: &[Changes<Rate>], mask: &PolicyMas
         }
     }
 
+    let moves_from = |from: &Vec<Weight>| layouts.iter().map(|to| moving(subject, from, to).total().0).collect();
     Game {
         tick: case.time(1),
         home: layouts.partition_point(|layout| layout.as_slice() < home),
         open: layouts.iter().map(|layout| permitted.contains(layout)).collect(),
-        moves: layouts
-            .iter()
-            .map(|from| layouts.iter().map(|to| moving(subject, from, to).total().0).collect())
-            .collect(),
+        moves: layouts.iter().map(moves_from).collect(),
         dwell_time: fleet.rules.min_dwell,
         frozen: fleet.rules.freeze.iter().map(|f| f.from - case.start..f.until - case.start).collect(),
         costs,

@@ -17,7 +17,7 @@ pub(crate) fn index<T>(changes: &Changes<T>, tick: usize) -> usize {
     changes.partition_point(|change| change.0 <= tick) - 1
 }
 
-fn note<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
+fn push_if_changed<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
     if changes.last().is_none_or(|last| last.1 != value) {
         changes.push((tick, value));
     }
@@ -71,19 +71,16 @@ impl Market {
             for (at, changes) in market.prices.iter_mut().enumerate() {
                 let price = economics.pool(at.into()).map(|pool| InstancePrice::of(economics, pool, &quotes[at]));
                 market.stale += usize::from(price.is_some_and(|p| p.until <= now));
-                // As in the planner: single instances are evicted daily, so the pool counts as on-demand only while
-                // most have a notice.
+                // As in the planner: single instances are evicted daily, so the pool is billed at the on-demand price
+                // only while most of its instances have an eviction notice.
                 let noticed = evicting.range((at, 0)..(at + 1, 0)).count();
                 let gone = noticed > 0 && 2 * noticed > fleet.endpoints.iter().filter(|e| e.region.at() == at).count();
-                note(
-                    changes,
-                    tick,
-                    price.map(|p| InstancePrice { available: p.available && !gone, until: Wall(0), ..p }),
-                );
+                let price = price.map(|p| InstancePrice { available: p.available && !gone, until: Wall(0), ..p });
+                push_if_changed(changes, tick, price);
             }
             for (split, (load, until)) in &demands {
                 let changes = market.demand.entry(*split).or_insert_with(|| vec![(0, MilliRps(0))]);
-                note(changes, tick, if *until > now { *load } else { MilliRps(0) });
+                push_if_changed(changes, tick, if *until > now { *load } else { MilliRps(0) });
             }
         }
         market
@@ -156,13 +153,13 @@ impl<'a> MoveUnit<'a> {
 
     /// Round-trip time as probers report it, averaged over the unit's requests.
     pub(crate) fn rtt(&self, region: RegionIx) -> Option<Millis> {
-        let of = |group: &GroupIx| {
+        let weighted_rtt = |group: &GroupIx| {
             let near = tidegate_planner::health::probers_near(&self.case.fleet, *group);
             let mut rtts: Vec<Millis> = near.iter().map(|v| self.case.rtts[v.at()][region.at()]).collect();
             rtts.sort();
             Some(class_of(*rtts.get(rtts.len() / 2)?).midpoint()?.0 * self.loads[group.at()])
         };
-        Some(Millis(self.groups.iter().map(of).sum::<Option<u64>>()? / self.costing.demand.0))
+        Some(Millis(self.groups.iter().map(weighted_rtt).sum::<Option<u64>>()? / self.costing.demand.0))
     }
 
     /// By region.
@@ -170,7 +167,7 @@ impl<'a> MoveUnit<'a> {
         let (span, workload) = (self.case.time(1), self.costing.workload);
         let hours = span.0 as f64 / Millis::HOUR.0 as f64;
         let read = market.demand.iter().filter(|(split, _)| split.0 == self.class()).flat_map(|(_, changes)| changes);
-        let of = |(region, prices): (usize, &Changes<Option<InstancePrice>>)| {
+        let region_rates = |(region, prices): (usize, &Changes<Option<InstancePrice>>)| {
             let ticks: BTreeSet<usize> = prices.iter().map(|p| p.0).chain(read.clone().map(|d| d.0)).collect();
             let rtt = self.rtt(region.into());
             let rate = |tick: usize| {
@@ -181,24 +178,18 @@ impl<'a> MoveUnit<'a> {
                     (CostModel { demand, class_demand, ..self.costing }, prices[index(prices, tick)].1.as_ref());
                 let hourly = costing.hourly(region.into(), price, rtt);
                 let kilograms = price.map_or(0, |p| costing.carbon(p)) as f64 / 1e6 * hours;
-                (
-                    tick,
-                    Rate {
-                        cost: hourly.total().over(span),
-                        terms: CostTerm::ALL.map(|t| dollars(hourly[t]) * hours),
-                        kilograms,
-                    },
-                )
+                let terms = CostTerm::ALL.map(|t| dollars(hourly[t]) * hours);
+                (tick, Rate { cost: hourly.total().over(span), terms, kilograms })
             };
             ticks.into_iter().map(rate).collect()
         };
-        market.prices.iter().enumerate().map(of).collect()
+        market.prices.iter().enumerate().map(region_rates).collect()
     }
 
     /// Merges the paths of the unit's splits into one.
     pub(crate) fn path(&self, replay: &Replay) -> Vec<Step> {
-        let of = |g: &GroupIx| Some((replay.paths.get(&(self.class(), *g))?, self.loads[g.at()]));
-        let paths: Vec<(&Vec<Step>, u64)> = self.groups.iter().filter_map(of).collect();
+        let path_and_load = |g: &GroupIx| Some((replay.paths.get(&(self.class(), *g))?, self.loads[g.at()]));
+        let paths: Vec<(&Vec<Step>, u64)> = self.groups.iter().filter_map(path_and_load).collect();
         if paths.len() < 2 {
             return paths.first().map(|only| only.0.clone()).unwrap_or_default();
         }
@@ -209,19 +200,17 @@ impl<'a> MoveUnit<'a> {
                 step.weights.iter().for_each(|w| amounts[w.region.at()] += load * u64::from(w.share.get()));
                 shed += load * u64::from(step.shed.get());
             }
-            let shares = apportion(&amounts)
-                .into_iter()
-                .enumerate()
-                .filter(|(at, share)| amounts[*at] > 0 && *share > Bps::ZERO);
+            let shares = apportion(&amounts).into_iter().enumerate();
+            let shares = shares.filter(|(at, share)| amounts[*at] > 0 && *share > Bps::ZERO);
             let weights = shares.map(|(at, share)| Weight { region: at.into(), share }).collect();
             Step { weights, shed: Bps::clamped(shed / self.costing.demand.0), ..step.clone() }
         };
         let mut steps: Vec<_> =
-            paths.iter().enumerate().flat_map(|(of, (path, _))| path[1..].iter().map(move |s| (of, s))).collect();
+            paths.iter().enumerate().flat_map(|(split, (path, _))| path[1..].iter().map(move |s| (split, s))).collect();
         steps.sort_by_key(|(_, step)| step.at);
         let mut path = vec![together(&current, current[0])];
         for at_once in steps.chunk_by(|a, b| a.1.at == b.1.at) {
-            at_once.iter().for_each(|(of, step)| current[*of] = step);
+            at_once.iter().for_each(|(split, step)| current[*split] = step);
             path.push(together(&current, at_once[0].1));
         }
         path

@@ -2,6 +2,10 @@
 //! baseline policies and the hindsight optimum (`docs/how-to/backtest.md`).
 //!
 //! The controller's cost state is not trusted: costs and moves are computed here from the plans it published.
+//!
+//! A *player* is anything that is scored: the controller (the *product*), a baseline, or an *oracle* that knows the
+//! future. A *case* is one fleet over one period, and a *cell* is one class in one case. A *game* is the choice of
+//! layouts and their costs that a cell offers to baselines and oracles.
 
 pub mod baseline;
 pub mod case;

@@ -14,12 +14,12 @@ pub(crate) const UNREACHABLE_COST: i128 = 1 << 120;
 /// Moves: in which tick, to which layout.
 pub type Route = Vec<(usize, usize)>;
 
-/// A task system. Costs are in pico-dollars.
+/// A metrical task system: the layouts to choose from, and what it costs to run in them and to move between them.
+/// Costs are in pico-dollars.
 #[derive(Debug, Clone)]
 pub struct Game {
     /// Tick length; must be positive.
     pub tick: Millis,
-    /// The states.
     pub layouts: Vec<Vec<Weight>>,
     /// The layout in which every player starts.
     pub home: usize,
@@ -72,10 +72,8 @@ impl Game {
     }
     /// Whether every move costs the same.
     pub(crate) fn is_uniform(&self) -> bool {
-        self.moves
-            .iter()
-            .enumerate()
-            .all(|(a, row)| row.iter().enumerate().all(|(b, cost)| a == b || *cost == self.moves[0][1]))
+        let mut rows = self.moves.iter().enumerate();
+        rows.all(|(a, row)| row.iter().enumerate().all(|(b, cost)| a == b || *cost == self.moves[0][1]))
     }
     /// Whether a move returns to a region that one of the moves in `before` (newest first) left within four hours.
     pub(crate) fn is_flap(&self, new: Hop, before: impl Iterator<Item = Hop>) -> bool {
@@ -142,8 +140,8 @@ struct Link {
     flaps: u32,
 }
 
-/// The cheapest way to be in each layout so far and free to leave. It uses only the past, so baselines may query it
-/// too.
+/// For each layout, the cheapest path so far that ends there and whose dwell time is over. It uses only the past, so
+/// baselines may query it too.
 #[derive(Debug)]
 pub(crate) struct Hindsight<'a> {
     game: &'a Game,
@@ -206,11 +204,8 @@ impl<'a> Hindsight<'a> {
             if cost + self.sums[hop.to] < self.best[hop.to] {
                 let flap = self.oracle == Oracle::Optimum && game.is_flap(hop, self.hops(before));
                 (self.best[hop.to], self.last[hop.to]) = (cost + self.sums[hop.to], Some(self.links.len()));
-                self.links.push(Link {
-                    hop,
-                    before,
-                    flaps: before.map_or(0, |at| self.links[at].flaps) + u32::from(flap),
-                });
+                let flaps = before.map_or(0, |at| self.links[at].flaps) + u32::from(flap);
+                self.links.push(Link { hop, before, flaps });
             }
         }
     }

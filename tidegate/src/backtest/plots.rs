@@ -23,11 +23,8 @@ const HALF: (u32, u32) = (560, 330);
 /// The rows to draw, each with its colour. Excludes oracles and rows without a ratio.
 pub(crate) fn coloured(rows: &[Row]) -> Vec<(&Row, RGBColor)> {
     let colours = COLOURS.into_iter().cycle().map(u32::to_be_bytes).map(|[_, r, g, b]| RGBColor(r, g, b));
-    rows[..rows.len().saturating_sub(Oracle::ALL.len())]
-        .iter()
-        .zip(colours)
-        .filter(|(row, _)| row.total.unserved == 0)
-        .collect()
+    let contestants = &rows[..rows.len().saturating_sub(Oracle::ALL.len())];
+    contestants.iter().zip(colours).filter(|(row, _)| row.total.unserved == 0).collect()
 }
 
 fn svg(size: (u32, u32), draw: impl FnOnce(&Area) -> Drawn<()>) -> String {
@@ -37,12 +34,9 @@ fn svg(size: (u32, u32), draw: impl FnOnce(&Area) -> Drawn<()>) -> String {
 }
 
 fn chart<'a, 'b>(area: &'a Area<'b>, left: u32, x: Axis, y: Axis) -> Drawn<Chart<'a, 'b>> {
-    let mut chart = ChartBuilder::on(area)
-        .margin(10)
-        .margin_right(24)
-        .x_label_area_size(42)
-        .y_label_area_size(left)
-        .build_cartesian_2d(x.1, y.1)?;
+    let mut builder = ChartBuilder::on(area);
+    builder.margin(10).margin_right(24).x_label_area_size(42).y_label_area_size(left);
+    let mut chart = builder.build_cartesian_2d(x.1, y.1)?;
     let mut mesh = chart.configure_mesh();
     mesh.max_light_lines(0).bold_line_style(FAINT).axis_style(FAINT).label_style(("sans-serif", 15, &INK));
     mesh.x_desc(x.0).x_labels(x.2).x_label_formatter(x.3).y_desc(y.0).y_labels(y.2).y_label_formatter(y.3).draw()?;
@@ -88,10 +82,8 @@ pub(crate) fn ranking(rows: &[Row]) -> String {
         for (at, (row, colour)) in rows.iter().enumerate() {
             let point = |ratio| (excess(ratio), at as f64);
             chart.draw_series(LineSeries::new([row.ratio.mean, row.ratio.worst].map(point), colour))?;
-            chart.draw_series(LineSeries::new(
-                row.interval.into_iter().flatten().map(point),
-                colour.mix(0.3).stroke_width(14),
-            ))?;
+            let interval = row.interval.into_iter().flatten().map(point);
+            chart.draw_series(LineSeries::new(interval, colour.mix(0.3).stroke_width(14)))?;
             chart.draw_series([dot(row, *colour, point(row.ratio.mean))])?;
             chart.draw_series([Cross::new(point(row.ratio.worst), 4, colour.stroke_width(2))])?;
         }
@@ -104,12 +96,8 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
     let rows = coloured(rows);
     svg(HALF, |area| {
         let y = excess_axis(rows.iter().flat_map(|(row, _)| &row.by_migration).map(|(_, spread)| spread.mean));
-        let mut chart = chart(
-            area,
-            80,
-            ("cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at)),
-            y,
-        )?;
+        let x: Axis = ("cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at));
+        let mut chart = chart(area, 80, x, y)?;
         for (row, colour) in rows.iter().rev() {
             let points = row.by_migration.iter().enumerate().map(|(at, (_, spread))| (at as f64, excess(spread.mean)));
             let style = colour.filled().stroke_width(if row.role == Role::Product { 4 } else { 1 });

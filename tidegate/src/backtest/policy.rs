@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tidegate_controller::policy::{Bundle, MaskOutcome, TestOutcome, run_tests};
 use tidegate_domain::Fleet;
 
-/// Paths and texts.
+/// The path and the contents of each Rego file.
 type Texts = Vec<(String, String)>;
 
 /// Compiled Rego.
@@ -46,16 +46,13 @@ impl Policy {
         if path.is_dir() {
             files = list_files(path, &mut BTreeSet::new())?;
             let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
-            // The shallowest file decides which it is: a configuration keeps its Rego beside or below its YAML.
+            // The folder is a configuration if its shallowest file is YAML, because Rego lies beside or below that.
             let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
             if highest.is_none_or(yaml) {
                 let loaded = tidegate_config::load_dir(path)
                     .map_err(|diagnostics| input_error(&name, diagnostics, "fix the configuration"))?;
-                return Ok(Self {
-                    fleet: Some(loaded.fleet),
-                    tests: loaded.policy_tests,
-                    ..Self::of(&name, loaded.policy)?
-                });
+                let policy = Self::of(&name, loaded.policy)?;
+                return Ok(Self { fleet: Some(loaded.fleet), tests: loaded.policy_tests, ..policy });
             }
             files.retain(rego);
         } else {
@@ -82,17 +79,9 @@ impl Policy {
     /// this call.
     pub fn evaluate(&self, fleet: &Fleet) -> Result<MaskOutcome, BacktestError> {
         let outcome = self.bundle.mask(fleet, None);
-        match outcome.errors.first() {
-            Some(f) => Err(BacktestError::Policy(format!(
-                "{}: {} to {} ({}): {}",
-                self.name,
-                f.class,
-                f.country,
-                f.kind.as_str(),
-                f.message
-            ))),
-            None => Ok(outcome),
-        }
+        let Some(e) = outcome.errors.first() else { return Ok(outcome) };
+        let (name, kind) = (&self.name, e.kind.as_str());
+        Err(BacktestError::Policy(format!("{name}: {} to {} ({kind}): {}", e.class, e.country, e.message)))
     }
 }
 

@@ -65,36 +65,29 @@ pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
 /// All series that these traces support.
 pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, BacktestError> {
     if options.fleet.iter().flat_map(|f| &f.economics).any(|e| e.hour != Millis::HOUR) {
-        return Err(input_error(
-            "--fleet",
-            "it uses a shortened pricing hour, as in a rehearsal",
-            "remove `hour` from its Economics document",
-        ));
+        let what = "it uses a shortened pricing hour, as in a rehearsal";
+        return Err(input_error("--fleet", what, "remove `hour` from its Economics document"));
     }
     let mut all: Vec<Series> = Vec::new();
     if !traces.readings.is_empty() {
         let case = recorded(traces, options.fleet.as_ref())?;
-        let title = if options.fleet.is_some() {
-            "Your fleet on its recorded history"
-        } else {
-            "A synthetic fleet on recorded history"
+        let title = match options.fleet {
+            Some(_) => "Your fleet on its recorded history",
+            None => "A synthetic fleet on recorded history",
         };
         all.push((title, vec![Box::new(move || case.clone())]));
     }
     let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
     if let Some(fleet) = &options.fleet {
-        let title = if fleet.economics.is_some() {
-            "Your fleet on availability traces"
-        } else {
-            "Your fleet with synthetic instances"
+        let title = match fleet.economics {
+            Some(_) => "Your fleet on availability traces",
+            None => "Your fleet with synthetic instances",
         };
-        all.push((title, wholes.map(|cut| Box::new(move || cut.own(fleet)) as Recipe).collect()));
+        all.push((title, wholes.map(|slice| Box::new(move || slice.own(fleet)) as Recipe).collect()));
     } else {
         all.push(("Spot instances", spot(traces, options, &MIGRATIONS)));
-        all.push((
-            "Full cost of a synthetic fleet",
-            wholes.map(|cut| Box::new(move || cut.world()) as Recipe).collect(),
-        ));
+        let worlds = wholes.map(|slice| Box::new(move || slice.world()) as Recipe);
+        all.push(("Full cost of a synthetic fleet", worlds.collect()));
     }
     all.retain(|(_, recipes)| !recipes.is_empty());
     Ok(all)
@@ -104,31 +97,26 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
 /// all sites of the first file.
 #[must_use]
 pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
-    let (mut rng, mut cuts, mut turn) = (seeded(options.seed), Vec::new(), 0);
+    let (mut rng, mut slices, mut turn) = (seeded(options.seed), Vec::new(), 0);
     for file in &traces.availability {
         let run_lengths: Vec<usize> =
             SHORT_RUN_DAYS.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
         for (name, columns) in sets(file) {
             let whole = TraceSlice { name, columns, ..TraceSlice::whole(traces, file, options) };
             for prices in PRICES.into_iter().take(if options.sweep { PRICES.len() } else { 1 }) {
-                cuts.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
+                slices.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
             }
             for run_length in run_lengths.iter().cycle().take(if options.sweep { SHORT_RUNS_PER_SET } else { 0 }) {
                 let (first, home) =
                     (rng.random_range(0..=file.ticks() - run_length), rng.random_range(0..whole.columns.len()));
                 let prices = PRICES[turn % PRICES.len()];
-                cuts.push(TraceSlice {
-                    rows: first..first + run_length,
-                    home,
-                    prices,
-                    seed: rng.random(),
-                    ..whole.clone()
-                });
+                let rows = first..first + run_length;
+                slices.push(TraceSlice { rows, home, prices, seed: rng.random(), ..whole.clone() });
                 turn += 1;
             }
         }
     }
-    cuts.into_iter().map(|cut| Box::new(move || cut.spot(migrations)) as Recipe).collect()
+    slices.into_iter().map(|slice| Box::new(move || slice.spot(migrations)) as Recipe).collect()
 }
 
 /// Site sets: all columns, then those of each instance type. With only one type, those of each region and every second
@@ -139,10 +127,8 @@ fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
         // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
         let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
         regions.entry(region).or_default().push(column);
-        types
-            .entry(rest.trim_start_matches('-').split_once(['-', '_']).map_or("", |parts| parts.1))
-            .or_default()
-            .push(column);
+        let instance_type = rest.trim_start_matches('-').split_once(['-', '_']).map_or("", |parts| parts.1);
+        types.entry(instance_type).or_default().push(column);
     }
     regions.insert("every second", (1..file.sites.len()).step_by(2).collect());
     let mut sets = vec![("all".to_owned(), (0..file.sites.len()).collect())];
@@ -171,27 +157,16 @@ struct TraceSlice<'a> {
 impl<'a> TraceSlice<'a> {
     fn whole(traces: &'a Traces, file: &'a Availability, options: &Options) -> Self {
         let (name, columns) = ("all".to_owned(), (0..file.sites.len()).collect());
-        Self {
-            traces,
-            file,
-            name,
-            columns,
-            rows: 0..file.ticks(),
-            home: 0,
-            prices: BASE,
-            need: options.need,
-            seed: options.seed,
-        }
+        let Options { need, seed, .. } = *options;
+        Self { traces, file, name, columns, rows: 0..file.ticks(), home: 0, prices: BASE, need, seed }
     }
 
     fn spot(&self, migrations: &[f64]) -> Case {
         let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
         let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].0)).collect();
         let mut fleet = fleets::synthetic(&sites, self.home, migrations, self.file.tick);
-        fleet
-            .economics
-            .iter_mut()
-            .for_each(|e| e.carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 }));
+        let carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 });
+        fleet.economics.iter_mut().for_each(|e| e.carbon_price = carbon_price);
         let grid =
             |at: usize| self.traces.grids.iter().cycle().nth(at).map_or_else(|| at.to_string(), |g| g.zone.clone());
         self.with_readings(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
@@ -214,15 +189,11 @@ impl<'a> TraceSlice<'a> {
         let mut economics =
             fleet.economics.clone().unwrap_or_else(|| fleets::synthetic_economics(fleet, self.file.tick));
         economics.tick = self.file.tick;
-        let called = |pool: &InstancePool| {
+        let column_named_after = |pool: &InstancePool| {
             self.file.sites.iter().position(|s| s.0.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
         };
-        let columns = economics
-            .pools
-            .iter()
-            .zip(self.columns.iter().cycle())
-            .map(|(p, next)| called(p).unwrap_or(*next))
-            .collect();
+        let pools = economics.pools.iter().zip(self.columns.iter().cycle());
+        let columns = pools.map(|(pool, next)| column_named_after(pool).unwrap_or(*next)).collect();
         let zones: Vec<String> = fleet.regions.iter().map(|r| r.jurisdiction.to_string()).collect();
         let fleet = Fleet { economics: Some(economics), ..fleet.clone() };
         with_measured_rtts(Self { columns, ..self.clone() }.with_readings(fleet, &zones), self.traces)
@@ -235,50 +206,43 @@ impl<'a> TraceSlice<'a> {
         let (economics, grids) = (case.economics(), &self.traces.grids);
         for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
             let (zone, method) = (&zones[pool.region.at()], economics.carbon_method);
-            let grid = grids
-                .iter()
-                .find(|g| g.zone == *zone)
-                .or_else(|| grids.iter().find(|g| fleets::country(&g.zone).as_str() == zone));
-            // Files have averages, which must not pass for marginal figures.
+            let exact = grids.iter().find(|g| g.zone == *zone);
+            let grid = exact.or_else(|| grids.iter().find(|g| fleets::country(&g.zone).as_str() == zone));
+            // Grid files hold average intensities, which must not be used as marginal ones.
             let grid =
                 grid.filter(|_| method != CarbonMethod::Marginal).cloned().unwrap_or_else(|| Grid::generated(zone));
             generated.insert(grid.generated);
             let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
-            let mut spot = dollars(pool.list_price)
-                * SPOT
-                * if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
+            let factor = if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
+            let mut spot = dollars(pool.list_price) * SPOT * factor;
             let mut observed = [None; 3];
             for (tick, row) in self.rows.clone().enumerate() {
                 let (direct, lifecycle) = grid.hours[(case.time(row).0 / Millis::HOUR.0) as usize % grid.hours.len()];
                 let carbon =
                     FeedValue::Carbon(if method == CarbonMethod::AverageDirect { direct } else { lifecycle }, method);
-                let now = [
-                    FeedValue::Spot(from_dollars(spot)),
-                    FeedValue::Available(self.file.sites[*column].1[row] >= self.need),
-                    carbon,
-                ];
+                let available = FeedValue::Available(self.file.sites[*column].1[row] >= self.need);
+                let now = [FeedValue::Spot(from_dollars(spot)), available, carbon];
                 for (observed, signal) in observed.iter_mut().zip(now) {
                     if observed.replace(signal) != Some(signal) {
                         readings.push(case.reading(tick, pool.region, signal));
                     }
                 }
-                for _ in
-                    0..self.prices.drift.map_or(0, |step| case.time(tick + 1).0 / step.0 - case.time(tick).0 / step.0)
-                {
+                let drift_steps = |step: Millis| case.time(tick + 1).0 / step.0 - case.time(tick).0 / step.0;
+                for _ in 0..self.prices.drift.map_or(0, drift_steps) {
                     // Nearly normal; half of the steps are below 0.24 %.
                     spot *= 1.0 + (0..3).map(|_| rng.random_range(-0.0034..0.0034)).sum::<f64>();
                 }
             }
         }
         readings.sort_by_cached_key(|r| r.available_at);
-        let word = |generated| if generated { "generated" } else { "recorded" };
+        let source = |generated| if generated { "generated" } else { "recorded" };
         case.origin = Origin {
             trace: self.file.name.clone(),
             sites: format!("{} ({})", self.name, economics.pools.len()),
             first_day: (case.time(self.rows.start).0 / DAY.0) as usize,
-            source: word(self.file.generated),
+            source: source(self.file.generated),
             prices: format!("synthetic {}", self.prices.name),
-            carbon: if generated.len() > 1 { "partly generated" } else { word(generated.contains(&true)) },
+            carbon: if generated.len() > 1 { "partly generated" } else { source(generated.contains(&true)) },
         };
         Case { readings, caveats: self.need_caveat().into_iter().collect(), ..case }
     }
@@ -320,29 +284,20 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError>
         }
     }
     if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
-        return Err(input_error(
-            "readings",
-            "no reading is for a region of the fleet",
-            "pass the configuration they were recorded under with --fleet",
-        ));
+        let hint = "pass the configuration they were recorded under with --fleet";
+        return Err(input_error("readings", "no reading is for a region of the fleet", hint));
     }
     let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
     let Some(economics) = &fleet.economics else {
-        return Err(input_error(
-            "--fleet",
-            "it has no Economics document, so readings have no effect",
-            "declare pools and workloads (docs/concepts/cost.md)",
-        ));
+        let hint = "declare pools and workloads (docs/concepts/cost.md)";
+        return Err(input_error("--fleet", "it has no Economics document, so readings have no effect", hint));
     };
     let (start, end) = (traces.readings[0].available_at, traces.readings[traces.readings.len() - 1].available_at);
     let ticks = (end - start).0 / economics.tick.0 + 1;
     if ticks > TICKS_MAX {
         let what = format!("the range {} to {} has {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
-        return Err(input_error(
-            "readings, column `available_at_ms`",
-            what,
-            "replay a shorter period, or lengthen the fleet's tick",
-        ));
+        let hint = "replay a shorter period, or lengthen the fleet's tick";
+        return Err(input_error("readings, column `available_at_ms`", what, hint));
     }
     let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
     let counts =

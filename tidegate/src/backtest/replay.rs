@@ -61,11 +61,8 @@ impl Replay {
 pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, BacktestError> {
     let mut runner = ReplayRunner::start(case, policy)?;
     // Prices are delivered at the next tick, eviction notices immediately.
-    let notices = case
-        .readings
-        .iter()
-        .filter(|r| matches!(r.fact, FeedFact::Eviction { .. }))
-        .map(|r| r.available_at - case.start);
+    let notices = case.readings.iter().filter(|r| matches!(r.fact, FeedFact::Eviction { .. }));
+    let notices = notices.map(|r| r.available_at - case.start);
     let times: BTreeSet<Millis> = (0..case.ticks).map(|tick| case.time(tick)).chain(notices).collect();
     let mut rest = case.readings.as_slice();
     for time in times.range(..case.time(case.ticks)) {
@@ -90,7 +87,7 @@ pub struct ReplayRunner<'a> {
     /// How long before the case the server starts, so that its first plan does not impose a dwell time on the first
     /// minutes.
     lead: u64,
-    /// Milliseconds since then.
+    /// Milliseconds since the server started.
     clock: u64,
     ramps: BTreeSet<(ClassIx, GroupIx, MoveKind)>,
     done: Replay,

@@ -31,7 +31,8 @@ pub struct Score {
     /// Economic moves that return to a region left within the last four hours.
     pub flaps: u32,
     /// Stays between two moves: under 30 minutes, 4 hours, a day, a week, and longer.
-    pub residencies: [u32; 5],
+    #[serde(rename = "residencies")]
+    pub stays: [u32; 5],
     /// Total weight moved; 1 is the whole load.
     pub weight_variation: f64,
     /// Minutes, weighted by the share of requests that were shed or exceeded the round-trip objective.
@@ -43,7 +44,7 @@ pub struct Score {
     pub dwell_violations: u32,
     /// Economic moves in a freeze.
     pub frozen: u32,
-    /// Paths that start with no location. Their zero cost is not a saving.
+    /// Paths that start with no region to serve them. Their zero cost is not a saving.
     pub unserved: u32,
     /// Dollars by day.
     #[serde(skip)]
@@ -76,7 +77,7 @@ impl Score {
             economic_moves: self.economic_moves + other.economic_moves,
             other_moves: self.other_moves + other.other_moves,
             flaps: self.flaps + other.flaps,
-            residencies: std::array::from_fn(|at| self.residencies[at] + other.residencies[at]),
+            stays: std::array::from_fn(|at| self.stays[at] + other.stays[at]),
             weight_variation: self.weight_variation + other.weight_variation,
             slo_minutes: self.slo_minutes + other.slo_minutes,
             forbidden: self.forbidden + other.forbidden,
@@ -93,7 +94,7 @@ impl Score {
     }
 }
 
-fn part(share: Bps) -> f64 {
+fn fraction(share: Bps) -> f64 {
     f64::from(share.get()) / 1e4
 }
 
@@ -118,12 +119,13 @@ impl PathScorer<'_> {
     /// Scores a path without its migration costs.
     pub(crate) fn running(&self, path: &[Step]) -> Score {
         let case = self.subject.case;
-        let (end, promised) = (case.time(case.ticks).0, self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE));
-        let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(promised)).collect();
+        let (end, objective) = (case.time(case.ticks).0, self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE));
+        let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(objective)).collect();
         let mut score = Score { daily: vec![0.0; end.div_ceil(DAY.0) as usize], ..Score::default() };
         for (step, until) in path.iter().zip(path.iter().skip(1).map(|next| next.at.0).chain([end])) {
-            let late: f64 = step.weights.iter().filter(|w| slow[w.region.at()]).map(|w| part(w.share)).sum();
-            score.slo_minutes += (part(step.shed) + (1.0 - part(step.shed)) * late) * (until - step.at.0) as f64 / 60e3;
+            let late: f64 = step.weights.iter().filter(|w| slow[w.region.at()]).map(|w| fraction(w.share)).sum();
+            score.slo_minutes +=
+                (fraction(step.shed) + (1.0 - fraction(step.shed)) * late) * (until - step.at.0) as f64 / 60e3;
             step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
         }
         score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
@@ -137,7 +139,7 @@ impl PathScorer<'_> {
             let at = index(rates, (from / tick) as usize);
             let to =
                 rates.get(at + 1).map_or(until, |next| next.0 as u64 * tick).min(until).min((from / DAY.0 + 1) * DAY.0);
-            let (rate, ticks) = (&rates[at].1, part(weight.share) * (to - from) as f64 / tick as f64);
+            let (rate, ticks) = (&rates[at].1, fraction(weight.share) * (to - from) as f64 / tick as f64);
             // As a difference, so that rounding does not depend on where a stay is cut.
             let upto = |time: u64| rate.cost.share(weight.share).mul_div(time, tick);
             score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
@@ -148,16 +150,16 @@ impl PathScorer<'_> {
 
     fn count_moves_and_violations(&self, score: &mut Score, path: &[Step]) {
         let (case, fleet, class) = (self.subject.case, &self.subject.case.fleet, self.subject.class());
-        let may = |w: &Weight, kind| {
+        let is_allowed = |w: &Weight, kind| {
             fleet.permits(class, w.region) && self.mask.allows(class, fleet.regions[w.region.at()].jurisdiction, kind)
         };
         let is_forbidden =
-            |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| may(w, kind)));
+            |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| is_allowed(w, kind)));
         score.forbidden = u32::from(path.first().is_some_and(is_forbidden));
         for (was, step) in path.iter().zip(path.iter().skip(1)) {
             let won = || gains(&was.weights, &step.weights);
-            score.forbidden += u32::from(is_forbidden(step) || won().any(|w| !may(&w, step.kind)));
-            score.weight_variation += won().map(|w| part(w.share)).sum::<f64>();
+            score.forbidden += u32::from(is_forbidden(step) || won().any(|w| !is_allowed(&w, step.kind)));
+            score.weight_variation += won().map(|w| fraction(w.share)).sum::<f64>();
             let frozen = fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&(case.start + step.at)));
             score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
         }
@@ -170,7 +172,7 @@ impl PathScorer<'_> {
             }
             let stay_ms = moved.replace(last.at.0).map(|then| first.at.0 - then);
             if let Some(stay_ms) = stay_ms {
-                score.residencies[STAYS.partition_point(|end| end * 60_000 <= stay_ms)] += 1;
+                score.stays[STAYS.partition_point(|end| end * 60_000 <= stay_ms)] += 1;
             }
             if first.kind == MoveKind::Economic {
                 score.economic_moves += 1;

@@ -95,7 +95,7 @@ pub(crate) struct TimelineData {
     pub(crate) end: Millis,
     /// Regions that serve: index, name, and when they had no spot machines.
     pub(crate) lanes: Vec<(usize, String, Vec<[Millis; 2]>)>,
-    /// The product's and the optimum's.
+    /// The paths of the controller and of the optimum.
     pub(crate) paths: [Vec<Step>; 2],
 }
 
@@ -119,7 +119,6 @@ pub struct Study {
     pub price_of_compliance: f64,
     /// By player, the product first; empty without cells.
     pub rows: Vec<Row>,
-    /// All single results.
     pub cells: Vec<Cell>,
     #[serde(skip)]
     pub(crate) timeline: Option<TimelineData>,
@@ -159,11 +158,8 @@ pub fn backtest(
         series(traces, options)?.into_iter().map(|(title, recipes)| Study::run(title, &recipes, policy, against));
     let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
-        return Err(input_error(
-            "--fleet",
-            "no class has both a workload and demand",
-            "declare them (docs/concepts/cost.md)",
-        ));
+        let what = "no class has both a workload and demand";
+        return Err(input_error("--fleet", what, "declare them (docs/concepts/cost.md)"));
     }
     Ok(Report::of(traces, policy, studies))
 }
@@ -205,7 +201,7 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
     let known = case.readings.iter().any(|r| r.at != r.available_at).then(|| Market::of(case, |r| r.available_at));
     let served = |subject: &MoveUnit| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
     let (subjects, unserved): (Vec<_>, Vec<_>) = MoveUnit::all(case, &market).into_iter().partition(served);
-    let field = CaseContext { market: &market, known: known.as_ref(), own: &own, others: &others, against };
+    let context = CaseContext { market: &market, known: known.as_ref(), own: &own, others: &others, against };
     let caveats = fleets::unknown_country_notes(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
     Ok(Study {
         policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
@@ -213,8 +209,8 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
         rejected_readings: own.rejected_readings.clone(),
         unserved: unserved.iter().map(MoveUnit::name).collect(),
         caveats: caveats.chain(case.caveats.iter().cloned()).collect(),
-        cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
-        timeline: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.timeline(subject)),
+        cells: subjects.par_iter().map(|subject| context.cell(subject)).collect(),
+        timeline: subjects.get(subjects.len().saturating_sub(3)).map(|subject| context.timeline(subject)),
         ..Study::default()
     })
 }
@@ -247,10 +243,8 @@ impl CaseContext<'_> {
         }
         for oracle in Oracle::ALL {
             let path = layouts::path(&game, &oracle.route(&game));
-            scores.insert(
-                oracle.name().to_owned(),
-                if oracle == Oracle::FreeMoves { scorer.running(&path) } else { scorer.score(&path) },
-            );
+            let score = if oracle == Oracle::FreeMoves { scorer.running(&path) } else { scorer.score(&path) };
+            scores.insert(oracle.name().to_owned(), score);
         }
         let migration = dollars(case.fleet.classes[subject.class().at()].migration_cost);
         Cell {

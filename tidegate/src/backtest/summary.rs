@@ -88,11 +88,8 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
         let total = cells.iter().map(|cell| &cell.scores[&player]).fold(Score::default(), Score::plus);
         let means = if total.unserved > 0 { Vec::new() } else { resampled(cells, &draws, &player) };
         let above = |shares: bool| {
-            cells
-                .iter()
-                .filter(|c| c.shares == shares)
-                .map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps))
-                .sum()
+            let cells = cells.iter().filter(|c| c.shares == shares);
+            cells.map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps)).sum()
         };
         Some(Row {
             role,

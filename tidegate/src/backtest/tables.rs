@@ -19,11 +19,8 @@ pub struct Table {
 impl Table {
     /// `header` has `|` between its columns.
     pub fn new(title: &str, header: &str, rows: impl IntoIterator<Item = Vec<String>>) -> Self {
-        Self {
-            title: title.to_owned(),
-            header: header.split('|').map(str::to_owned).collect(),
-            rows: rows.into_iter().collect(),
-        }
+        let header = header.split('|').map(str::to_owned).collect();
+        Self { title: title.to_owned(), header, rows: rows.into_iter().collect() }
     }
 }
 
@@ -35,7 +32,7 @@ impl fmt::Display for Table {
     }
 }
 
-fn shown(ratio: f64, digits: usize) -> String {
+fn format_ratio(ratio: f64, digits: usize) -> String {
     if ratio.is_finite() { format!("{ratio:.digits$}") } else { "-".to_owned() }
 }
 
@@ -43,7 +40,7 @@ impl Spread {
     /// Mean, p95 and worst.
     #[must_use]
     pub fn columns(&self) -> [String; 3] {
-        [self.mean, self.p95, self.worst].map(|ratio| shown(ratio, 3))
+        [self.mean, self.p95, self.worst].map(|ratio| format_ratio(ratio, 3))
     }
 }
 
@@ -59,24 +56,18 @@ impl Study {
             let prices = self.distinct(|c| c.origin.prices.split(' ').next().unwrap_or_default());
             let (traces, carbon) = (self.distinct(|c| c.origin.source), self.distinct(|c| c.origin.carbon));
             notes.push(format!("Traces: {traces}. Prices: {prices}. Carbon: {carbon}."));
-            notes.push(format!(
-                "Cases: {}. Cells (a class in a case): {}. Policy evaluations: {}. Price of compliance: ${:.2}.",
-                self.cases,
-                self.cells.len(),
-                self.policy_evaluations,
-                self.price_of_compliance
-            ));
+            let (cases, cells, evaluations) = (self.cases, self.cells.len(), self.policy_evaluations);
+            notes.push(format!("Cases: {cases}. Results (one per class and case): {cells}. Rego runs: {evaluations}."));
+            notes.push(format!("Residency rules add ${:.2} to the optimum's cost.", self.price_of_compliance));
         }
         let shares = self.cells.iter().filter(|cell| cell.shares).count();
         if shares > 0 {
-            let why = "the optimum may use a mix before Tidegate can, so its count is not a bound";
-            notes.push(format!(
-                "Cells split across regions: {shares}. Their excess flaps are counted separately: {why}."
-            ));
+            let why = "the optimum may use a split before Tidegate can, so it is not a fair limit";
+            notes.push(format!("Results split across regions: {shares}. Their flaps have their own column: {why}."));
         }
         notes.extend(self.caveats.iter().cloned());
-        notes
-            .extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy permits no region for {class}.")));
+        let unserved = |class| format!("NOT SERVED: the policy permits no region for {class}.");
+        notes.extend(self.unserved.iter().map(unserved));
         notes.extend(self.rejected_readings.iter().map(|(why, count)| format!("Rejected readings ({why}): {count}.")));
         notes
             .extend((self.refused_plans > 0).then(|| format!("Plans rejected by the linter: {}.", self.refused_plans)));
@@ -89,52 +80,32 @@ impl Study {
         let table = |title: &str, header: &str, cells: &dyn Fn(&Row) -> Vec<String>| {
             let rows =
                 self.rows.iter().map(|row| [vec![row.player.clone()], cells(row), vec![source.clone()]].concat());
-            Table::new(title, &format!("player|{header}|traces"), rows)
+            Table::new(title, &format!("policy|{header}|trace source"), rows)
         };
         let migrations: Vec<String> = product.by_migration.iter().map(|(cost, _)| format!("${cost}")).collect();
         let paid = |term: &CostTerm| self.rows.iter().any(|row| row.total.terms[*term as usize] > 0.0);
         let terms: Vec<CostTerm> = CostTerm::ALL.into_iter().filter(paid).collect();
         let columns: Vec<&str> = terms.iter().map(|term| term.as_str()).chain(["total", "kg CO2e"]).collect();
+        let by_migration = |row: &Row| {
+            let cell = |s: &Spread| {
+                format!("{} / {} / {}", format_ratio(s.mean, 3), format_ratio(s.p95, 2), format_ratio(s.worst, 2))
+            };
+            row.by_migration.iter().map(|(_, spread)| cell(spread)).collect()
+        };
+        let by_term = |Row { total, .. }: &Row| {
+            let figures = terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
+            figures.map(|figure| format!("{figure:.2}")).collect()
+        };
+        let ratio_header = "mean|p95|worst|mean, 95 % interval|above tidegate, 95 % interval|result";
+        let moves_header =
+            "for cost|other|return flaps|flaps over optimum|the same, if split|times load moved|SLO minutes";
+        let stays_header = "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden region|within dwell time|in a freeze";
         vec![
-            table("Cost relative to the optimum", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|result", &ratios),
-            table("By migration cost: mean / p95 / worst", &migrations.join("|"), &|row| {
-                row.by_migration
-                    .iter()
-                    .map(|(_, s)| [shown(s.mean, 3), shown(s.p95, 2), shown(s.worst, 2)].join(" / "))
-                    .collect()
-            }),
-            table("Total dollars by term", &columns.join("|"), &|Row { total, .. }| {
-                let figures =
-                    terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
-                figures.map(|figure| format!("{figure:.2}")).collect()
-            }),
-            table(
-                "Moves",
-                "economic|other|return flaps|excess flaps: single-site|split|weight variation|SLO minutes",
-                &|row| {
-                    let t = &row.total;
-                    let counts = [
-                        t.economic_moves,
-                        t.other_moves,
-                        t.flaps,
-                        row.flaps_above_optimum,
-                        row.flaps_above_with_shares,
-                    ]
-                    .map(|n| n.to_string());
-                    counts.into_iter().chain([t.weight_variation, t.slo_minutes].map(|f| format!("{f:.1}"))).collect()
-                },
-            ),
-            table(
-                "Time between moves, and violations",
-                "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|within dwell time|in a freeze",
-                &|Row { total: t, .. }| {
-                    t.residencies
-                        .into_iter()
-                        .chain([t.forbidden, t.dwell_violations, t.frozen])
-                        .map(|n| n.to_string())
-                        .collect()
-                },
-            ),
+            table("Cost divided by the lowest cost in hindsight (1.000 is optimal)", ratio_header, &ratios),
+            table("The same ratio by the cost of one move: mean / p95 / worst", &migrations.join("|"), &by_migration),
+            table("Total cost in dollars, by cost term", &columns.join("|"), &by_term),
+            table("Number of moves (a return flap goes back to a region within 4 h)", moves_header, &moves),
+            table("Moves by the time since the previous move, and moves that broke a rule", stays_header, &stays),
             self.by_trace(),
         ]
     }
@@ -142,17 +113,26 @@ impl Study {
     fn by_trace(&self) -> Table {
         let mut groups: BTreeMap<[&str; 4], Vec<f64>> = BTreeMap::new();
         for cell in &self.cells {
-            let o = &cell.origin;
-            groups
-                .entry([&o.trace, if self.cases == 1 { &cell.class } else { &o.sites }, o.source, &o.prices])
-                .or_default()
-                .push(cell.ratio(PRODUCT));
+            let origin = &cell.origin;
+            let subset = if self.cases == 1 { &cell.class } else { &origin.sites };
+            groups.entry([&origin.trace, subset, origin.source, &origin.prices]).or_default().push(cell.ratio(PRODUCT));
         }
         let row = |(key, ratios): ([&str; 4], Vec<f64>)| {
             Some(key.map(str::to_owned).into_iter().chain(Spread::of(ratios)?.columns()).collect())
         };
-        Table::new("Tidegate by trace", "trace|subset|traces|prices|mean|p95|worst", groups.into_iter().filter_map(row))
+        let header = "trace|class or sites|trace source|prices|mean|p95|worst";
+        Table::new("Tidegate's cost ratio by trace", header, groups.into_iter().filter_map(row))
     }
+}
+
+fn moves(Row { total, flaps_above_optimum, flaps_above_with_shares, .. }: &Row) -> Vec<String> {
+    let counts = [total.economic_moves, total.other_moves, total.flaps, *flaps_above_optimum, *flaps_above_with_shares];
+    let amounts = [total.weight_variation, total.slo_minutes].map(|amount| format!("{amount:.1}"));
+    counts.iter().map(u32::to_string).chain(amounts).collect()
+}
+
+fn stays(Row { total, .. }: &Row) -> Vec<String> {
+    total.stays.iter().chain(&[total.forbidden, total.dwell_violations, total.frozen]).map(u32::to_string).collect()
 }
 
 fn ratios(row: &Row) -> Vec<String> {
@@ -161,7 +141,7 @@ fn ratios(row: &Row) -> Vec<String> {
         _ if row.disqualified => "DISQUALIFIED",
         _ if row.total.unserved > 0 => "NOT SERVED",
         _ if row.pareto => "Pareto front",
-        Role::Product | Role::Alternative => "dominated",
+        Role::Product | Role::Alternative => "beaten by another policy",
     };
     let none = if row.total.unserved > 0 { "-" } else { "too few days" };
     let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));

@@ -147,11 +147,8 @@ impl Traces {
             "origin" => {
                 for (row, to) in file.rows.iter().flat_map(|row| (1..row.len()).map(move |to| (row, to))) {
                     if !row[to].is_empty() {
-                        self.rtts.push((
-                            row[0].to_owned(),
-                            file.header[to].to_owned(),
-                            Millis(file.number(row, to)?.round() as u64),
-                        ));
+                        let rtt = Millis(file.number(row, to)?.round() as u64);
+                        self.rtts.push((row[0].to_owned(), file.header[to].to_owned(), rtt));
                     }
                 }
             }
@@ -161,10 +158,8 @@ impl Traces {
                 }
             }
             _ => {
-                let hint = format!(
-                    "use `elapsed_s`, `datetime_utc` or `origin` as the first column, or the header `{}`",
-                    READINGS.join(",")
-                );
+                let header = READINGS.join(",");
+                let hint = format!("start the header with `elapsed_s`, `datetime_utc` or `origin`, or use `{header}`");
                 return Err(input_error(format!("{}:1", path.display()), "unknown header", &hint));
             }
         }
@@ -172,7 +167,7 @@ impl Traces {
     }
 }
 
-/// Every row is as long as the header.
+/// A parsed CSV file. Every row is as long as the header.
 struct File<'a> {
     path: &'a Path,
     header: StringRecord,
@@ -228,11 +223,8 @@ impl<'a> File<'a> {
         let tick = tick.ok_or_else(|| self.cell_error(&self.rows[1], 0, "times between a second and a day apart"))?;
         if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {
             let due = (times[at] + tick) as f64 / 1e3;
-            return Err(self.cell_error(
-                &self.rows[at + 1],
-                0,
-                &format!("{due}: rows must be evenly spaced, with none missing"),
-            ));
+            let wanted = format!("{due}: rows must be evenly spaced, with none missing");
+            return Err(self.cell_error(&self.rows[at + 1], 0, &wanted));
         }
         notes.extend(self.counted("irregular intervals treated as regular", gaps().filter(|gap| *gap != tick).count()));
         Ok(Millis(tick))
@@ -240,11 +232,8 @@ impl<'a> File<'a> {
 
     fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, BacktestError> {
         if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
-            return Err(input_error(
-                self.path.display(),
-                "too few rows, or the wrong number of sites",
-                "provide 2 to 64 sites and at least two rows",
-            ));
+            let hint = "provide 2 to 64 sites and at least two rows";
+            return Err(input_error(self.path.display(), "too few rows, or the wrong number of sites", hint));
         }
         let (tick, mut blank) = (self.tick(notes)?, 0);
         let mut sites: Vec<_> = self.header.iter().skip(1).map(|name| (name.to_owned(), Vec::<u32>::new())).collect();
@@ -310,15 +299,15 @@ impl<'a> File<'a> {
             let ms = row[column].parse().ok().filter(|ms| *ms >= 0);
             ms.map(Wall).ok_or_else(|| self.cell_error(row, column, "whole milliseconds since 1970"))
         };
-        let of = |signal| match RegionName::new(&row[3]) {
+        let regional = |signal| match RegionName::new(&row[3]) {
             Ok(region) => Ok(FeedFact::Region(region, signal)),
             Err(_) => Err(self.cell_error(row, 3, "a region, like `aws/us-east-1`")),
         };
-        let carbon = |method| of(FeedValue::Carbon(self.thousandths(row, 5)?, method));
+        let carbon = |method| regional(FeedValue::Carbon(self.thousandths(row, 5)?, method));
         let fact = match &row[4] {
-            "on_demand" => of(FeedValue::OnDemand(from_dollars(self.number(row, 5)?)))?,
-            "spot" => of(FeedValue::Spot(from_dollars(self.number(row, 5)?)))?,
-            "available" => of(FeedValue::Available(self.number(row, 5)? > 0.0))?,
+            "on_demand" => regional(FeedValue::OnDemand(from_dollars(self.number(row, 5)?)))?,
+            "spot" => regional(FeedValue::Spot(from_dollars(self.number(row, 5)?)))?,
+            "available" => regional(FeedValue::Available(self.number(row, 5)? > 0.0))?,
             "carbon_average_lifecycle" => carbon(CarbonMethod::AverageLifecycle)?,
             "carbon_average_direct" => carbon(CarbonMethod::AverageDirect)?,
             "carbon_marginal" => carbon(CarbonMethod::Marginal)?,

@@ -5,19 +5,14 @@ use super::{dollars, footnote, mass, or_dash};
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{age, out, percent, table};
+use crate::ui::{age, out, percent, show, table};
 use tidegate_api::{Cost, CostBreakdown, CostExplanation, RegionCost};
 use tidegate_domain::Name;
 
-pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<(), Failure> {
+pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<u8, Failure> {
     let service = name.split('/').next().unwrap_or(name);
-    let unknown = |what| {
-        Failure::usage(
-            format!("`{name}` is not a {what}"),
-            "`tidegate cost report` lists the classes evaluated for cost",
-        )
-    };
+    let next = "`tidegate cost report` lists the classes evaluated for cost";
+    let unknown = |what| Failure::usage(format!("`{name}` is not a {what}"), next);
     Name::new(service).map_err(|_| unknown("service"))?;
     let mut all: CostExplanation = client.get(&format!("/v1/cost/explain/{service}")).await?;
     if name != service {
@@ -30,36 +25,23 @@ pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<
     show(out, &all, |all| {
         all.breakdowns.iter().for_each(print);
         if !all.unevaluated.is_empty() {
-            out!("no workload, so placed by `costPerMillion`: {}", all.unevaluated.join(", "));
+            let classes = all.unevaluated.join(", ");
+            out!("these classes have no Workload document, so `costPerMillion` places them: {classes}");
         }
         footnote(&all.accounting);
     })
 }
 
 fn print(breakdown: &CostBreakdown) {
-    let clients = breakdown.group.as_ref().map_or_else(|| "as one site".to_owned(), |group| format!("at {group}"));
-    out!(
-        "{} {clients}: {} rps, {} an hour",
-        breakdown.class,
-        breakdown.demand_milli_rps as f64 / 1e3,
-        dollars(breakdown.hourly_micros)
-    );
+    let clients = breakdown.group.as_ref().map_or_else(|| "for all clients".to_owned(), |group| format!("at {group}"));
+    let (rps, hourly) = (breakdown.demand_milli_rps as f64 / 1e3, dollars(breakdown.hourly_micros));
+    out!("{} {clients}: {rps} rps, {hourly} an hour", breakdown.class);
     let mut regions: Vec<&RegionCost> = breakdown.regions.iter().collect();
     regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));
-    terms(
-        "HOURLY IF ALL IN",
-        &regions,
-        |r| &r.hourly,
-        &["CO2e", "DECIDES"],
-        |r| vec![mass(r.carbon_mg), or_dash(r.decides.as_ref(), String::clone)],
-    );
-    terms(
-        "COST TO MOVE ALL TO",
-        &regions,
-        |r| &r.moving,
-        &["RTT", "SHARE", "MAX SHARE"],
-        |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.max_share_bps)],
-    );
+    let running = |r: &RegionCost| vec![mass(r.carbon_mg), or_dash(r.decides.as_ref(), String::clone)];
+    print_terms("HOURLY COST IF ALL RAN IN", &regions, |r| &r.hourly, &["CO2e", "DIFFERS MOST"], running);
+    let limits = |r: &RegionCost| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.max_share_bps)];
+    print_terms("COST TO MOVE ALL TO", &regions, |r| &r.moving, &["RTT", "SHARE", "MAX SHARE"], limits);
     for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {
         out!(" x {region}: {why}");
     }
@@ -70,19 +52,21 @@ fn print(breakdown: &CostBreakdown) {
     }
 }
 
-fn terms(
+/// Prints one row per region: its `cost` term by term, then the columns `more`, which `cells` fills.
+fn print_terms(
     title: &str,
     regions: &[&RegionCost],
-    of: fn(&RegionCost) -> &Cost,
+    cost: fn(&RegionCost) -> &Cost,
     more: &[&str],
     cells: fn(&RegionCost) -> Vec<String>,
 ) {
-    let names: Vec<String> = regions.iter().take(1).flat_map(|r| &of(r).terms).map(|t| t.term.to_uppercase()).collect();
+    let names: Vec<String> =
+        regions.iter().take(1).flat_map(|r| &cost(r).terms).map(|t| t.term.to_uppercase()).collect();
     let header = [&[title, "TOTAL"], &names.iter().map(String::as_str).collect::<Vec<_>>()[..], more].concat();
     let rows = regions.iter().map(|r| {
         let name = format!("{} {}", if r.barred.is_some() { 'x' } else { '+' }, r.region);
-        let parts = of(r).terms.iter().map(|t| or_dash(Some(t.micros).filter(|m| *m != 0), dollars));
-        [name, dollars(of(r).total_micros)].into_iter().chain(parts).chain(cells(r)).collect()
+        let parts = cost(r).terms.iter().map(|t| or_dash(Some(t.micros).filter(|m| *m != 0), dollars));
+        [name, dollars(cost(r).total_micros)].into_iter().chain(parts).chain(cells(r)).collect()
     });
-    out!("{}", table(&header, rows.collect()));
+    out!("{}", table(&header, rows));
 }

@@ -4,8 +4,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::out;
+use crate::ui::{now_ms, out, show};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::Write;
@@ -16,7 +15,7 @@ const DAY_MS: i64 = 86_400_000;
 /// despite skew.
 const OPEN_MS: i64 = 3_600_000;
 
-pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u64) -> Result<(), Failure> {
+pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u64) -> Result<u8, Failure> {
     let last = i64::try_from(last_ms).ok().filter(|ms| *ms <= 400 * DAY_MS);
     let last = last.ok_or_else(|| Failure::usage("--last is more than 400 days", "use 400d or less"))?;
     let files =
@@ -26,7 +25,7 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
     }
     let unwritten = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
     fs::create_dir_all(dir).map_err(unwritten)?;
-    let (spans, mut rows) = (spans(super::now_ms(), last), [0, 0]);
+    let (spans, mut rows) = (spans(now_ms(), last), [0, 0]);
     for ((what, _, part), rows) in files.iter().zip(&mut rows) {
         let mut file = File::create(part).map_err(unwritten)?;
         for (i, span) in spans.iter().enumerate() {

@@ -2,8 +2,7 @@
 
 use crate::args::Output;
 use crate::failure::Failure;
-use crate::show;
-use crate::ui::{out, state, table, when};
+use crate::ui::{now_ms, out, show, state, table, when};
 use serde_json::json;
 use tidegate_config::{TariffRow, exact_dollars};
 use tidegate_domain::PriceTier;
@@ -11,9 +10,9 @@ use tidegate_domain::PriceTier;
 /// Age in days after which a price should be reviewed.
 const REVIEW_AFTER_DAYS: i64 = 365;
 
-pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
+pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
     let day = |row: &TariffRow| when(row.date.0)[..10].to_owned();
-    let days = |row: &TariffRow| (super::now_ms() - row.date.0).max(0) / 86_400_000;
+    let days = |row: &TariffRow| (now_ms() - row.date.0).max(0) / 86_400_000;
     let lines = rows.iter().map(|row| {
         let tiers: Vec<_> =
             row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
@@ -34,14 +33,11 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
             let source = format!("{}{}", if row.unverified { "UNVERIFIED " } else { "" }, row.source);
             vec![row.provider.clone(), row.item.to_owned(), prices, row.unit.to_owned(), dated, source]
         });
-        out!("{}", table(&["PROVIDER", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells.collect()));
-        let (weak, all) =
-            (rows.iter().filter(|row| row.unverified || days(row) > REVIEW_AFTER_DAYS).count(), rows.len());
-        if weak > 0 {
-            out!(
-                "{} {weak} of {all} are unverified or older than a year: declare your own prices in Tariff documents",
-                state("warning")
-            );
+        out!("{}", table(&["PROVIDER", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells));
+        let doubtful = rows.iter().filter(|row| row.unverified || days(row) > REVIEW_AFTER_DAYS).count();
+        if doubtful > 0 {
+            let advice = "declare your own prices in Tariff documents";
+            out!("{} {doubtful} of {} are unverified or older than a year: {advice}", state("warning"), rows.len());
         }
     })
 }

@@ -15,16 +15,14 @@ pub(crate) enum PromotionCheckError {
     /// The standby cluster has no responding leader. Holds the unresponsive addresses.
     #[error("no leader of the standby cluster responds (unreachable: [{}]): list all its members in --standby", .0.join(", "))]
     NoLeader(Vec<String>),
-    /// This member has no region.
     #[error("the region of {0} is unknown: set `tags.{REGION}` in its patroni.yml")]
     RegionUnknown(String),
-    /// This member is in this forbidden region.
+    /// Holds the member and its region.
     #[error("{0} is in {1}, where residency forbids this data: change the permitted set to allow it")]
     Forbidden(String, String),
     /// This cluster is in maintenance mode.
     #[error("the {0} cluster is paused, so Patroni will not change roles: run `patronictl resume`")]
     Paused(&'static str),
-    /// This member of the primary cluster has another system identifier.
     #[error("{0} has a different system identifier from the standby cluster: check --primary and --standby")]
     OtherSystem(String),
     /// This member of the primary cluster accepts writes, and the other cluster is not a standby.
@@ -46,13 +44,10 @@ pub(crate) enum PromotionCheckError {
         "no fence: the primary cluster answers, but its configuration store does not; fix that, or stop all its members"
     )]
     NoStore,
-    /// The standby leader is not known to follow the primary's timeline.
     #[error("the standby leader is not known to be on the primary's timeline: let it catch up, or rebuild it")]
     OtherTimeline,
-    /// This many bytes have not arrived within the limit.
     #[error("the standby leader is still missing {0} bytes of log after {1}: let it catch up")]
     Lagging(u64, Millis),
-    /// The primary's position is unknown.
     #[error("the lag is unknown because the primary's WAL position cannot be read: accept a loss with --loss-bound")]
     LagUnknown,
     /// The standby has replayed no commit since it started.
@@ -67,8 +62,8 @@ pub(crate) enum PromotionCheckError {
 
 /// Returns the members that are not proven to be read-only.
 pub(crate) fn unproven(old: &ClusterView) -> Vec<String> {
-    let mute = old.answers.iter().filter(|status| status.lsn().is_none());
-    old.silent.iter().cloned().chain(mute.map(|status| status.patroni.name.clone())).collect()
+    let without_position = old.answers.iter().filter(|status| status.lsn().is_none());
+    old.silent.iter().cloned().chain(without_position.map(|status| status.patroni.name.clone())).collect()
 }
 
 /// Whether the responses include the end of the primary's WAL.
@@ -94,10 +89,10 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
     let mut all: Vec<PromotionCheckError> = misplaced.collect();
     let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
     all.extend(paused.map(|(which, _)| PromotionCheckError::Paused(which)));
-    let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
-    all.extend(
-        old.answers.iter().filter(foreign).map(|status| PromotionCheckError::OtherSystem(status.patroni.name.clone())),
-    );
+    let is_foreign =
+        |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
+    let foreign = old.answers.iter().filter(is_foreign);
+    all.extend(foreign.map(|status| PromotionCheckError::OtherSystem(status.patroni.name.clone())));
     all.extend(fence(old, request));
     let source = old.setting("standby_cluster");
     let is_source = |member: &Listed| {

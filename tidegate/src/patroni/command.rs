@@ -4,10 +4,9 @@
 use crate::args::{Global, duration_ms};
 use crate::client::read_secret;
 use crate::config::{bundle, load};
-use crate::failure::Failure;
+use crate::failure::{DENIED, Failure, UNSAFE};
 use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionCheckError, promote};
-use crate::show;
-use crate::ui::{out, when};
+use crate::ui::{out, show, when};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -96,12 +95,8 @@ pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, F
     }
     let (primary, standby) = (cluster(global, args, &args.primary)?, cluster(global, args, &args.standby)?);
     let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
-    show(
-        global.output,
-        &PromotionOutput { api_version: tidegate_api::VERSION, dry_run: args.dry_run, promotion },
-        print_promotion,
-    )?;
-    Ok(0)
+    let output = PromotionOutput { api_version: tidegate_api::VERSION, dry_run: args.dry_run, promotion };
+    show(global.output, &output, print_promotion)
 }
 
 /// The regions that both the class's permitted set and the policy allow.
@@ -127,8 +122,8 @@ fn cluster(global: &Global, args: &Promote, urls: &[String]) -> Result<Cluster, 
             || Failure::usage(format!("login file {} has no colon", file.display()), "use the form USER:PASSWORD");
         let (user, password) = text.split_once(':').ok_or_else(malformed)?;
         login = Some((user.to_owned(), password.to_owned()));
-        if let Some(far) = urls.iter().find(|url| !url.starts_with("https:") && !is_local_address(url)) {
-            refuse_plain_text(&[format!("the password to {far}")], global.insecure_plaintext)?;
+        if let Some(remote) = urls.iter().find(|url| !url.starts_with("https:") && !is_local_address(url)) {
+            refuse_plain_text(&[format!("the password to {remote}")], global.insecure_plaintext)?;
         }
     }
     Ok(Cluster { http: http(args)?, urls: urls.to_vec(), login })
@@ -146,13 +141,9 @@ fn http(args: &Promote) -> Result<reqwest::Client, Failure> {
 }
 
 fn failure(error: &PromoteError) -> Failure {
+    let is_forbidden = |refusal: &PromotionCheckError| matches!(refusal, PromotionCheckError::Forbidden(..));
     let (code, next) = match error {
-        PromoteError::Refused(all)
-            if all.iter().any(|refusal| matches!(refusal, PromotionCheckError::Forbidden(..))) =>
-        {
-            (4, "")
-        }
-        PromoteError::Refused(_) => (6, ""),
+        PromoteError::Refused(all) => (if all.iter().any(is_forbidden) { DENIED } else { UNSAFE }, ""),
         PromoteError::Denied(_) => (1, "check --login-file, and `restapi` in patroni.yml"),
         PromoteError::Demoting(_) => {
             (1, "writes may be stopped: run this again, or revert by swapping --primary and --standby")

@@ -119,9 +119,8 @@ pub(crate) async fn promote(
     let mut checked = new.leader().map(|(_, status)| status);
     let mut leader = checked.map(|status| status.patroni.name.clone()).unwrap_or_default();
     if !request.dry_run {
-        let writer = |view: ClusterView| {
-            view.writer().map(|w| w.patroni.name.clone()).ok_or_else(|| anyhow!("all are still in recovery"))
-        };
+        let in_recovery = || anyhow!("all of its members are still in recovery");
+        let writer = |view: ClusterView| view.writer().map(|w| w.patroni.name.clone()).ok_or_else(in_recovery);
         leader = until(standby, request.timeout, writer).await.map_err(PromoteError::Promoting)?;
     }
     // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
@@ -143,10 +142,8 @@ async fn demote(
     new: &ClusterView,
     request: &PromoteRequest,
 ) -> anyhow::Result<ClusterView> {
-    let (host, port) = new
-        .leader()
-        .and_then(|(l, _)| l.host.as_ref().zip(l.port))
-        .ok_or_else(|| anyhow!("the standby leader has no address"))?;
+    let address = new.leader().and_then(|(leader, _)| leader.host.as_ref().zip(leader.port));
+    let (host, port) = address.ok_or_else(|| anyhow!("the standby leader has no address"))?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
     until(primary, request.timeout, |view| checks::missing_demotion_proof(old, &view, request).map_or(Ok(view), Err))
         .await
@@ -157,7 +154,7 @@ async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Resu
     until(standby, within, |new| checks::lag(old, &new, within).map_or(Ok(new), Err)).await
 }
 
-/// Polls a cluster until `judge` accepts it. After `within`, returns its last error.
+/// Polls a cluster until `accept` returns `Ok`. After `within`, returns its last error.
 async fn until<T, E>(cluster: &Cluster, within: Millis, accept: impl Fn(ClusterView) -> Result<T, E>) -> Result<T, E> {
     let begun = Instant::now();
     loop {

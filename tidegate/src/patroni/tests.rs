@@ -13,12 +13,8 @@ fn view(name: &str, role: &str, xlog: &Value, config: Value) -> ClusterView {
     let status = json!({ "patroni": { "name": name }, "timeline": 1, "database_system_identifier": "7", "xlog": xlog });
     let listed = json!([{ "name": name, "role": role, "tags": { "tidegate_region": "aws/eu-central-1" } }]);
     let answers = vec![Status { url: name.to_owned(), ..from_value(status).unwrap() }];
-    ClusterView {
-        answers,
-        silent: Vec::new(),
-        listed: from_value(listed).unwrap(),
-        config: Some((name.to_owned(), config)),
-    }
+    let (listed, config) = (from_value(listed).unwrap(), Some((name.to_owned(), config)));
+    ClusterView { answers, silent: Vec::new(), listed, config }
 }
 
 fn primary() -> ClusterView {
@@ -32,16 +28,8 @@ fn standby(name: &str, received: u64) -> ClusterView {
 }
 
 fn request() -> PromoteRequest {
-    let permitted = ["aws/eu-central-1".to_owned()].into();
-    PromoteRequest {
-        permitted,
-        max_lag: LIMIT,
-        fenced: false,
-        loss: None,
-        dry_run: false,
-        timeout: LIMIT,
-        now: Wall(60_250),
-    }
+    let (permitted, now) = (["aws/eu-central-1".to_owned()].into(), Wall(60_250));
+    PromoteRequest { permitted, max_lag: LIMIT, fenced: false, loss: None, dry_run: false, timeout: LIMIT, now }
 }
 
 #[test]
@@ -49,10 +37,8 @@ fn operator_flags_cannot_override_these_refusals() {
     let check = |change: fn(&mut ClusterView, &mut ClusterView), expected: &[PromotionCheckError]| {
         let (mut old, mut new) = (primary(), standby("b", 900));
         change(&mut old, &mut new);
-        assert_eq!(
-            refusals(&old, &new, &PromoteRequest { fenced: true, loss: Some(LossBound::Unbounded), ..request() }),
-            expected
-        );
+        let lenient = PromoteRequest { fenced: true, loss: Some(LossBound::Unbounded), ..request() };
+        assert_eq!(refusals(&old, &new, &lenient), expected);
     };
     check(|_, _| {}, &[]);
     check(|_, new| new.answers.clear(), &[NoLeader(Vec::new())]);
@@ -81,9 +67,9 @@ fn silent_primary_needs_both_fenced_and_loss_bound() {
 fn lag_is_what_was_neither_received_nor_replayed_on_the_same_timeline() {
     assert_eq!(lag(&primary(), &standby("b", 900), LIMIT), None);
     assert_eq!(lag(&primary(), &standby("b", 0), LIMIT), Some(Lagging(400, LIMIT)));
-    let mut astray = standby("b", 2000);
-    astray.answers[0].timeline = Some(2);
-    assert_eq!(lag(&primary(), &astray, LIMIT), Some(OtherTimeline));
+    let mut diverged = standby("b", 2000);
+    diverged.answers[0].timeline = Some(2);
+    assert_eq!(lag(&primary(), &diverged, LIMIT), Some(OtherTimeline));
 }
 
 #[test]
@@ -93,9 +79,7 @@ fn a_demotion_is_proven_only_by_the_old_primary_in_recovery() {
     };
     assert_eq!(missing(standby("a", 1000)), "");
     assert_eq!(missing(primary()), "a still takes writes");
-    assert_eq!(
-        missing(ClusterView { silent: vec!["a".into()], ..ClusterView::default() }),
-        "a is not back in recovery"
-    );
+    let silent = ClusterView { silent: vec!["a".into()], ..ClusterView::default() };
+    assert_eq!(missing(silent), "a is not back in recovery");
     assert!(missing(ClusterView { config: primary().config, ..standby("a", 1000) }).contains("no `standby_cluster`"));
 }

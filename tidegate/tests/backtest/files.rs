@@ -2,7 +2,7 @@
 
 use crate::{TICK, designed, shipped};
 use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, backtest, from_dollars};
+use tidegate::backtest::{Against, Options, Policy, Traces, backtest, from_dollars};
 use tidegate_domain::Millis;
 
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
@@ -14,8 +14,8 @@ fn report_text(traces: &Traces) -> String {
     backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
 }
 
-fn read(files: &[(&str, &str)]) -> Result<Traces, BacktestError> {
-    Traces::read(folder(files).path())
+fn read(files: &[(&str, &str)]) -> Traces {
+    Traces::read(folder(files).path()).unwrap()
 }
 
 fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
@@ -36,12 +36,9 @@ fn files_are_read_as_spreadsheets_write_them() {
         ),
         ("rtt.csv", "origin,DE,NL\nDE,,8.4\n"),
     ]);
-    let traces = traces.unwrap();
     assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(300_000), &vec![0, 3]));
-    assert_eq!(
-        (traces.grids[0].zone.as_str(), &traces.grids[0].hours),
-        ("US-CAL", &vec![(1_500, 2_000), (1_500, 2_000), (3_000, 4_000)])
-    );
+    assert_eq!(traces.grids[0].zone, "US-CAL");
+    assert_eq!(traces.grids[0].hours, [(1_500, 2_000), (1_500, 2_000), (3_000, 4_000)]);
     assert_eq!(traces.rtts, [("DE".to_owned(), "NL".to_owned(), Millis(8))]);
     for (need, cost) in [(3, 0.3315), (4, 0.51)] {
         let report =
@@ -53,12 +50,10 @@ fn files_are_read_as_spreadsheets_write_them() {
 
 #[test]
 fn same_named_files_stay_separate_and_missing_spot_is_noted() {
-    let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]).unwrap();
+    let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]);
     let output = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
-    assert!(
-        output.contains("aws: NO SPOT") && output.contains("at least 16 instances") && !output.contains("below: NO"),
-        "{output}"
-    );
+    assert!(output.contains("aws: NO SPOT") && !output.contains("below: NO"), "{output}");
+    assert!(output.contains("at least 16 instances"), "{output}");
     assert_eq!(traces.availability[1].name, "aws in below");
 }
 
@@ -78,7 +73,7 @@ fn error_names_file_line_and_column() {
         (&format!("{READINGS}0,0,1,aws/a,spot,-1\n"), "column `value`"),
         (&format!("{READINGS}0,0,1,payroll/eu,demand,1\n"), "column `subject`"),
     ] {
-        let output = read(&[("t.csv", text)]).unwrap_err().to_string();
+        let output = Traces::read(folder(&[("t.csv", text)]).path()).unwrap_err().to_string();
         assert!(output.contains(expected), "{text:?}: {output}");
     }
 }
@@ -87,17 +82,13 @@ fn error_names_file_line_and_column() {
 fn a_history_is_replayed_at_its_own_prices() {
     let rows = "35700000,35700000,99000000,aws/b,spot,0\n0,0,99000000,aws/a,on_demand,2.5\n0,0,99000000,aws/b,spot,0.5\n\
                 0,0,99000000,aws/a,carbon_marginal,400\n0,0,1,other,eviction,1\n";
-    let traces = read(&[("readings.csv", &format!("{READINGS}{rows}"))]).unwrap();
+    let traces = read(&[("readings.csv", &format!("{READINGS}{rows}"))]);
     let study = backtest(&traces, &Options::default(), &shipped(), &Against::baselines()).unwrap().studies.remove(0);
     let (cell, home) = (&study.cells[0], &study.cells[0].scores["static-home"]);
-    assert_eq!(
-        format!("{} {:.2} {} {}", home.cost, home.carbon_kg, cell.optimum().cost, cell.origin.prices),
-        "$25.00 4.00 $5.10 recorded"
-    );
-    assert_eq!(
-        (cell.scores["tidegate"].economic_moves, &study.rejected_readings),
-        (1, &[("absurd", 1), ("unknown", 1)].into())
-    );
+    let figures = format!("{} {:.2} {} {}", home.cost, home.carbon_kg, cell.optimum().cost, cell.origin.prices);
+    assert_eq!(figures, "$25.00 4.00 $5.10 recorded");
+    assert_eq!(cell.scores["tidegate"].economic_moves, 1);
+    assert_eq!(study.rejected_readings, [("absurd", 1), ("unknown", 1)].into());
 }
 
 #[test]
@@ -105,7 +96,7 @@ fn server_export_is_readable() {
     let readings = include_str!("../../../crates/feeds/golden/readings.csv");
     let traces =
         read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../crates/feeds/golden/focus.csv"))]);
-    assert_eq!(traces.unwrap().readings.len(), readings.lines().count() - 1);
+    assert_eq!(traces.readings.len(), readings.lines().count() - 1);
 }
 
 #[test]
@@ -130,7 +121,6 @@ fn small_flaws_are_repaired_and_noted() {
         ("DE.csv", &format!("{CARBON}2021-01-01 00:00:00,,3\n")),
         ("NL.csv", "datetime_utc,direct_g_per_kwh\n2021-01-01 00:00:00,3\n"),
     ]);
-    let traces = traces.unwrap();
     assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
     assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
     let text = report_text(&traces);
@@ -142,8 +132,7 @@ fn small_flaws_are_repaired_and_noted() {
 #[test]
 fn one_year_of_each_grid_is_used_and_named() {
     let [a, b, c] = [2021, 2022, 2023].map(|year| format!("{CARBON}{year}-01-01 00:00:00,1,1\n"));
-    let traces =
-        read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]).unwrap();
+    let traces = read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]);
     assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
     assert!(report_text(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
 }
@@ -153,15 +142,15 @@ fn a_site_has_a_country_or_a_note() {
     let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
         .map(|zone| tidegate::backtest::fleets::site("", zone).1.to_string());
     assert_eq!(countries, ["FR", "DE", "BE"]);
-    let text = report_text(&read(&[SPOT]).unwrap());
+    let text = report_text(&read(&[SPOT]));
     assert!(text.contains("cloud/moon-1a is unknown") && text.matches("ZZ").count() == 1, "{text}");
 }
 
 #[test]
-fn one_bad_price_sets_no_list_price() {
+fn one_absurd_reading_does_not_set_the_list_price() {
     for (signal, bad) in [("spot", "9999"), ("on_demand", "0.0001")] {
         let rows = [bad, "1", "1"].map(|price| format!("0,0,9,aws/a,{signal},{price}\n")).concat();
-        let text = report_text(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
+        let text = report_text(&read(&[("r.csv", &format!("{READINGS}{rows}"))]));
         assert!(text.contains("(absurd): 1."), "{text}");
     }
 }
@@ -173,10 +162,8 @@ fn carbon_is_called_recorded_only_where_it_was() {
         [("b,spot", "not recorded"), ("a,carbon_marginal", "partly recorded"), ("b,carbon_marginal", "recorded")]
     {
         rows.extend(["0,0,9,aws/", row, ",1\n"]);
-        assert!(
-            report_text(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {expected}.")),
-            "{expected}"
-        );
+        let text = report_text(&read(&[("r.csv", &rows)]));
+        assert!(text.contains(&format!("Carbon: {expected}.")), "{expected}");
     }
 }
 

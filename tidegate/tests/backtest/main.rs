@@ -40,6 +40,11 @@ fn study(case: &Case, policy: &Policy, against: &[Against]) -> Study {
     Study::run("test", &[recipe], policy, against).unwrap()
 }
 
+/// Studies the built-in policy against every baseline.
+fn study_baselines(case: &Case) -> Study {
+    study(case, &shipped(), &Against::baselines())
+}
+
 fn edited(case: &Case, edit: impl FnOnce(&mut Fleet)) -> Case {
     let mut case = case.clone();
     edit(Arc::make_mut(&mut case.fleet));

@@ -29,17 +29,16 @@ fn no_sequence_of_moves_beats_an_oracle() {
             ((0..729).map(route).collect::<Vec<_>>(), Game { moves: vec![vec![0; 3]; 3], ..game.clone() });
         for oracle in Oracle::ALL {
             let allowed = |route: &&Route| {
-                let rested = route.windows(2).all(|pair| (pair[1].0 - pair[0].0) as u64 * TICK.0 >= game.dwell_time.0);
+                let keeps_dwell_time =
+                    route.windows(2).all(|pair| (pair[1].0 - pair[0].0) as u64 * TICK.0 >= game.dwell_time.0);
                 (oracle == Oracle::NoCompliance || route.iter().all(|hop| game.open[hop.1]))
-                    && (oracle != Oracle::SameRules || (rested && route.iter().all(|hop| hop.0 as u64 != frozen)))
+                    && (oracle != Oracle::SameRules
+                        || (keeps_dwell_time && route.iter().all(|hop| hop.0 as u64 != frozen)))
             };
             let (billed, found) = (if oracle == Oracle::FreeMoves { &free } else { &game }, oracle.route(&game));
             assert!(all.contains(&found) && allowed(&&found), "{oracle:?} {found:?} {game:?}");
-            assert_eq!(
-                all.iter().filter(allowed).map(|r| billed.cost(r)).min(),
-                Some(billed.cost(&found)),
-                "{oracle:?} {game:?}"
-            );
+            let cheapest = all.iter().filter(allowed).map(|r| billed.cost(r)).min();
+            assert_eq!(cheapest, Some(billed.cost(&found)), "{oracle:?} {game:?}");
         }
     }
 }
@@ -55,9 +54,7 @@ fn each_baseline_moves_when_its_rule_says() {
 
 #[test]
 fn a_spread_is_by_nearest_rank() {
-    assert_eq!(
-        Spread::of((1..=40).rev().map(f64::from)),
-        Some(Spread { cells: 40, mean: 20.5, p95: 38.0, worst: 40.0 })
-    );
+    let spread = Spread::of((1..=40).rev().map(f64::from));
+    assert_eq!(spread, Some(Spread { cells: 40, mean: 20.5, p95: 38.0, worst: 40.0 }));
     assert_eq!(Spread::of([]), None);
 }

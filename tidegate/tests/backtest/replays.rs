@@ -1,11 +1,11 @@
 //! Whole-case replays of the controller: its cost, and changes that must not affect it.
 
-use crate::{TICK, allowing, cases, edited, shipped, study, traces};
+use crate::{TICK, allowing, cases, edited, shipped, study, study_baselines, traces};
 use proptest::prelude::*;
 use tidegate::backtest::case::Case;
 use tidegate::backtest::replay::replay;
 use tidegate::backtest::study::PRODUCT;
-use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, from_dollars};
+use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, from_dollars, recipe};
 use tidegate_domain::{
     Bps, CostTerm, Endpoint, FeedFact, FeedReading, FeedValue, FreezeWindow, MilliRps, Millis, Name,
 };
@@ -15,25 +15,19 @@ fn two_sites(other: &[(usize, f64)]) -> Case {
     let sites = ["us-east-1", "eu-central-1"].map(|region| fleets::site("aws", region));
     let case = Case::new(fleets::synthetic(&sites, 0, &[2.0], TICK), 40);
     let prices = [(0, 0, 3.0)].into_iter().chain(other.iter().map(|(tick, price)| (*tick, 1, *price)));
-    Case {
-        readings: prices
-            .map(|(tick, at, price)| case.reading(tick, at.into(), FeedValue::Spot(from_dollars(price))))
-            .collect(),
-        ..case
-    }
+    let readings = prices.map(|(tick, at, price)| case.reading(tick, at.into(), FeedValue::Spot(from_dollars(price))));
+    Case { readings: readings.collect(), ..case }
 }
 
 #[test]
 fn cost_matches_hand_calculation() {
     let case = two_sites(&[(0, 1.0), (20, 5.0), (21, 1.0)]);
-    let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
+    let scores = study_baselines(&case).cells.remove(0).scores;
     let costs = ["static-home", "optimum", "optimum-free-moves", "greedy"].map(|player| dollars(scores[player].cost));
     assert_eq!(costs, [30.0, 13.0, 10.5, 16.5]);
     let greedy = &scores["greedy"];
-    assert_eq!(
-        (greedy.economic_moves, greedy.flaps, greedy.dwell_violations, greedy.residencies),
-        (3, 1, 1, [1, 0, 1, 0, 0])
-    );
+    assert_eq!((greedy.economic_moves, greedy.flaps, greedy.dwell_violations), (3, 1, 1));
+    assert_eq!(greedy.stays, [1, 0, 1, 0, 0]);
     assert_eq!((greedy.weight_variation, greedy.terms[CostTerm::Migration as usize]), (3.0, 6.0));
     let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
     assert_eq!((path.len(), scores[PRODUCT].cost), (2, from_dollars(13.0) + from_dollars(2.0).over(path[1].at)));
@@ -45,23 +39,21 @@ fn a_ramp_is_one_move() {
     let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
     assert_eq!((path.len(), path[3].at.0 - path[1].at.0), (4, 20_000));
     let own = study(&case, &shipped(), &[]).rows.remove(0).total;
-    assert_eq!(
-        (own.economic_moves, own.violations(), from_dollars(own.terms[CostTerm::Migration as usize])),
-        (1, 0, from_dollars(2.0))
-    );
+    assert_eq!((own.economic_moves, own.violations()), (1, 0));
+    assert_eq!(from_dollars(own.terms[CostTerm::Migration as usize]), from_dollars(2.0));
 }
 
 #[test]
 fn late_reading_is_billed_from_its_time_and_used_from_its_arrival() {
     let mut case = two_sites(&[(0, 4.0), (4, 1.0)]);
     case.readings[2].available_at = case.start + case.time(20);
-    let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
+    let scores = study_baselines(&case).cells.remove(0).scores;
     assert_eq!(["optimum", "greedy"].map(|player| dollars(scores[player].cost)), [14.0, 22.0]);
     assert!(scores[PRODUCT].economic_moves == 1 && scores[PRODUCT].cost > from_dollars(22.0));
 }
 
 #[test]
-fn demand_is_billed_and_a_notice_between_two_ticks_moves() {
+fn demand_is_billed_and_an_eviction_between_ticks_moves_traffic() {
     let mut case = two_sites(&[(0, 3.0)]);
     let (start, group) = (case.start, case.fleet.groups[0].name.clone());
     let reading_of = |fact, from, until| FeedReading {
@@ -70,11 +62,8 @@ fn demand_is_billed_and_a_notice_between_two_ticks_moves() {
         available_at: start + Millis(from),
         fresh_until: start + Millis(until),
     };
-    case.readings.push(reading_of(
-        FeedFact::Demand { class: "service-1/any".to_owned(), group, load: MilliRps(200_000) },
-        0,
-        3_600_000,
-    ));
+    let demand = FeedFact::Demand { class: "service-1/any".to_owned(), group, load: MilliRps(200_000) };
+    case.readings.push(reading_of(demand, 0, 3_600_000));
     case.readings.push(reading_of(FeedFact::Eviction { endpoint: "service-1-0".to_owned() }, 7_260_000, 7_290_000));
     let own = study(&case, &shipped(), &[]).rows.remove(0).total;
     assert_eq!((own.other_moves, own.economic_moves, own.cost), (1, 0, from_dollars(35.0)));
@@ -89,20 +78,20 @@ fn a_pool_is_billed_on_demand_only_while_most_of_its_machines_have_a_notice() {
     let costs = ["b", "c"].map(|endpoint| {
         let (fact, at) = (FeedFact::Eviction { endpoint: endpoint.to_owned() }, case.start);
         case.readings.push(FeedReading { fact, at, available_at: at, fresh_until: at + Millis::HOUR });
-        study(&case, &shipped(), &Against::baselines()).cells[0].scores["static-home"].cost
+        study_baselines(&case).cells[0].scores["static-home"].cost
     });
     assert_eq!(costs, [from_dollars(30.0), from_dollars(30.06)]);
 }
 
 #[test]
-fn a_shuffled_future_changes_no_byte_of_the_past() {
+fn shuffling_later_readings_leaves_earlier_decisions_identical() {
     for case in cases(1) {
         let straight = replay(&case, &shipped()).unwrap();
         // Cut exactly at a decision, so the very next reading differs.
         for time in [3, 2].map(|part| straight.journal[straight.journal.len() / part].0) {
             let shuffled = replay(&case.shuffled_after(time, 1), &shipped()).unwrap();
-            let (differ, of) = straight.differs_until(&shuffled, time);
-            assert!(differ == 0 && of > 3, "{differ} of {of}");
+            let (differing, total) = straight.differs_until(&shuffled, time);
+            assert!(differing == 0 && total > 3, "{differing} of {total}");
             assert!(straight.differs_until(&shuffled, case.time(case.ticks)).0 > 0 && straight.paths != shuffled.paths);
         }
     }
@@ -123,7 +112,7 @@ fn a_shift_in_time_changes_nothing() {
 }
 
 #[test]
-fn no_price_and_no_carbon_buys_a_forbidden_region() {
+fn forbidden_region_gets_no_traffic_at_any_price_or_carbon() {
     // Zero, which is rejected, and the lowest price that is accepted.
     for price in [0.0, 0.07] {
         let [_, mut case] = cases(3);
@@ -165,16 +154,15 @@ fn costs_are_ordered_and_rules_kept(seed: u64) {
     let even =
         edited(&world, |fleet| fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.volume = 0));
     for (case, symmetric) in [(spot, true), (even, true), (world, false)] {
-        let study = study(&case, &shipped(), &Against::baselines());
+        let study = study_baselines(&case);
         for cell in &study.cells {
             let [unrestricted, free, best, same_rules, own] =
                 ["optimum-no-compliance", "optimum-free-moves", "optimum", "optimum-same-rules", PRODUCT]
                     .map(|p| cell.scores[p].cost);
             assert!([unrestricted.max(free), best, same_rules, own].is_sorted(), "{cell:?}");
         }
-        for row in
-            study.rows.iter().filter(|row| [PRODUCT, "rent-or-buy", "work-function"].contains(&row.player.as_str()))
-        {
+        let rule_abiding = [PRODUCT, "rent-or-buy", "work-function"];
+        for row in study.rows.iter().filter(|row| rule_abiding.contains(&row.player.as_str())) {
             assert_eq!((row.total.violations(), study.refused_plans), (0, 0), "{}", row.player);
             assert!(row.flaps_above_optimum == 0 || (row.player == PRODUCT && !symmetric), "{row:?}");
         }
@@ -185,7 +173,7 @@ fn costs_are_ordered_and_rules_kept(seed: u64) {
 fn adding_a_more_expensive_region_keeps_cost_within_the_bound() {
     for seed in 20..24 {
         let [mut four, _] = cases(seed);
-        // The fourth has machines when the first has, at a higher price.
+        // The fourth region has spot instances exactly when the first does, at a higher price.
         let [first, fourth] = [0, 3].map(|at| four.fleet.regions[at].name.clone());
         let twin = |r: &FeedReading| match &r.fact {
             FeedFact::Region(name, FeedValue::Available(_)) if *name == fourth => vec![],
@@ -214,40 +202,32 @@ fn rule_violation_disqualifies_regardless_of_cost() {
     let cheat = Against::Policy(Box::new(allowing("all", "true")));
     let rows = study(&two_sites(&[(0, 1.0)]), &allowing("us", "input.place.jurisdiction == \"US\""), &[cheat]).rows;
     assert_eq!((rows[0].ratio.worst, rows[0].disqualified, rows[0].pareto), (1.0, false, true));
-    assert_eq!(
-        (rows[1].ratio.worst < 0.6, rows[1].total.forbidden, rows[1].disqualified, rows[1].pareto),
-        (true, 1, true, false)
-    );
+    assert!(rows[1].ratio.worst < 0.6);
+    assert_eq!((rows[1].total.forbidden, rows[1].disqualified, rows[1].pareto), (1, true, false));
     let case = two_sites(&[(0, 1.0)]);
     let freeze = FreezeWindow { from: case.start, until: case.start + case.time(20), reason: String::new() };
-    let rows = study(&edited(&case, |fleet| fleet.rules.freeze.push(freeze)), &shipped(), &Against::baselines()).rows;
-    assert_eq!(
-        rows.iter().filter(|row| row.disqualified).map(|row| &row.player).collect::<Vec<_>>(),
-        ["greedy", "greedy-20"]
-    );
+    let rows = study_baselines(&edited(&case, |fleet| fleet.rules.freeze.push(freeze))).rows;
+    let disqualified: Vec<_> = rows.iter().filter(|row| row.disqualified).map(|row| &row.player).collect();
+    assert_eq!(disqualified, ["greedy", "greedy-20"]);
 }
 
 #[test]
 fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
     let mut fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
     fleet.classes.iter_mut().for_each(|class| class.migration_cost = from_dollars(1.0));
-    let case = tidegate::backtest::recipe::series(&traces(4, 2), &Options { fleet: Some(fleet), ..Options::default() })
-        .unwrap()[0]
-        .1[0]();
+    let options = Options { fleet: Some(fleet), ..Options::default() };
+    let case = recipe::series(&traces(4, 2), &options).unwrap()[0].1[0]();
     let single = edited(&case, |fleet| {
         fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.single_site = true)
     });
     for (case, cells) in [(case, 8), (single, 5)] {
-        let study = study(&case, &shipped(), &Against::baselines());
+        let study = study_baselines(&case);
         let own = &study.rows[0];
         let greedy = study.rows.iter().find(|row| row.player == "greedy").unwrap();
         assert_eq!((greedy.flaps_above_with_shares > 0, greedy.flaps_above_optimum > 0), (cells == 8, cells == 5));
         assert_eq!((study.cells.len(), own.total.violations(), study.refused_plans), (cells, 0, 0), "{own:?}");
-        assert!(
-            own.total.economic_moves > 0 && (1.0..study.rows[1].ratio.mean).contains(&own.ratio.mean),
-            "{:?}",
-            &study.rows[..2]
-        );
+        assert!(own.total.economic_moves > 0, "{own:?}");
+        assert!((1.0..study.rows[1].ratio.mean).contains(&own.ratio.mean), "{:?}", &study.rows[..2]);
     }
 }
 
@@ -264,15 +244,10 @@ fn report_states_provenance_and_is_self_contained() {
         assert!(low < row.ratio.mean && row.ratio.mean < high, "{row:?}");
     }
     let (text, page) = (report.to_string(), report.html(&[]));
-    assert_eq!(
-        text.lines().filter(|line| line.starts_with(" greedy ") && line.ends_with("generated")).count(),
-        10,
-        "{text}"
-    );
-    assert!(
-        page.matches("<svg").count() == 10
-            && ["<script", "src=", "href=", "url(", "NaN"].iter().all(|word| !page.contains(word))
-    );
+    let greedy_rows = text.lines().filter(|line| line.starts_with(" greedy ") && line.ends_with("generated"));
+    assert_eq!(greedy_rows.count(), 10, "{text}");
+    assert_eq!(page.matches("<svg").count(), 10);
+    assert!(["<script", "src=", "href=", "url(", "NaN"].iter().all(|word| !page.contains(word)));
     assert_eq!(serde_json::to_value(&report).unwrap()["studies"][0]["cells"][0]["prices"], "synthetic base");
 }
 
@@ -293,7 +268,7 @@ fn diff_lists_widened_permissions_and_changed_decisions() {
 }
 
 #[test]
-fn a_list_of_countries_that_is_dropped_widens() {
+fn dropping_a_country_allowlist_widens_to_any_other_country() {
     let old = allowing("old", r#"count({input.place.jurisdiction} & {"US", "DE", "NL", "BE", "XA"}) == 1"#);
     let found = diff(&traces(6, 1), &Options::default(), &old, &allowing("new", "true")).unwrap();
     assert!(!found.widened.is_empty() && found.widened.iter().all(|p| p.country == "any other country"), "{found}");
@@ -331,10 +306,7 @@ fn seed_changes_the_short_runs() {
     let traces = traces(1, 5);
     let first_days = |seed| {
         let options = Options { sweep: true, seed, ..Options::default() };
-        tidegate::backtest::recipe::spot(&traces, &options, &[1.0])
-            .iter()
-            .map(|make| make().origin.first_day)
-            .collect::<Vec<_>>()
+        recipe::spot(&traces, &options, &[1.0]).iter().map(|make| make().origin.first_day).collect::<Vec<_>>()
     };
     assert_ne!(first_days(1), first_days(2));
 }

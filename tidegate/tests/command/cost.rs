@@ -2,7 +2,7 @@
 //! unchanged.
 
 use crate::server::{Reply, start};
-use crate::{code, golden, run, shown, stderr, stdout};
+use crate::{code, golden, run, run_at, shown, stderr, stdout};
 
 fn read_golden(name: &str) -> String {
     std::fs::read_to_string(format!("{}/golden/{name}", env!("CARGO_MANIFEST_DIR"))).expect("a golden file")
@@ -10,28 +10,23 @@ fn read_golden(name: &str) -> String {
 
 #[test]
 fn cost_commands_render_json_and_tables() {
-    let cases: [(&str, &[&str], &str, &[&str]); 4] = [
+    let cases: [(&str, &str, &str, &[&str]); 4] = [
         (
             "cost-explain.json",
-            &["cost", "explain", "payroll/eu"],
+            "cost explain payroll/eu",
             "cost/explain/payroll",
             &["DOUBLE-RUNNING", "x gcp/europe-west1: ", "average-lifecycle"],
         ),
-        ("cost-report.json", &["cost", "report"], "cost/report", &["total", "+ ok certificate", " of $15000.00"]),
-        ("cost-feeds.json", &["cost", "feeds"], "cost/feeds", &["aws-spot", "spot-0 is being evicted"]),
-        (
-            "plan-price.json",
-            &["plan", "--price", "azure=3x"],
-            "plan?lose=&price=azure=3x",
-            &["at azure=3x", "hourly cost: $"],
-        ),
+        ("cost-report.json", "cost report", "cost/report", &["total", "+ ok cost bound", " of $15000.00"]),
+        ("cost-feeds.json", "cost feeds", "cost/feeds", &["aws-spot", "spot-0 is being evicted"]),
+        ("plan-price.json", "plan --price azure=3x", "plan?lose=&price=azure=3x", &["at azure=3x", "hourly cost: $"]),
     ];
-    for (name, verb, path, expected) in cases {
+    for (name, line, path, expected) in cases {
         let (server, requests) = start(move |_, _| Reply::Json(200, read_golden(name)));
-        golden(name, stdout(&run(&[verb, &["--server", &server, "-o", "json"]].concat())));
-        let out = run(&[verb, &["--server", &server]].concat());
+        golden(name, stdout(&run_at(&server, &format!("{line} -o json"))));
+        let out = run_at(&server, line);
         assert!(code(&out) == 0 && expected.iter().all(|word| stdout(&out).contains(word)), "{out:?}");
-        assert_eq!(requests.lock().unwrap()[0], format!("GET /v1/{path}"));
+        assert_eq!(requests.all()[0], format!("GET /v1/{path}"));
     }
 }
 
@@ -40,11 +35,9 @@ fn exceeded_bound_and_ignored_price_are_reported() {
     let (server, _) = start(|_, _| {
         Reply::Json(200, read_golden("cost-report.json").replacen("\"paid_micros\": ", "\"paid_micros\": 999", 1))
     });
-    assert!(stdout(&run(&["cost", "report", "--server", &server])).contains("x failed certificate: payroll/eu"));
+    assert!(stdout(&run_at(&server, "cost report")).contains("x failed cost bound: payroll/eu"));
     let (older, _) = start(|_, _| Reply::Json(200, read_golden("plan-live.json")));
-    assert!(
-        stderr(&run(&["plan", "--lose", "aws", "--price", "gcp=2x", "--server", &older])).contains("ignored --price")
-    );
+    assert!(stderr(&run_at(&older, "plan --lose aws --price gcp=2x")).contains("ignored --price"));
 }
 
 #[test]

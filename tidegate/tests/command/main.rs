@@ -24,6 +24,16 @@ fn run(args: &[&str]) -> Output {
     tidegate(args).output().expect("the program starts")
 }
 
+/// Runs a command line, whose arguments contain no spaces, against `server`.
+fn run_at(server: &str, line: &str) -> Output {
+    run(&line.split(' ').chain(["--server", server]).collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn assert_exit(out: &Output, exit: i32, in_stderr: &str) {
+    assert!(code(out) == exit && stderr(out).contains(in_stderr), "expected {exit} and `{in_stderr}`: {out:?}");
+}
+
 fn code(out: &Output) -> i32 {
     out.status.code().unwrap_or_else(|| panic!("killed by a signal: {out:?}"))
 }
@@ -70,12 +80,8 @@ fn diff_shows_widenings_and_policy_changes() {
     let swapped = fleet(home.path(), "swapped", &swap);
     let out = run(&["config", "diff", shown(&old), shown(&swapped)]);
     assert_eq!(code(&out), 3);
-    assert!(
-        stdout(&out).starts_with(
-            "! WIDENS  payroll: requests with header `x-residency-class: eu` are now served as payroll/open (anywhere)"
-        ),
-        "{out:?}"
-    );
+    let widening = "requests with header `x-residency-class: eu` are now served as payroll/open (anywhere)";
+    assert!(stdout(&out).starts_with(&format!("! WIDENS  payroll: {widening}")), "{out:?}");
 
     let rego = [("policy/residency.rego", "package ", "# another text\npackage ")];
     let policy = fleet(home.path(), "policy", &rego);
@@ -95,30 +101,29 @@ fn diff_shows_widenings_and_policy_changes() {
 #[test]
 fn watch_is_rejected_for_writes() {
     // No server is needed, because the command fails before sending anything. Nothing listens at this address.
-    let cases: &[&[&str]] = &[
-        &["drain", "aws", "--reason", "x"],
-        &["drain", "aws", "--reason", "x", "--dry-run"],
-        &["restore", "aws", "--reason", "x"],
-        &["ramp", "pause", "--reason", "x"],
-        &["join-token", "aws-1", "--reason", "x"],
-        &["automation", "pause", "--reason", "x"],
-        &["provider", "api", "aws", "--well", "--reason", "x"],
-        &["config", "reload", "--reason", "x"],
-        &["config", "apply", ".", "--reason", "x"],
-        &["config", "rollback", "--reason", "x"],
-        &["config", "schema"],
-        &["cost", "export", "/nowhere/at/all"],
-        &["notice", "give", "web-1", "--reason", "x"],
-        &["replay", "all"],
-        &["events", "--follow"],
-        &["bootstrap", "envoy", "--node", "n", "--group", "g", "--xds", "127.0.0.1:1"],
-        &["completions", "bash"],
-        &["pki", "init", "--dir", "/nowhere/at/all"],
-    ];
-    for verb in cases {
-        let out = run(&[*verb, &["-w", "--server", "http://127.0.0.1:1"]].concat());
-        assert_eq!(code(&out), 2, "{verb:?}: {out:?}");
-        assert!(stderr(&out).contains("nothing was done") && stdout(&out).is_empty(), "{verb:?}: {out:?}");
+    for line in [
+        "drain aws --reason x",
+        "drain aws --reason x --dry-run",
+        "restore aws --reason x",
+        "ramp pause --reason x",
+        "join-token aws-1 --reason x",
+        "automation pause --reason x",
+        "provider api aws --well --reason x",
+        "config reload --reason x",
+        "config apply . --reason x",
+        "config rollback --reason x",
+        "config schema",
+        "cost export /nowhere/at/all",
+        "notice give web-1 --reason x",
+        "replay all",
+        "events --follow",
+        "bootstrap envoy --node n --group g --xds 127.0.0.1:1",
+        "completions bash",
+        "pki init --dir /nowhere/at/all",
+    ] {
+        let out = run_at("http://127.0.0.1:1", &format!("{line} -w"));
+        assert!(code(&out) == 2 && stderr(&out).contains("nothing was done"), "{line}: {out:?}");
+        assert_eq!(stdout(&out), "", "{line}");
     }
     let drain = run(&["drain", "aws", "--reason", "x", "-w"]);
     assert!(stderr(&drain).contains("pass --wait"), "{drain:?}");
@@ -130,8 +135,7 @@ fn full_disk_fails_but_closed_pipe_does_not() {
     for verb in [&["config", "schema"][..], &["completions", "bash"], &["explain", "TG-2001"]] {
         let out =
             tidegate(verb).stdout(full.try_clone().expect("a second handle")).output().expect("the program starts");
-        assert_eq!(code(&out), 1, "{verb:?}: {out:?}");
-        assert!(stderr(&out).contains("cannot write the output"), "{out:?}");
+        assert_exit(&out, 1, "cannot write the output");
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
         let out = tidegate(verb).stdout(writer).output().expect("the program starts");
@@ -141,17 +145,14 @@ fn full_disk_fails_but_closed_pipe_does_not() {
 
 #[test]
 fn explain_validates_arguments_before_connecting() {
-    let cases: &[(&[&str], &str)] = &[
-        (&["explain", "region", "aws"], "PROVIDER/REGION"),
-        (&["explain", "decision", "first"], "is not a decision ID"),
-        (&["explain", "TG-7777"], "there is no code TG-7777"),
-        (&["explain", "service"], "needs a name"),
-        (&["replay", "first"], "is not a decision ID"),
-    ];
-    for (verb, expected) in cases {
-        let out = run(&[*verb, &["--server", "http://127.0.0.1:1"]].concat());
-        assert_eq!(code(&out), 2, "{verb:?}: {out:?}");
-        assert!(stderr(&out).contains(expected), "{verb:?}: {out:?}");
+    for (line, expected) in [
+        ("explain region aws", "PROVIDER/REGION"),
+        ("explain decision first", "is not a decision ID"),
+        ("explain TG-7777", "there is no code TG-7777"),
+        ("explain service", "needs a name"),
+        ("replay first", "is not a decision ID"),
+    ] {
+        assert_exit(&run_at("http://127.0.0.1:1", line), 2, expected);
     }
     let lower = run(&["explain", "tg-2001"]);
     assert!(code(&lower) == 0 && stdout(&lower).starts_with("# TG-2001"), "{lower:?}");
@@ -164,13 +165,11 @@ fn bootstrap_warns_on_one_server_and_rejects_remote_plaintext() {
     let two = with(&["--xds", "127.0.0.1:8401", "--xds", "localhost:8402"]);
     assert_eq!((code(&two), stderr(&two)), (0, ""));
     let one = with(&["--xds", "[::1]:8401"]);
-    assert!(code(&one) == 0 && stderr(&one).contains("only one server given"), "{one:?}");
+    assert_exit(&one, 0, "only one server given");
     let far = ["--xds", "127.0.0.1:8401", "--xds", "10.0.0.1:8401"];
     let refused = with(&far);
-    assert!(
-        code(&refused) == 2 && stderr(&refused).contains("10.0.0.1:8401") && stdout(&refused).is_empty(),
-        "{refused:?}"
-    );
+    assert_exit(&refused, 2, "10.0.0.1:8401");
+    assert_eq!(stdout(&refused), "");
     let taken = with(&[&far[..], &["--insecure-plaintext"]].concat());
     assert!(code(&taken) == 0 && stdout(&taken).contains("10.0.0.1"), "{taken:?}");
 }
@@ -181,22 +180,18 @@ fn pki_issues_certificates_and_never_overwrites() {
     let pki =
         |args: &[&str]| tidegate(&[&["pki"][..], args].concat()).current_dir(home.path()).output().expect("it starts");
     let early = pki(&["issue", "edge", "edge-de"]);
-    assert!(code(&early) == 2 && stderr(&early).contains("`tidegate pki init` creates"), "{early:?}");
-    for (args, file, id) in [
-        (&["init"][..], "pki/ca.pem", "spiffe://tidegate.internal"),
-        (
-            &["issue", "server", "s-1", "--san", "10.0.0.1"],
-            "pki/s-1.pem",
-            "spiffe://tidegate.internal/tidegate/server/s-1",
-        ),
-        (&["issue", "edge", "edge-de"], "pki/edge-de.pem", "spiffe://tidegate.internal/tidegate/edge/edge-de"),
+    assert_exit(&early, 2, "`tidegate pki init` creates");
+    for (args, file, id_path) in [
+        (&["init"][..], "pki/ca.pem", ""),
+        (&["issue", "server", "s-1", "--san", "10.0.0.1"], "pki/s-1.pem", "/tidegate/server/s-1"),
+        (&["issue", "edge", "edge-de"], "pki/edge-de.pem", "/tidegate/edge/edge-de"),
     ] {
         let made = pki(args);
-        assert!(code(&made) == 0 && stdout(&made).starts_with(&format!("{file}: {id}")), "{made:?}");
-        assert!(stderr(&made).contains("next"), "{made:?}");
+        assert_exit(&made, 0, "next");
+        assert!(stdout(&made).starts_with(&format!("{file}: spiffe://tidegate.internal{id_path}")), "{made:?}");
         let before = std::fs::read(home.path().join(file)).expect("a file");
         let again = pki(args);
-        assert!(code(&again) == 2 && stderr(&again).contains("already exists"), "{again:?}");
+        assert_exit(&again, 2, "already exists");
         assert_eq!(std::fs::read(home.path().join(file)).expect("a file"), before);
     }
     let due = pki(&["rotate", "-o", "json"]);
@@ -213,11 +208,11 @@ fn pki_issues_certificates_and_never_overwrites() {
         tidegate(&args).current_dir(home.path()).output().expect("it starts")
     };
     let other = bootstrap("pki/s-1.pem");
-    assert!(code(&other) == 2 && stderr(&other).contains("of `server/s-1`"), "{other:?}");
+    assert_exit(&other, 2, "of `server/s-1`");
     let good = bootstrap("pki/edge-de.pem");
     assert!(code(&good) == 0 && stdout(&good).contains("UpstreamTlsContext"), "{good:?}");
-    let way = std::fs::read_to_string(home.path().join("pki/envoy-authorities.json")).expect("a file");
-    assert!(way.contains("spiffe://tidegate.internal/tidegate/server/"), "{way}");
+    let trusted = std::fs::read_to_string(home.path().join("pki/envoy-authorities.json")).expect("a file");
+    assert!(trusted.contains("spiffe://tidegate.internal/tidegate/server/"), "{trusted}");
 }
 
 /// Compares JSON output byte for byte. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate`.

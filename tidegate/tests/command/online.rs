@@ -1,101 +1,83 @@
 //! Tests of commands that contact a server: waiting, retries, failover and JSON output.
 
-use crate::server::{Reply, json, start};
-use crate::{code, golden, run, samples, stderr, stdout, tidegate};
-use std::io::{BufRead, BufReader, Read};
+use crate::server::{Reply, RequestLog, json, start};
+use crate::{assert_exit, code, golden, run, run_at, samples, stderr, stdout, tidegate};
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use tidegate_api::{
-    Audit, BlockerLine, CheckLine, Checks, DatabaseLine, Databases, DecisionDetail, DecisionLine, DrainAnswer,
-    DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken, LocationLine, RegionShare, Replay,
-    ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
+    ApiError, Audit, BlockerLine, CheckLine, Checks, Code, DatabaseLine, Databases, DecisionDetail, DecisionLine,
+    DrainAnswer, DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken, LocationLine,
+    RegionShare, Replay, ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
 };
 
-fn refusal(code: tidegate_api::Code) -> Reply {
-    let error = tidegate_api::ApiError::new(code, "as the test wants it", "nothing");
+fn refusal(code: Code) -> Reply {
+    let error = ApiError::new(code, "injected by the test", "no remedy");
     Reply::Json(code.status(), serde_json::to_string(&error).expect("JSON"))
 }
 
 fn answer() -> DrainAnswer {
-    DrainAnswer {
-        api_version: VERSION.to_owned(),
-        id: 7,
-        steps: vec!["aws leaves payroll/eu at edge-de in 2 steps".to_owned()],
-        splits: Vec::new(),
-        changed: true,
-    }
+    let steps = vec!["aws leaves payroll/eu at edge-de in 2 steps".to_owned()];
+    DrainAnswer { api_version: VERSION.to_owned(), id: 7, steps, splits: Vec::new(), changed: true }
 }
 
 fn drain(phase: &str) -> DrainState {
     DrainState {
         id: 7,
         location: "aws".to_owned(),
-        service: None,
         by: "anna".to_owned(),
         reason: "maintenance".to_owned(),
-        until_ms: None,
         grace_ms: 300_000,
-        left: Vec::new(),
-        edges_behind: Vec::new(),
         new_requests_milli_rps: Some(0),
         in_progress: Some(0),
-        waits: Vec::new(),
         phase: phase.to_owned(),
+        ..Default::default()
     }
 }
 
-const WAIT: [&str; 5] = ["drain", "aws", "--reason", "maintenance", "--wait"];
+const WAIT: &str = "drain aws --reason maintenance --wait";
 
-/// Runs `drain aws --wait`. The server answers the POST, then returns `states` in order, repeating the last.
-fn waited(more: &[&str], states: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
-    let (server, requests) = start(move |n, request| match request {
+/// Starts a server that accepts a drain and then returns `states` in order, repeating the last.
+fn drain_server(states: Vec<fn() -> Reply>) -> (String, RequestLog) {
+    start(move |n, request| match request {
         "POST /v1/drains" => json(&answer()),
         _ => states[(n - 1).min(states.len() - 1)](),
-    });
-    let out = run(&[&WAIT[..], more, &["--server", &server]].concat());
-    let requests = requests.lock().expect("no panic").clone();
-    (out, requests)
+    })
 }
 
 #[test]
 fn drain_wait_survives_server_restart() {
-    let (out, requests) = waited(
-        &["-o", "json"],
-        vec![
-            || json(&drain("stepping")),
-            || Reply::Nothing,
-            || refusal(tidegate_api::Code::NotReady),
-            || json(&drain("emptying")),
-            || json(&drain("done")),
-        ],
-    );
-    assert_eq!(code(&out), 0, "{out:?}");
-    assert!(stderr(&out).contains("retrying"), "{out:?}");
+    let (server, requests) = drain_server(vec![
+        || json(&drain("stepping")),
+        || Reply::Nothing,
+        || refusal(Code::NotReady),
+        || json(&drain("emptying")),
+        || json(&drain("done")),
+    ]);
+    let out = run_at(&server, &format!("{WAIT} -o json"));
+    assert_exit(&out, 0, "retrying");
     // The output is one document, and `done` must be seen twice.
     golden("drain-wait.json", stdout(&out));
-    assert_eq!(requests.len(), 1 + 6, "{requests:?}");
+    assert_eq!(requests.all().len(), 1 + 6, "{:?}", requests.all());
 }
 
 #[test]
 fn restore_dry_run_reports_pending_changes() {
     let (server, _) = start(|_, _| json(&DrainAnswer { id: 0, changed: false, ..answer() }));
-    let restore = ["restore", "aws", "--reason", "done", "--server", &server];
-    assert_eq!(code(&run(&[&restore[..], &["--dry-run"]].concat())), 3);
-    assert_eq!(code(&run(&restore)), 0);
+    assert_eq!(code(&run_at(&server, "restore aws --reason done --dry-run")), 3);
+    assert_eq!(code(&run_at(&server, "restore aws --reason done")), 0);
 }
 
 #[test]
 fn drain_wait_fails_if_drain_is_removed() {
-    let (out, _) = waited(&[], vec![|| json(&drain("stepping")), || refusal(tidegate_api::Code::NotFound)]);
-    assert_eq!(code(&out), 1, "{out:?}");
-    assert!(stderr(&out).contains("drain #7 ended before it finished"), "{out:?}");
+    let (server, _) = drain_server(vec![|| json(&drain("stepping")), || refusal(Code::NotFound)]);
+    assert_exit(&run_at(&server, WAIT), 1, "drain #7 ended before it finished");
 }
 
 #[test]
 fn drain_wait_times_out() {
-    let (out, _) = waited(&["--timeout", "300ms"], vec![|| Reply::Nothing]);
-    assert_eq!(code(&out), 5, "{out:?}");
-    assert!(stderr(&out).contains("tidegate restore aws --reason"), "{out:?}");
+    let (server, _) = drain_server(vec![|| Reply::Nothing]);
+    assert_exit(&run_at(&server, &format!("{WAIT} --timeout 300ms")), 5, "tidegate restore aws --reason");
 }
 
 #[test]
@@ -115,27 +97,26 @@ fn reads_fail_over_but_interrupted_writes_do_not() {
         let out = child.wait_with_output().expect("it ends");
         assert_eq!(code(&out), 0, "{out:?}");
     }
-    assert_eq!(requests.lock().expect("no panic").len(), 2);
+    assert_eq!(requests.all().len(), 2);
 
     let (broken, _) = start(|_, _| Reply::Nothing);
     let out = run(&["drain", "aws", "--reason", "maintenance", "--server", &format!("{broken},{live}")]);
-    assert_eq!(code(&out), 1, "{out:?}");
-    assert!(stderr(&out).contains("may have been applied"), "{out:?}");
-    assert_eq!(requests.lock().expect("no panic").len(), 2, "a write is not sent twice");
+    assert_exit(&out, 1, "may have been applied");
+    assert_eq!(requests.all().len(), 2, "a write is not sent twice");
 }
 
 /// One of several servers has lost the store or is starting.
 #[test]
 fn write_skips_server_without_leader() {
-    for idle in [tidegate_api::Code::NotLeader, tidegate_api::Code::NotReady] {
-        let (cut_off, _) = start(move |_, _| refusal(idle));
+    for not_ready in [Code::NotLeader, Code::NotReady] {
+        let (cut_off, _) = start(move |_, _| refusal(not_ready));
         let (leader, requests) = start(|_, _| json(&answer()));
-        let run_drain = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
+        let run_drain = |servers: String| run_at(&servers, "drain aws --reason maintenance");
         let out = run_drain(format!("{cut_off},{leader}"));
-        assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, 1), "{out:?}");
+        assert_eq!((code(&out), requests.all().len()), (0, 1), "{out:?}");
         // With no server left, the error from the one that responded is preferred over a connection failure.
         let out = run_drain(format!("{cut_off},http://127.0.0.1:1"));
-        assert!(code(&out) == 1 && stderr(&out).contains(idle.text()), "{out:?}");
+        assert!(code(&out) == 1 && stderr(&out).contains(not_ready.text()), "{out:?}");
     }
 }
 
@@ -147,20 +128,20 @@ fn remote_plaintext_token_requires_insecure_flag() {
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).expect("its mode");
     let (leader, requests) = start(|_, _| json(&samples::verdicts()));
     // This address is not recognized as local, but still reaches the test server.
-    let far = leader.replace("127.0.0.1", "[::ffff:127.0.0.1]");
-    let elsewhere = tidegate_api::ApiError::new(tidegate_api::Code::NotLeader, "another server drives", "ask that one")
-        .with_redirect(Some(far.clone()));
+    let remote = leader.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    let elsewhere =
+        ApiError::new(Code::NotLeader, "another server leads", "use that one").with_redirect(Some(remote.clone()));
     let follows = serde_json::to_string(&elsewhere).expect("JSON");
     let (follower, _) = start(move |_, _| Reply::Json(503, follows.clone()));
     let token = token.to_str().expect("UTF-8");
-    for server in [&far, &follower] {
-        let before = requests.lock().expect("no panic").len();
+    for server in [&remote, &follower] {
+        let before = requests.all().len();
         let query = ["verdicts", "--server", server, "--token-file", token];
         let out = run(&query);
-        assert!(code(&out) == 2 && stderr(&out).contains("--insecure-plaintext"), "{out:?}");
-        assert_eq!(requests.lock().expect("no panic").len(), before, "nothing was sent");
+        assert_exit(&out, 2, "--insecure-plaintext");
+        assert_eq!(requests.all().len(), before, "nothing was sent");
         let out = run(&[&query[..], &["--insecure-plaintext"]].concat());
-        assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, before + 1), "{out:?}");
+        assert_eq!((code(&out), requests.all().len()), (0, before + 1), "{out:?}");
     }
 }
 
@@ -187,58 +168,50 @@ fn join_token_goes_to_stdout_and_instructions_to_stderr() {
 fn a_redirect_is_not_followed() {
     let (trap, requests) = start(|_, _| json(&samples::verdicts()));
     let (server, _) = start(move |_, _| Reply::Redirect(trap.clone()));
-    let out = run(&["verdicts", "--server", &server]);
-    assert_eq!((code(&out), requests.lock().expect("no panic").len()), (1, 0), "{out:?}");
+    let out = run_at(&server, "verdicts");
+    assert_eq!((code(&out), requests.all().len()), (1, 0), "{out:?}");
 }
 
 #[test]
 fn drain_wait_continues_after_stdout_fails() {
-    let states: Vec<fn() -> Reply> = vec![|| json(&drain("stepping")), || json(&drain("done"))];
-    let (server, requests) = start(move |n, request| match request {
-        "POST /v1/drains" => json(&answer()),
-        _ => states[(n - 1).min(states.len() - 1)](),
-    });
+    let (server, requests) = drain_server(vec![|| json(&drain("stepping")), || json(&drain("done"))]);
+    let args: Vec<&str> = WAIT.split(' ').chain(["--server", &server]).collect();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
-    let out = tidegate(&WAIT).args(["--server", &server]).stdout(writer).output().expect("the program starts");
+    let out = tidegate(&args).stdout(writer).output().expect("the program starts");
     assert_eq!(code(&out), 0, "{out:?}");
-    assert_eq!(requests.lock().expect("no panic").len(), 1 + 3);
+    assert_eq!(requests.all().len(), 1 + 3);
     // A full disk fails the command, but only after the drain is done.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full");
-    let out = tidegate(&WAIT).args(["--server", &server]).stdout(full).output().expect("the program starts");
-    assert_eq!(code(&out), 1, "{out:?}");
-    assert!(stderr(&out).contains("drain #7 of aws: done"), "{out:?}");
+    let out = tidegate(&args).stdout(full).output().expect("the program starts");
+    assert_exit(&out, 1, "drain #7 of aws: done");
 }
 
 #[test]
 fn check_wait_retries_only_transient_failures() {
-    let (server, requests) = start(|_, _| refusal(tidegate_api::Code::Unauthenticated));
-    let out = run(&["check", "--wait", "1h", "--server", &server]);
+    let (server, requests) = start(|_, _| refusal(Code::Unauthenticated));
+    let out = run_at(&server, "check --wait 1h");
     assert_eq!(code(&out), 1, "{out:?}");
-    assert_eq!(requests.lock().expect("no panic").len(), 1);
+    assert_eq!(requests.all().len(), 1);
 
-    let (server, _) = start(|_, _| refusal(tidegate_api::Code::NotReady));
-    let out = run(&["check", "--wait", "300ms", "--server", &server]);
+    let (server, _) = start(|_, _| refusal(Code::NotReady));
+    let out = run_at(&server, "check --wait 300ms");
     assert_eq!(code(&out), 5, "{out:?}");
 
     let checks = |grade: &str| {
-        let line = |name: &str, grade: &str| CheckLine {
-            name: name.to_owned(),
-            grade: grade.to_owned(),
-            found: "3 of 8".to_owned(),
-            hint: "`tidegate members` says why each does not vote".to_owned(),
-        };
-        json(&Checks { api_version: VERSION.to_owned(), checks: vec![line("vantages vote", grade)] })
+        let hint = "`tidegate members` says why each does not vote".into();
+        let line = CheckLine { name: "vantages vote".into(), grade: grade.into(), found: "3 of 8".into(), hint };
+        json(&Checks { api_version: VERSION.to_owned(), checks: vec![line] })
     };
     let (server, _) = start(move |n, _| match n {
         0 => Reply::Nothing,
         1 => checks("failed"),
         _ => checks("ok"),
     });
-    let out = run(&["check", "--wait", "1h", "--server", &server]);
+    let out = run_at(&server, "check --wait 1h");
     assert_eq!(code(&out), 0, "{out:?}");
     let (server, _) = start(move |_, _| checks("failed"));
-    let out = run(&["check", "--server", &server]);
+    let out = run_at(&server, "check");
     assert!(code(&out) == 1 && stdout(&out).contains("docs/runbooks/prober-not-eligible.md"), "{out:?}");
 }
 
@@ -246,12 +219,10 @@ fn event(sequence: u64, kind: &str) -> String {
     let event = EventLine {
         sequence,
         at_ms: 1_000 * i64::try_from(sequence).expect("small"),
-        mono_ns: 0,
         kind: kind.to_owned(),
-        decision: None,
         about: "aws".to_owned(),
-        by: None,
         text: format!("event {sequence}"),
+        ..Default::default()
     };
     serde_json::to_string(&event).expect("JSON") + "\n"
 }
@@ -262,22 +233,16 @@ fn followed_events_resume_after_interruption() {
         0 => Reply::Stream(event(4, "verdict") + &event(5, "decision")),
         1 => Reply::Nothing,
         2 => Reply::Stream(event(6, "verdict")),
-        _ => refusal(tidegate_api::Code::Unauthenticated),
+        _ => refusal(Code::Unauthenticated),
     });
-    let out = run(&["events", "--follow", "-o", "json", "--server", &server]);
+    let out = run_at(&server, "events --follow -o json");
     // The command follows until the token expires, and then fails.
-    assert_eq!(code(&out), 1, "{out:?}");
+    assert_exit(&out, 1, "cut off after event 5");
+    assert_exit(&out, 1, "cut off after event 6");
     golden("events.json", stdout(&out));
-    assert!(
-        stderr(&out).contains("cut off after event 5") && stderr(&out).contains("cut off after event 6"),
-        "{out:?}"
-    );
-    let requests = requests.lock().expect("no panic").clone();
+    let requests = requests.all();
     assert!(requests[0].ends_with("/v1/events?last=50&follow=true"), "{requests:?}");
-    assert!(
-        requests[1].contains("from=5") && requests[2].contains("from=5") && requests[3].contains("from=6"),
-        "{requests:?}"
-    );
+    assert!((1..).zip(["from=5", "from=5", "from=6"]).all(|(n, from)| requests[n].contains(from)), "{requests:?}");
 }
 
 #[test]
@@ -286,50 +251,36 @@ fn denied_filter_shows_only_denials() {
         0 => Reply::Lines(event(1, "verdict") + &event(2, "refused")),
         _ => Reply::Stream(event(3, "nacked") + &event(4, "verdict")),
     });
-    let mut child = tidegate(&["events", "--follow", "--denied", "--server", &server])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("the program starts");
+    let mut command = tidegate(&["events", "--follow", "--denied", "--server", &server]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the program starts");
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let mut next = || lines.next().expect("a line").expect("UTF-8");
     let (first, second) = (next(), next());
     child.kill().expect("it runs");
     child.wait().expect("it ends");
     assert!(first.contains("event 2") && second.contains("event 3"), "{first}\n{second}");
-    let mut rest = String::new();
-    let _ = child.stderr.take().map(|mut e| e.read_to_string(&mut rest));
 }
 
 #[test]
 fn denied_filter_searches_the_whole_journal() {
     let (server, requests) =
         start(|_, _| Reply::Lines((1..=9).map(|n| event(n, "refused")).collect::<String>() + &event(10, "verdict")));
-    let out = run(&["events", "--denied", "--last", "2", "--server", &server]);
+    let out = run_at(&server, "events --denied --last 2");
     assert_eq!(code(&out), 0, "{out:?}");
     let shown = stdout(&out);
     assert_eq!(shown.lines().count(), 2, "{shown}");
     assert!(shown.contains("event 8") && shown.contains("event 9"), "{shown}");
-    assert!(requests.lock().expect("no panic")[0].contains("from=0&denied=true"));
+    assert!(requests.all()[0].contains("from=0&denied=true"));
 }
 
-/// A minimal decision with this ID.
 fn decision_of(id: u64) -> DecisionDetail {
-    DecisionDetail {
-        api_version: VERSION.to_owned(),
-        line: DecisionLine { id, at_ms: 1_000, generation: id, summary: format!("decision {id} was made") },
-        moves: Vec::new(),
-        term: 1,
-        fleet: String::new(),
-        policy: String::new(),
-        planner: String::new(),
-        input: String::new(),
-        output: String::new(),
-        verdicts: Vec::new(),
-        locations: Vec::new(),
-        same_planner: true,
-        acked_after_ms: None,
-    }
+    let line = DecisionLine { id, at_ms: 1_000, generation: id, summary: format!("decision {id} was made") };
+    DecisionDetail { api_version: VERSION.to_owned(), line, term: 1, same_planner: true, ..Default::default() }
+}
+
+fn identical_replay(id: u64) -> Reply {
+    let (api_version, expected, got) = (VERSION.to_owned(), "ee".to_owned(), "ee".to_owned());
+    json(&Replay { api_version, id, same: true, expected, got, bytes: 99, other_planner: None })
 }
 
 /// Serves decisions 1 to 5, two per page, and a three-page audit log whose second page is broken.
@@ -340,15 +291,7 @@ fn paged(request: &str) -> Reply {
         return json(&serde_json::json!({ "api_version": VERSION, "decisions": page }));
     }
     if let Some(id) = request.strip_prefix("POST /v1/decisions/").and_then(|r| r.strip_suffix("/replay")) {
-        return json(&Replay {
-            api_version: VERSION.to_owned(),
-            id: id.parse().expect("a number"),
-            same: true,
-            expected: "ee".to_owned(),
-            got: "ee".to_owned(),
-            bytes: 99,
-            other_planner: None,
-        });
+        return identical_replay(id.parse().expect("a number"));
     }
     let (entries, chain_error, next) = match request {
         "GET /v1/audit" => (4, None, Some(4)),
@@ -369,13 +312,13 @@ fn paged(request: &str) -> Reply {
 #[test]
 fn list_commands_fetch_all_pages() {
     let (server, _) = start(|_, request| paged(request));
-    let out = run(&["decisions", "--server", &server]);
+    let out = run_at(&server, "decisions");
     for id in 1..=5 {
         assert!(stdout(&out).contains(&format!("decision {id} was made")), "{out:?}");
     }
-    let out = run(&["replay", "all", "--server", &server]);
+    let out = run_at(&server, "replay all");
     assert_eq!((code(&out), stdout(&out).lines().count()), (0, 5), "{out:?}");
-    let out = run(&["audit", "--server", &server]);
+    let out = run_at(&server, "audit");
     assert_eq!((code(&out), stdout(&out).lines().count()), (1, 3), "{out:?}");
     assert!(stderr(&out).contains("entry 6 does not follow"), "{out:?}");
 }
@@ -406,8 +349,6 @@ fn a_region_is_explained_with_the_votes_on_it_and_its_provider() {
     let explanation = || Explanation {
         api_version: VERSION.to_owned(),
         about: "region aws/us-east-1".to_owned(),
-        messages: Vec::new(),
-        locations: Vec::new(),
         verdicts: vec![
             verdict("provider", "aws", "healthy"),
             verdict("region", "aws/us-east-1", "healthy"),
@@ -415,40 +356,37 @@ fn a_region_is_explained_with_the_votes_on_it_and_its_provider() {
         ],
         would_change: vec!["it is down when 4 of its 6 see it failing".to_owned()],
         recent_events: vec![serde_json::from_str(&event(7, "verdict")).expect("an event")],
+        ..Default::default()
     };
     let (server, requests) = start(move |_, _| json(&explanation()));
-    let out = run(&["explain", "region", "aws/us-east-1", "--server", &server]);
+    let out = run_at(&server, "explain region aws/us-east-1");
     let shown = stdout(&out);
-    assert!(shown.contains("votes on provider aws: azure-1 (azure/westeurope) up 250 ms"), "{shown}");
+    assert!(shown.contains("votes on provider aws: azure-1 (azure/westeurope) up 250 ms ago"), "{shown}");
     assert!(shown.contains("6 of 6") && shown.contains("6, from 3 providers"), "{shown}");
     assert!(shown.contains("votes on region aws/us-east-1: ") && !shown.contains("votes on endpoint"), "{shown}");
-    assert_eq!(*requests.lock().expect("no panic"), ["GET /v1/explain/region/aws/us-east-1"]);
+    assert_eq!(requests.all(), ["GET /v1/explain/region/aws/us-east-1"]);
     assert!(shown.contains("  what would change it: it is down when") && shown.contains("\nhistory\n"), "{shown}");
     for (kind, name) in [("provider", "aws"), ("endpoint", "payroll-aws-us-east-1-0")] {
         let out = run(&["explain", kind, name, "--server", &server]);
         assert!(stdout(&out).contains("votes on provider aws: "), "{out:?}");
-        assert_eq!(requests.lock().expect("no panic").last(), Some(&format!("GET /v1/explain/{kind}/{name}")));
+        assert_eq!(requests.all().last(), Some(&format!("GET /v1/explain/{kind}/{name}")));
     }
-    let out = run(&["explain", "service", "payroll", "--server", &server]);
+    let out = run_at(&server, "explain service payroll");
     assert!(!stdout(&out).contains("votes on"), "{out:?}");
 }
 
-fn cut_off() -> FindingLine {
-    FindingLine {
+#[test]
+fn findings_are_listed_below_verdicts() {
+    let finding = FindingLine {
         kind: "prober".to_owned(),
         name: "aws-1".to_owned(),
         finding: "cut off".to_owned(),
         for_ms: 61_000,
         evidence: "reaches only 1 references".to_owned(),
-    }
-}
-
-#[test]
-fn findings_are_listed_below_verdicts() {
-    let (server, _) = start(|_, _| {
-        json(&Verdicts { api_version: VERSION.to_owned(), verdicts: Vec::new(), findings: vec![cut_off()] })
-    });
-    let out = run(&["verdicts", "--server", &server]);
+    };
+    let verdicts = Verdicts { api_version: VERSION.to_owned(), verdicts: Vec::new(), findings: vec![finding] };
+    let (server, _) = start(move |_, _| json(&verdicts));
+    let out = run_at(&server, "verdicts");
     let found = "prober aws-1 is cut off for 61.0 s: reaches only 1 references";
     assert!(stdout(&out).contains(found), "{out:?}");
 }
@@ -459,10 +397,9 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
         node: node.to_owned(),
         group: "edge-de".to_owned(),
         agent: agent.to_owned(),
-        peer: String::new(),
         server: "server-1".to_owned(),
         state: "synced".to_owned(),
-        types: Vec::new(),
+        ..Default::default()
     };
     let (server, _) = start(move |_, request| match request {
         "GET /v1/edges" => json(&Edges {
@@ -472,11 +409,11 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
         }),
         _ => json(&samples::members()),
     });
-    let members = run(&["members", "--server", &server]);
-    for fragment in ["SERVER", "-812 ms ±9", "+13 ms ±2", "! unheard: tcp connect error", "x silent"] {
+    let members = run_at(&server, "members");
+    for fragment in ["SERVER", "-812 ms ±9", "+13 ms ±2", "! unreachable: tcp connect error", "x not running"] {
         assert!(stdout(&members).contains(fragment), "{fragment}: {}", stdout(&members));
     }
-    let versions = run(&["version", "--server", &server]);
+    let versions = run_at(&server, "version");
     assert_eq!(code(&versions), 0, "{versions:?}");
     let lines: Vec<&str> = stdout(&versions).lines().collect();
     // Dead servers and Envoys do not count towards mixed versions.
@@ -523,7 +460,7 @@ fn databases() -> Databases {
 #[test]
 fn blocked_database_shows_blockers_and_remedies() {
     let (server, _) = start(|_, _| json(&databases()));
-    let out = run(&["replicas", "--server", &server]);
+    let out = run_at(&server, "replicas");
     for expected in [
         "payroll  BLOCKED · epoch 4 · primary pg-a",
         "pg-b (1)",
@@ -533,25 +470,20 @@ fn blocked_database_shows_blockers_and_remedies() {
     ] {
         assert!(stdout(&out).contains(expected), "{expected}: {}", stdout(&out));
     }
-    let none = run(&["replicas", "other", "--server", &server]);
-    assert_eq!(code(&none), 2, "{none:?}");
-    assert!(stderr(&none).contains("managed databases: payroll, ledger"), "{none:?}");
+    let none = run_at(&server, "replicas other");
+    assert_exit(&none, 2, "managed databases: payroll, ledger");
 }
 
 #[test]
 fn online_commands_match_golden_json() {
-    let line = || DecisionLine { id: 3, at_ms: 1_000, generation: 4, summary: "safety: aws is down".to_owned() };
-    let decision = move || DecisionDetail {
-        api_version: VERSION.to_owned(),
-        line: line(),
+    let decision = || DecisionDetail {
+        line: DecisionLine { id: 3, at_ms: 1_000, generation: 4, summary: "safety: aws is down".to_owned() },
         moves: vec!["payroll/eu at edge-de left aws/eu-central-1".to_owned()],
-        term: 1,
         fleet: "aa".to_owned(),
         policy: "bb".to_owned(),
         planner: "0.1.0".to_owned(),
         input: "cc".to_owned(),
         output: "dd".to_owned(),
-        verdicts: Vec::new(),
         locations: vec![LocationLine {
             class: "payroll/eu".to_owned(),
             group: "edge-de".to_owned(),
@@ -561,45 +493,30 @@ fn online_commands_match_golden_json() {
             disposition: "excluded".to_owned(),
             reasons: vec!["down".to_owned()],
         }],
-        same_planner: true,
         acked_after_ms: Some(12),
+        ..decision_of(3)
     };
-    let replay = || Replay {
-        api_version: VERSION.to_owned(),
-        id: 3,
-        same: true,
-        expected: "ee".to_owned(),
-        got: "ee".to_owned(),
-        bytes: 99,
-        other_planner: None,
-    };
+    let audit =
+        || Audit { api_version: VERSION.to_owned(), chain_intact: true, entries_checked: 9, ..Default::default() };
     let (server, _) = start(move |_, request| match request {
         "GET /v1/decisions/3" => json(&decision()),
-        "POST /v1/decisions/3/replay" => json(&replay()),
+        "POST /v1/decisions/3/replay" => identical_replay(3),
         "GET /v1/verdicts" => json(&samples::verdicts()),
         "GET /v1/members" => json(&samples::members()),
         "GET /v1/databases" => json(&databases()),
-        "GET /v1/audit" => json(&Audit {
-            api_version: VERSION.to_owned(),
-            chain_intact: true,
-            chain_error: None,
-            entries_checked: 9,
-            actions: Vec::new(),
-            next: None,
-        }),
+        "GET /v1/audit" => json(&audit()),
         other => Reply::Json(404, format!("no {other}")),
     });
-    let cases: &[(&str, &[&str])] = &[
-        ("explain-decision.json", &["explain", "decision", "#3"]),
-        ("replay.json", &["replay", "#3"]),
-        ("verdicts.json", &["verdicts"]),
-        ("members.json", &["members"]),
-        ("replicas.json", &["replicas", "payroll"]),
-        ("audit.json", &["audit"]),
-    ];
-    for (name, verb) in cases {
-        let out = run(&[*verb, &["-o", "json", "--server", &server]].concat());
-        assert_eq!(code(&out), 0, "{verb:?}: {out:?}");
+    for (name, line) in [
+        ("explain-decision.json", "explain decision #3"),
+        ("replay.json", "replay #3"),
+        ("verdicts.json", "verdicts"),
+        ("members.json", "members"),
+        ("replicas.json", "replicas payroll"),
+        ("audit.json", "audit"),
+    ] {
+        let out = run_at(&server, &format!("{line} -o json"));
+        assert_eq!(code(&out), 0, "{line}: {out:?}");
         golden(name, stdout(&out));
     }
 }
@@ -622,16 +539,7 @@ fn plan_without_config_queries_server() {
         let (before, after) =
             (vec![split(&[("aws/eu-central-1", 10_000)])], vec![split(&[("azure/westeurope", 10_000)])]);
         let lost = vec!["aws".to_owned(), "gcp/europe-west4".to_owned()];
-        json(&WhatIf {
-            api_version: VERSION.to_owned(),
-            lost,
-            before,
-            after,
-            gaps,
-            databases: Vec::new(),
-            cost: None,
-            pod_starts: Vec::new(),
-        })
+        json(&WhatIf { api_version: VERSION.to_owned(), lost, before, after, gaps, ..Default::default() })
     });
     let verb = ["plan", "--lose", "aws", "--lose", "gcp/europe-west4", "--server", &server];
     let table = run(&verb);
@@ -641,35 +549,29 @@ fn plan_without_config_queries_server() {
         assert!(shown.contains(word), "no `{word}` in\n{shown}");
     }
     golden("plan-live.json", stdout(&run(&[&verb[..], &["-o", "json"]].concat())));
-    assert_eq!(requests.lock().expect("no panic").first().expect("one"), "GET /v1/plan?lose=aws,gcp/europe-west4");
+    assert_eq!(requests.all().first().expect("one"), "GET /v1/plan?lose=aws,gcp/europe-west4");
 
-    let none = run(&["plan", "--server", &server]);
-    assert!(code(&none) == 2 && stderr(&none).contains("--lose"), "{none:?}");
+    let none = run_at(&server, "plan");
+    assert_exit(&none, 2, "--lose");
     let bad = run(&["plan", "--lose", "a b&c", "--server", &server]);
-    assert!(code(&bad) == 2 && stderr(&bad).contains("PROVIDER/REGION"), "{bad:?}");
-    assert_eq!(requests.lock().expect("no panic").len(), 2, "an invalid location is not sent");
+    assert_exit(&bad, 2, "PROVIDER/REGION");
+    assert_eq!(requests.all().len(), 2, "an invalid location is not sent");
 }
 
 #[test]
 fn provider_api_sends_exactly_one_override() {
-    let done = || tidegate_api::Done {
-        api_version: VERSION.to_owned(),
-        changed: true,
-        messages: vec!["aws keeps its traffic; nothing but safety moves changes what it carries".to_owned()],
-    };
-    let (server, requests) = start(move |_, _| json(&done()));
+    const MESSAGE: &str = "aws keeps its traffic; nothing but safety moves changes what it carries";
+    let done = tidegate_api::Done { api_version: VERSION.to_owned(), changed: true, messages: vec![MESSAGE.into()] };
+    let (server, requests) = start(move |_, _| json(&done));
     let set_override = |more: &[&str]| run(&[&["provider", "api", "aws", "--server", &server][..], more].concat());
     let out = set_override(&["--trouble", "--for", "2h", "--reason", "their status page"]);
-    assert_eq!(
-        (code(&out), stdout(&out)),
-        (0, "+ done aws keeps its traffic; nothing but safety moves changes what it carries\n")
-    );
-    assert_eq!(*requests.lock().expect("no panic"), ["POST /v1/providers/aws/api"]);
+    assert_eq!((code(&out), stdout(&out)), (0, format!("+ done {MESSAGE}\n").as_str()));
+    assert_eq!(requests.all(), ["POST /v1/providers/aws/api"]);
     golden("provider-api.json", stdout(&set_override(&["--forget", "--reason", "over", "-o", "json"])));
     for wrong in [&["--reason", "x"][..], &["--trouble", "--well", "--reason", "x"], &["--well"]] {
         assert_eq!(code(&set_override(wrong)), 2, "{wrong:?}");
     }
-    let region = run(&["provider", "api", "aws/us-east-1", "--well", "--reason", "x", "--server", &server]);
-    assert!(code(&region) == 2 && stderr(&region).contains("use `aws`"), "{region:?}");
-    assert_eq!(requests.lock().expect("no panic").len(), 2, "invalid arguments are not sent");
+    let region = run_at(&server, "provider api aws/us-east-1 --well --reason x");
+    assert_exit(&region, 2, "use `aws`");
+    assert_eq!(requests.all().len(), 2, "invalid arguments are not sent");
 }

@@ -1,14 +1,13 @@
 //! Tests of `config diff`, `apply`, `history` and `rollback` against a mock server.
 
-use crate::server::{Reply, RequestLog, json, start};
-use crate::{code, fleet, golden, run, shown, stderr, stdout};
+use crate::server::{Reply, json, start};
+use crate::{assert_exit, code, fleet, golden, run, run_at, shown, stdout};
 use tidegate_api::{Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
 
 /// The example fleet as the active configuration.
 fn live() -> Configuration {
-    let documents = tidegate_config::example_payroll();
-    let document = |(name, text)| Document { name, text };
-    let documents = documents.into_iter().map(document).collect();
+    let documents =
+        tidegate_config::example_payroll().into_iter().map(|(name, text)| Document { name, text }).collect();
     Configuration { api_version: VERSION.to_owned(), revision: "eed4364bb840".to_owned(), documents }
 }
 
@@ -31,7 +30,7 @@ fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
 }
 
 /// Runs `config apply` with a small capacity change, against a rollout that goes through `stages`.
-fn applied(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
+fn apply(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
     let (server, requests) = start(move |n, request| match request {
         "GET /v1/config" => json(&live()),
         "POST /v1/config/rollouts" => json(&RolloutBegun {
@@ -45,11 +44,7 @@ fn applied(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, 
     let home = tempfile::tempdir().expect("temporary folder");
     let new = fleet(home.path(), "new", &[("places.yaml", "capacity: 120 rps", "capacity: 121 rps")]);
     let out = run(&[&["config", "apply", shown(&new), "--reason", "more room", "--server", &server], more].concat());
-    (out, list(&requests))
-}
-
-fn list(requests: &RequestLog) -> Vec<String> {
-    requests.lock().expect("no panic").clone()
+    (out, requests.all())
 }
 
 #[test]
@@ -60,35 +55,28 @@ fn apply_survives_server_restart() {
         || json(&line(7, "watched", "the edge has taken it, and its requests are watched")),
         || json(&line(7, "taken", "the edge's requests fared as before, and all edges take it")),
     ];
-    let (out, requests) = applied(&["--yes", "-o", "json"], stages);
-    assert_eq!(code(&out), 0, "{out:?}");
-    let messages = stderr(&out);
-    assert!(
-        messages.contains("edge-de-1: trying") && messages.contains("edge-de-1: watched (the edge has taken it"),
-        "{messages}"
-    );
+    let (out, requests) = apply(&["--yes", "-o", "json"], stages);
+    assert_exit(&out, 0, "edge-de-1: canary starting");
+    assert_exit(&out, 0, "edge-de-1: canary running (the edge has taken it");
     golden("config-apply.json", stdout(&out));
     assert_eq!(requests[..3], ["GET /v1/config", "POST /v1/config/rollouts", "POST /v1/config/rollouts"]);
 }
 
 #[test]
 fn rolled_back_apply_fails_with_edge_error() {
-    let stages: Vec<fn() -> Reply> =
-        vec![|| json(&line(7, "rolled back", "the edge refused it: LDS: cannot bind '192.0.2.1:80'"))];
-    let (out, _) = applied(&["--yes"], stages);
-    assert_eq!(code(&out), 1, "{out:?}");
-    let messages = stderr(&out);
-    assert!(messages.contains("TG-2012") && messages.contains("LDS: cannot bind '192.0.2.1:80'"), "{messages}");
+    let rolled_back = || json(&line(7, "rolled back", "the edge refused it: LDS: cannot bind '192.0.2.1:80'"));
+    let (out, _) = apply(&["--yes"], vec![rolled_back]);
+    assert_exit(&out, 1, "TG-2012");
+    assert_exit(&out, 1, "LDS: cannot bind '192.0.2.1:80'");
     assert!(stdout(&out).contains("capacity: 120.000 req/s -> 121.000 req/s"), "what changes is shown: {out:?}");
 }
 
 #[test]
 fn apply_requires_confirmation() {
-    let (out, requests) = applied(&[], vec![|| Reply::Nothing]);
-    assert_eq!(code(&out), 2, "{out:?}");
-    assert!(stderr(&out).contains("--yes"), "{out:?}");
+    let (out, requests) = apply(&[], vec![|| Reply::Nothing]);
+    assert_exit(&out, 2, "--yes");
     assert_eq!(requests, ["GET /v1/config", "POST /v1/config/rollouts"], "the second was a dry run");
-    let (out, requests) = applied(&["--dry-run"], vec![|| Reply::Nothing]);
+    let (out, requests) = apply(&["--dry-run"], vec![|| Reply::Nothing]);
     assert_eq!((code(&out), requests.len()), (3, 2), "{out:?}");
 }
 
@@ -107,7 +95,7 @@ fn diff_highlights_widening_of_active_configuration() {
     assert_eq!((code(&out), stdout(&out)), (0, "no change\n"));
 }
 
-fn sent() -> Rollouts {
+fn history() -> Rollouts {
     let mut rollouts = vec![
         line(3, "taken", ""),
         line(5, "taken", ""),
@@ -124,7 +112,7 @@ fn sent() -> Rollouts {
 fn rollback_uses_previous_or_named_revision() {
     for (named, wanted) in [(None, 3), (Some("6"), 6), (Some("000000000005"), 5)] {
         let (server, requests) = start(|_, request| match request {
-            "GET /v1/config/rollouts" => json(&sent()),
+            "GET /v1/config/rollouts" => json(&history()),
             _ => json(&live()),
         });
         let mut args = vec!["config", "rollback", "--reason", "it was better", "--server", &server];
@@ -133,14 +121,14 @@ fn rollback_uses_previous_or_named_revision() {
         // It equals the active configuration, so nothing is sent.
         assert_eq!(code(&out), 0, "{out:?}");
         let documents = format!("GET /v1/config/rollouts/{wanted}/documents");
-        assert_eq!(list(&requests), ["GET /v1/config/rollouts", &documents, "GET /v1/config"]);
+        assert_eq!(requests.all(), ["GET /v1/config/rollouts", &documents, "GET /v1/config"]);
     }
-    let (server, _) = start(|_, _| json(&sent()));
-    let out = run(&["config", "rollback", "nothing", "--reason", "x", "--server", &server]);
+    let (server, _) = start(|_, _| json(&history()));
+    let out = run_at(&server, "config rollback nothing --reason x");
     assert_eq!(code(&out), 2, "{out:?}");
-    let out = run(&["config", "history", "-o", "json", "--server", &server]);
+    let out = run_at(&server, "config history -o json");
     golden("config-history.json", stdout(&out));
-    let out = run(&["config", "history", "--server", &server]);
+    let out = run_at(&server, "config history");
     assert!(stdout(&out).contains("x rolled back (the edge refused it)"), "{out:?}");
 }
 
@@ -148,7 +136,7 @@ fn rollback_uses_previous_or_named_revision() {
 fn rollback_withdraws_running_canary() {
     let (server, requests) = start(|_, request| match request {
         "GET /v1/config/rollouts" => {
-            let mut all = sent();
+            let mut all = history();
             all.rollouts.push(line(11, "watched", ""));
             json(&all)
         }
@@ -156,5 +144,5 @@ fn rollback_withdraws_running_canary() {
     });
     let out = run(&["config", "rollback", "--reason", "not now", "--server", &server]);
     assert_eq!(code(&out), 0, "{out:?}");
-    assert_eq!(list(&requests), ["GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
+    assert_eq!(requests.all(), ["GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
 }

@@ -46,7 +46,7 @@ pub(crate) fn members() -> Members {
 
 /// The queried server, a follower with another version and clock skew, an unreachable server and a dead one.
 fn servers() -> Vec<ServerLine> {
-    let of = |number: u32, version: &str, state: &str, why_not: &str, ahead_ms: Option<i64>| ServerLine {
+    let server = |number: u32, version: &str, state: &str, why_not: &str, ahead_ms: Option<i64>| ServerLine {
         name: format!("server-{number}"),
         api: format!("http://10.0.{number}.5:8400"),
         version: version.to_owned(),
@@ -60,10 +60,10 @@ fn servers() -> Vec<ServerLine> {
         ahead_error_ms: if number == 2 { 9 } else { 0 },
     };
     vec![
-        of(1, "0.1.0", "alive", "", Some(0)),
-        of(2, "0.2.0", "alive", "", Some(-812)),
-        of(3, "0.1.0", "unheard", "tcp connect error", None),
-        of(4, "0.0.9", "silent", "it has not signed the roster in the store for 5 s", None),
+        server(1, "0.1.0", "alive", "", Some(0)),
+        server(2, "0.2.0", "alive", "", Some(-812)),
+        server(3, "0.1.0", "unheard", "tcp connect error", None),
+        server(4, "0.0.9", "silent", "it has not signed the roster in the store for 5 s", None),
     ]
 }
 
@@ -81,7 +81,7 @@ fn all_verdicts() -> Vec<Verdict> {
         Vote { vantage: VantageIx::from(v % 8), kind, age }
     };
     let votes: Vec<Vote> = kinds.into_iter().enumerate().map(vote).collect();
-    let of = |subject, health, votes: &[Vote]| Verdict {
+    let verdict = |subject, health, votes: &[Vote]| Verdict {
         subject,
         health,
         since: SINCE,
@@ -92,28 +92,18 @@ fn all_verdicts() -> Vec<Verdict> {
         votes: votes.to_vec(),
     };
     vec![
-        of(Subject::Provider(ProviderIx(0)), Health::Down, &votes),
-        of(Subject::Region(RegionIx(0)), Health::Unknown, &votes[3..5]),
-        of(Subject::Endpoint(EndpointIx(0)), Health::Degraded, &[votes[1], votes[8]]),
-        of(Subject::Endpoint(EndpointIx(1)), Health::Healthy, &[]),
+        verdict(Subject::Provider(ProviderIx(0)), Health::Down, &votes),
+        verdict(Subject::Region(RegionIx(0)), Health::Unknown, &votes[3..5]),
+        verdict(Subject::Endpoint(EndpointIx(0)), Health::Degraded, &[votes[1], votes[8]]),
+        verdict(Subject::Endpoint(EndpointIx(1)), Health::Healthy, &[]),
     ]
 }
 
-fn blame(region: u16, health: Health, slowness: Option<Slowness>) -> PassiveFailure {
+fn passive_failure(region: u16, health: Health, slowness: Option<Slowness>) -> PassiveFailure {
     let (service, region) = (ServiceIx(0), RegionIx(region));
     let (affected, edges, rate) = (3, 4, Bps::new(if slowness.is_some() { 0 } else { 1_250 }).expect("a share"));
-    PassiveFailure {
-        service,
-        region,
-        health,
-        since: SINCE,
-        last_seen: NOW,
-        relapses: 0,
-        affected,
-        edges,
-        rate,
-        slowness,
-    }
+    let (since, last_seen) = (SINCE, NOW);
+    PassiveFailure { service, region, health, since, last_seen, relapses: 0, affected, edges, rate, slowness }
 }
 
 /// A state that produces every finding of `why::findings`.
@@ -130,7 +120,7 @@ fn all_findings() -> PlannerState {
         elsewhere: 4,
     };
     let api = |provider, cause| ApiImpairment { provider: ProviderIx(provider), since: SINCE, cause };
-    let probed = |well_since| ApiCause::Probed { healthy_since: well_since, failing: 5, eligible: 6, voters: 6 };
+    let probed = |healthy_since| ApiCause::Probed { healthy_since, failing: 5, eligible: 6, voters: 6 };
     let overridden = ApiCause::Override { by: "anna".to_owned(), reason: "their status page".to_owned() };
     let followed = |slow| FollowedFailure {
         service: ServiceIx(0),
@@ -149,12 +139,12 @@ fn all_findings() -> PlannerState {
         apis: vec![api(0, probed(None)), api(1, probed(Some(NOW))), api(2, overridden)],
         paths: vec![path(PathFrom::Group(GroupIx(0))), path(PathFrom::Provider(ProviderIx(2)))],
         passive_failures: vec![
-            blame(0, Health::Down, None),
-            blame(1, Health::Degraded, None),
-            blame(2, Health::Degraded, Some(Slowness { mean: Millis(410), baseline: Millis(20) })),
+            passive_failure(0, Health::Down, None),
+            passive_failure(1, Health::Degraded, None),
+            passive_failure(2, Health::Degraded, Some(Slowness { mean: Millis(410), baseline: Millis(20) })),
         ],
         followed_failures: vec![followed(false), followed(true)],
-        outliers: vec![Outlier { endpoint: EndpointIx(1), failure: blame(0, Health::Down, None) }],
+        outliers: vec![Outlier { endpoint: EndpointIx(1), failure: passive_failure(0, Health::Down, None) }],
         ..PlannerState::default()
     }
 }

@@ -18,7 +18,14 @@ pub(crate) enum Reply {
 }
 
 /// `METHOD PATH` of every request so far.
-pub(crate) type RequestLog = Arc<Mutex<Vec<String>>>;
+#[derive(Clone, Default)]
+pub(crate) struct RequestLog(Arc<Mutex<Vec<String>>>);
+
+impl RequestLog {
+    pub(crate) fn all(&self) -> Vec<String> {
+        self.0.lock().expect("no test panicked").clone()
+    }
+}
 
 /// Starts the server and returns its URL for `--server`. `answer` receives the zero-based request number and
 /// `METHOD PATH`. The thread ends with the test process.
@@ -26,16 +33,13 @@ pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
     let requests = RequestLog::default();
-    let log = Arc::clone(&requests);
+    let log = requests.clone();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(stream) = stream else { return };
             let Some(request) = request(&stream) else { continue };
-            let number = {
-                let mut log = log.lock().expect("no test panicked");
-                log.push(request.clone());
-                log.len() - 1
-            };
+            let number = log.all().len();
+            log.0.lock().expect("no test panicked").push(request.clone());
             reply(stream, answer(number, &request));
         }
     });
@@ -67,27 +71,16 @@ fn request(stream: &TcpStream) -> Option<String> {
 }
 
 fn reply(mut stream: TcpStream, reply: Reply) {
-    // The client may be gone. The test then fails on its own assertions.
-    let _ = match reply {
-        Reply::Json(status, body) => stream.write_all(
-            format!(
-                "HTTP/1.1 {status} X\r\ncontent-type: application/json\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            )
-            .as_bytes(),
-        ),
-        Reply::Stream(lines) => stream.write_all(
-            format!("HTTP/1.1 200 OK\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n{lines}\r\n", lines.len())
-                .as_bytes(),
-        ),
-        Reply::Lines(lines) => stream.write_all(
-            format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{lines}", lines.len()).as_bytes(),
-        ),
-        Reply::Redirect(url) => stream.write_all(
-            format!("HTTP/1.1 307 X\r\nlocation: {url}/\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").as_bytes(),
-        ),
-        Reply::Nothing => Ok(()),
+    let sized = |body: &str| format!("content-length: {}\r\n\r\n{body}", body.len());
+    let (status, rest) = match reply {
+        Reply::Json(status, body) => (status, format!("content-type: application/json\r\n{}", sized(&body))),
+        Reply::Stream(lines) => (200, format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n{lines}\r\n", lines.len())),
+        Reply::Lines(lines) => (200, sized(&lines)),
+        Reply::Redirect(url) => (307, format!("location: {url}/\r\n{}", sized(""))),
+        Reply::Nothing => return,
     };
+    // The client may be gone. The test then fails on its own assertions.
+    let _ = stream.write_all(format!("HTTP/1.1 {status} X\r\nconnection: close\r\n{rest}").as_bytes());
 }
 
 /// A successful response with `value` as its body.
