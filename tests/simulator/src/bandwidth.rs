@@ -5,7 +5,7 @@ use crate::faults::{PlannedFault, SETTLE};
 use crate::scenario::FaultKind;
 use crate::units::{Nanos, SECOND};
 
-/// IPv4 and UDP.
+/// Bytes of IPv4 and UDP headers per datagram.
 pub(crate) const HEADERS: u64 = 28;
 /// The measurement window after a loss.
 const AFTER_LOSS: Nanos = 10 * SECOND;
@@ -25,10 +25,13 @@ pub struct ByteRate {
 pub(crate) struct BandwidthMeter {
     /// Start and end of every fault.
     faults: Vec<(Nanos, Nanos)>,
+    /// Start of every fault that removes members.
     losses: Vec<Nanos>,
+    /// Bytes by member, in the current second and in all steady seconds.
     second: Vec<u64>,
     steady: Vec<u64>,
     steady_seconds: u64,
+    /// Bytes by loss and member, in the window after that loss.
     after: Vec<Vec<u64>>,
 }
 
@@ -49,13 +52,13 @@ impl BandwidthMeter {
         }
     }
 
-    pub(crate) fn sent(&mut self, by: usize, bytes: usize) {
-        self.second[by] += bytes as u64 + HEADERS;
+    pub(crate) fn sent(&mut self, member: usize, bytes: usize) {
+        self.second[member] += bytes as u64 + HEADERS;
     }
 
     /// Closes the second that ends at `now`.
     pub(crate) fn end_second(&mut self, now: Nanos) {
-        let add = |sums: &mut Vec<u64>, of: &[u64]| sums.iter_mut().zip(of).for_each(|(sum, n)| *sum += n);
+        let add = |sums: &mut Vec<u64>, bytes: &[u64]| sums.iter_mut().zip(bytes).for_each(|(sum, n)| *sum += n);
         for (at, sums) in self.losses.iter().zip(&mut self.after) {
             if now > *at && now <= at + AFTER_LOSS {
                 add(sums, &self.second);
@@ -74,7 +77,7 @@ impl BandwidthMeter {
         byte_rate(&self.steady, self.steady_seconds)
     }
 
-    /// In the 10 s after the worst loss.
+    /// The rate in the 10 s after the worst loss.
     pub(crate) fn after_loss(&self) -> Option<ByteRate> {
         self.after.iter().filter_map(|sums| byte_rate(sums, AFTER_LOSS / SECOND)).max_by_key(|p| p.most)
     }

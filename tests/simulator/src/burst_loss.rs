@@ -41,13 +41,13 @@ impl BurstLoss {
     /// Models links from `senders` hosts to `ends` hosts, which include the senders.
     pub(crate) fn new(bursts: Bursts, senders: usize, ends: usize) -> Self {
         // The pass rates of a link and its two hosts must multiply to one minus the mean loss.
-        let through = 1.0 - bursts.mean.fraction();
-        let (lasts, loss, of_hosts) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.fraction());
+        let pass_rate = 1.0 - bursts.mean.fraction();
+        let (lasts, loss, host_share) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.fraction());
         let model =
-            |share: f64| BurstModel { bad_fraction: (1.0 - through.powf(share)) / loss.fraction(), lasts, loss };
+            |share: f64| BurstModel { bad_fraction: (1.0 - pass_rate.powf(share)) / loss.fraction(), lasts, loss };
         Self {
-            link: model(1.0 - of_hosts),
-            host: model(of_hosts / 2.0),
+            link: model(1.0 - host_share),
+            host: model(host_share / 2.0),
             links: vec![None; senders * ends],
             hosts: vec![None; ends],
             link_bursts: 0,
@@ -86,7 +86,7 @@ impl BurstModel {
     }
 }
 
-/// Drawn from an exponential distribution of this mean, in nanoseconds; at least 1.
+/// Draws from an exponential distribution with this mean, in nanoseconds. Returns at least 1.
 pub(crate) fn exponential(rng: &mut StdRng, mean: f64) -> Nanos {
     let u: f64 = rng.random_range(f64::EPSILON..1.0);
     (-u.ln() * mean).max(1.0) as Nanos
@@ -138,12 +138,12 @@ mod tests {
 
     #[test]
     fn host_burst_hits_all_its_links() {
-        let (_, alone, of_links) = sample(0, 50_000);
+        let (_, alone, link_model) = sample(0, 50_000);
         assert!((0.8..1.2).contains(&alone), "links are independent: {alone}");
-        assert!(of_links.host_bursts == 0 && of_links.link_bursts > 0);
-        let (_, together, of_hosts) = sample(1_000_000, 50_000);
+        assert!(link_model.host_bursts == 0 && link_model.link_bursts > 0);
+        let (_, together, host_model) = sample(1_000_000, 50_000);
         assert!(together > 5.0, "{together}");
-        assert!(of_hosts.link_bursts == 0 && of_hosts.host_bursts > 0);
+        assert!(host_model.link_bursts == 0 && host_model.host_bursts > 0);
     }
 
     #[test]

@@ -11,13 +11,12 @@ use tidegate_store::record::{BlobHash, ChainLink, CommittedPlan, Entry, EntryBod
 /// The version of a publication, and the server start that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicationStamp {
-    /// The plan's generation.
     pub generation: u64,
     /// The term of the publishing server.
     pub term: u64,
     /// The term in which the plan was decided.
     pub decided: u64,
-    /// Counts the starts of servers.
+    /// The publishing server's incarnation, which increases with each start.
     pub start: u64,
 }
 
@@ -25,13 +24,17 @@ pub struct PublicationStamp {
 /// term.
 pub fn monotonic(last: Option<PublicationStamp>, next: PublicationStamp) -> Result<(), String> {
     let PublicationStamp { generation, term, decided, start } = next;
-    let what = format!("I2: generation {generation}, decided under term {decided}, was published under term {term}");
-    let Some(last) = last else { return if decided <= term { Ok(()) } else { Err(what) } };
-    let own = if start == last.start { term == last.term } else { term > last.term };
-    let new = generation > last.generation;
-    let fits = if new { decided == term } else { (generation, decided) == (last.generation, last.decided) };
+    let message = format!("I2: generation {generation}, decided under term {decided}, was published under term {term}");
+    let Some(last) = last else { return if decided <= term { Ok(()) } else { Err(message) } };
+    let term_is_valid = if start == last.start { term == last.term } else { term > last.term };
+    let is_new = generation > last.generation;
+    let plan_is_valid = if is_new { decided == term } else { (generation, decided) == (last.generation, last.decided) };
     let PublicationStamp { generation, term, .. } = last;
-    if own && fits { Ok(()) } else { Err(format!("{what}, after generation {generation} under term {term}")) }
+    if term_is_valid && plan_is_valid {
+        Ok(())
+    } else {
+        Err(format!("{message}, after generation {generation} under term {term}"))
+    }
 }
 
 /// I6: no weight or spill outside the permitted regions, and no route for a group in the wrong jurisdiction.
@@ -74,14 +77,13 @@ pub struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// The vantage's report if it may vote: fresh, on this revision, connected to two networks and without self-doubt.
+    /// The vantage's report if it may vote: fresh, on this revision, reaching two networks and not marked unreliable.
     fn voter(&self, fleet: &Fleet, vantage: usize) -> Option<&VantageReport> {
         let fresh =
             |r: &&VantageReport| self.now <= r.arrived + fleet.rules.report_max_age && r.revision == fleet.revision;
         let fit = |r: &&VantageReport| {
-            r.local_health.references_reached >= 2
-                && r.local_health.reference_networks >= 2
-                && !r.local_health.unreliable
+            let health = r.local_health;
+            health.references_reached >= 2 && health.reference_networks >= 2 && !health.unreliable
         };
         let connected = |r: &&VantageReport| !self.cut_off.iter().any(|c| c.vantage == r.vantage);
         self.reports.get(vantage)?.as_ref().filter(fresh).filter(fit).filter(connected)
@@ -108,17 +110,17 @@ impl Evidence<'_> {
         probers: &[usize],
         outside: &impl Fn(&Vantage) -> bool,
     ) -> bool {
-        let (mut voters, mut eligible, mut agree, mut from) = (0, 0, 0, BTreeSet::new());
+        let (mut voters, mut eligible, mut agree, mut providers) = (0, 0, 0, BTreeSet::new());
         for v in probers.iter().filter(|v| outside(&fleet.vantages[**v])) {
             voters += 1;
             let Some(report) = self.voter(fleet, *v) else { continue };
             eligible += 1;
             if report.targets.get(target) == Some(&TargetState::Failing) {
                 agree += 1;
-                from.insert(fleet.provider_of(fleet.vantages[*v].region));
+                providers.insert(fleet.provider_of(fleet.vantages[*v].region));
             }
         }
-        eligible * 2 >= voters && agree * 3 >= eligible * 2 && from.len() >= 2
+        eligible * 2 >= voters && agree * 3 >= eligible * 2 && providers.len() >= 2
     }
 
     /// Whether 60 % of the region's endpoints fail, across two services if it has that many.
@@ -127,17 +129,17 @@ impl Evidence<'_> {
             return false;
         }
         let probers = assigned(fleet, region);
-        let of = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
-        let (mut all, mut bad, mut services, mut hit) = (0, 0, BTreeSet::new(), BTreeSet::new());
-        for endpoint in of {
-            all += 1;
+        let endpoints = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
+        let (mut total, mut failing, mut services, mut failing_services) = (0, 0, BTreeSet::new(), BTreeSet::new());
+        for endpoint in endpoints {
+            total += 1;
             services.insert(fleet.endpoints[endpoint].service);
             if self.probers_see_failing(fleet, endpoint, &probers, outside) {
-                bad += 1;
-                hit.insert(fleet.endpoints[endpoint].service);
+                failing += 1;
+                failing_services.insert(fleet.endpoints[endpoint].service);
             }
         }
-        all > 0 && bad * 10 >= all * 6 && hit.len() >= services.len().min(2)
+        total > 0 && failing * 10 >= total * 6 && failing_services.len() >= services.len().min(2)
     }
 
     fn provider_fails(&self, fleet: &Fleet, provider: ProviderIx) -> bool {

@@ -11,46 +11,47 @@ pub(crate) struct Clock {
     /// The monotonic reading when the run began.
     began: Nanos,
     /// The reading at `since`, when the drift last changed.
-    then: Nanos,
+    reading_at_since: Nanos,
     since: Nanos,
     /// Drift in parts per million. Negative means slow.
     drift_ppm: i32,
     /// Total wall-clock steps in milliseconds.
-    stepped: i64,
+    stepped_ms: i64,
 }
 
 impl Clock {
     /// A clock that reads `began` when the run begins.
     pub(crate) fn new(began: Nanos) -> Self {
-        Self { began, then: began, ..Self::default() }
+        Self { began, reading_at_since: began, ..Self::default() }
     }
 
     /// The monotonic reading at virtual time `now`.
     pub(crate) fn mono(&self, now: Nanos) -> Nanos {
         let passed = i128::from(now.saturating_sub(self.since)) * (MILLION + i128::from(self.drift_ppm)) / MILLION;
-        self.then + u64::try_from(passed).unwrap_or(0)
+        self.reading_at_since + u64::try_from(passed).unwrap_or(0)
     }
 
     /// The first virtual time at which the monotonic clock reads at least `mono`.
     pub(crate) fn when(&self, mono: Nanos) -> Nanos {
-        let (missing, pace) = (i128::from(mono.saturating_sub(self.then)), MILLION + i128::from(self.drift_ppm));
+        let (missing, pace) =
+            (i128::from(mono.saturating_sub(self.reading_at_since)), MILLION + i128::from(self.drift_ppm));
         self.since + u64::try_from((missing * MILLION + pace - 1) / pace).unwrap_or(0)
     }
 
     /// The wall clock at `now`, in milliseconds since the run began.
     pub(crate) fn wall_ms(&self, now: Nanos) -> i64 {
-        i64::try_from((self.mono(now) - self.began) / MILLI).unwrap_or(i64::MAX) + self.stepped
+        i64::try_from((self.mono(now) - self.began) / MILLI).unwrap_or(i64::MAX) + self.stepped_ms
     }
 
     /// Steps the wall clock.
     pub(crate) fn step(&mut self, ms: i64) {
-        self.stepped += ms;
+        self.stepped_ms += ms;
     }
 
-    /// Adds `more` parts per million of drift to both clocks from `now` on.
-    pub(crate) fn drift(&mut self, more: i32, now: Nanos) {
-        (self.then, self.since) = (self.mono(now), now);
-        self.drift_ppm += more;
+    /// Adds `ppm` parts per million of drift to both clocks from `now` on.
+    pub(crate) fn drift(&mut self, ppm: i32, now: Nanos) {
+        (self.reading_at_since, self.since) = (self.mono(now), now);
+        self.drift_ppm += ppm;
     }
 }
 

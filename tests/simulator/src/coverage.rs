@@ -19,54 +19,27 @@ enum Applies {
 }
 use Applies::{After, While};
 
-/// An expectation's key and limit, and the faults that exercise it.
+/// An expectation's key and limit, when it applies, the faults that exercise it, and their description for errors.
 type Need = (&'static str, fn(&Expect) -> Option<Length>, Applies, fn(&PlannedFault) -> bool, &'static str);
 
 /// Expectations that need a fault. All others apply throughout a run.
 const NEEDS: &[Need] = &[
     ("verdictWithin", |e| e.verdict_within, While, is_lost, LOST),
     ("verdictP99", |e| e.verdict_p99, While, is_lost, LOST),
-    (
-        "movedWithin",
-        |e| e.moved_within,
-        While,
-        |f| is_lost(f) || is_location(f) && fails_behind_passing_checks(f),
-        LOST_OR_LYING,
-    ),
-    (
-        "lighterWithin",
-        |e| e.reduced_within,
-        While,
-        |f| is_location(f) && is_degraded(f),
-        "a provider or region that is `slow`, `errs` or `lies`",
-    ),
-    (
-        "leftWithin",
-        |e| e.ejected_within,
-        While,
-        |f| is_endpoint(f) && is_degraded(f),
-        "an endpoint that is `slow`, `errs` or `lies`",
-    ),
+    ("movedWithin", |e| e.moved_within, While, needs_evacuation, LOST_OR_LYING),
+    ("lighterWithin", |e| e.reduced_within, While, is_degraded_location, DEGRADED_LOCATION),
+    ("leftWithin", |e| e.ejected_within, While, is_degraded_endpoint, "an endpoint that is `slow`, `errs` or `lies`"),
     ("pathMovedWithin", |e| e.path_moved_within, While, is_path, "a `path` from a client group"),
     ("memberDownWithin", |e| e.member_down_within, While, is_death, DEATH),
     ("allSeeP99", |e| e.all_see_p99, While, is_death, DEATH),
     ("apiToldWithin", |e| e.api_detected_within, While, |f| f.fault.what == FaultKind::Api, "an `api` fault"),
     ("convergedWithin", |e| e.converged_within, After, |f| f.fault.what == FaultKind::Split, "a `split`"),
-    (
-        "wellAgainWithin",
-        |e| e.healthy_again_within,
-        After,
-        |f| is_lost(f) || is_degraded(f) || is_endpoint(f),
-        "a location that is `down`, `cut`, `slow`, `errs` or `lies`",
-    ),
-    (
-        "carriesAgainWithin",
-        |e| e.carries_again_within,
-        After,
-        |f| is_lost(f) || is_location(f) && is_degraded(f),
-        "a provider or region that is `down`, `cut`, `slow`, `errs` or `lies`",
-    ),
+    ("wellAgainWithin", |e| e.healthy_again_within, After, makes_unhealthy, UNHEALTHY),
+    ("carriesAgainWithin", |e| e.carries_again_within, After, |f| is_lost(f) || is_degraded_location(f), LOSES_WEIGHT),
 ];
+const DEGRADED_LOCATION: &str = "a provider or region that is `slow`, `errs` or `lies`";
+const UNHEALTHY: &str = "a location that is `down`, `cut`, `slow`, `errs` or `lies`";
+const LOSES_WEIGHT: &str = "a provider or region that is `down`, `cut`, `slow`, `errs` or `lies`";
 const LOST: &str = "a provider or region that is `down` or `cut`";
 const LOST_OR_LYING: &str =
     "a provider or region that is `down` or `cut`, or has a `lies` fault on at least half of its requests";
@@ -75,17 +48,24 @@ const DEATH: &str = "a `crash` of a vantage";
 fn is_location(f: &PlannedFault) -> bool {
     f.target.is_location() || f.target == FaultTarget::LeaderProvider
 }
-fn is_endpoint(f: &PlannedFault) -> bool {
-    matches!(f.target, FaultTarget::Endpoint(_))
-}
 fn is_lost(f: &PlannedFault) -> bool {
-    is_location(f) && matches!(f.fault.what, FaultKind::Down | FaultKind::Cut)
+    is_location(f) && f.fault.what.is_outage()
 }
-fn is_degraded(f: &PlannedFault) -> bool {
-    matches!(f.fault.what, FaultKind::Slow | FaultKind::Errors | FaultKind::Lies)
+
+fn is_degraded_location(f: &PlannedFault) -> bool {
+    is_location(f) && f.fault.what.is_degradation()
 }
-fn fails_behind_passing_checks(f: &PlannedFault) -> bool {
-    f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2
+
+fn is_degraded_endpoint(f: &PlannedFault) -> bool {
+    matches!(f.target, FaultTarget::Endpoint(_)) && f.fault.what.is_degradation()
+}
+
+fn makes_unhealthy(f: &PlannedFault) -> bool {
+    is_lost(f) || f.fault.what.is_degradation() || matches!(f.target, FaultTarget::Endpoint(_))
+}
+
+fn needs_evacuation(f: &PlannedFault) -> bool {
+    is_lost(f) || is_location(f) && f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2
 }
 fn is_path(f: &PlannedFault) -> bool {
     matches!(f.side, Some(PathSource::Group(_)))
@@ -109,40 +89,38 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
             While => format!("for {limit} or longer"),
             After => format!("ending at least {limit} before the run does"),
         };
-        let has = all.iter().filter(|f| fits(f)).any(|f| enough(&f));
-        ensure!(has, "{file}: spec.expect.{key}: no fault exercises it: it needs {what}, {long}");
+        let exercised = all.iter().filter(|f| fits(f)).any(|f| enough(&f));
+        ensure!(exercised, "{file}: spec.expect.{key}: no fault exercises it: it needs {what}, {long}");
     }
     let probed = expect.false_api_outages.is_none() || !fleet.apis.is_empty();
     ensure!(probed, "{file}: spec.expect.falseApiTroubles: no provider's API is probed: give one an `apiStatus`");
-    let settles = spec.settles.map_or(faults::SETTLE, |s| s.0);
-    let moves = expect.moves.or(expect.needless_moves).is_none() || settles < end;
+    let (settles, lasts) = (spec.settles.unwrap_or(Length(faults::SETTLE)), spec.lasts);
+    let checked = expect.moves.or(expect.needless_moves).is_none() || settles < lasts;
     ensure!(
-        moves,
-        "{file}: spec.expect: moves are only checked once the fleet has settled, after {} of {}",
-        Length(settles),
-        spec.lasts
+        checked,
+        "{file}: spec.expect: moves are only checked once the fleet has settled, after {settles} of {lasts}"
     );
     Ok(())
 }
 
-/// How often each expectation was exercised in one run, by its key in the file. Expectations that only limit a count are omitted.
+/// How often each expectation was exercised in one run, by its YAML key. Plain count limits are omitted.
 pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &BandwidthMeter) -> Vec<(&'static str, u64)> {
-    let of = |key: &str| -> Vec<Detection> {
+    let detections = |key: &str| -> Vec<Detection> {
         match key {
             "verdictWithin" | "verdictP99" => monitor.losses(),
-            "movedWithin" => monitor.lasted(),
+            "movedWithin" => monitor.evacuations(),
             "memberDownWithin" | "allSeeP99" => monitor.deaths(),
             "apiToldWithin" => monitor.apis.outages(),
             "convergedWithin" => monitor.healed(),
             "wellAgainWithin" => monitor.recovery.returns(),
             "carriesAgainWithin" => monitor.recovery.loads(),
-            _ => monitor.reductions.lasted(key),
+            _ => monitor.reductions.detections(key),
         }
     };
     let exercised = |(key, limit, applies, ..): &Need| {
         let limit: Nanos = limit(expect)?.0;
         let due = |l: &&Detection| l.lasted >= limit || (*applies == After && l.found.is_some());
-        Some((*key, of(key).iter().filter(due).count() as u64))
+        Some((*key, detections(key).iter().filter(due).count() as u64))
     };
     let steady = expect.steady_bytes.map(|_| ("steadyBytes", u64::from(bytes.steady().is_some())));
     let after = expect.loss_bytes.map(|_| ("lossBytes", u64::from(bytes.after_loss().is_some())));
@@ -153,22 +131,11 @@ pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &Bandwi
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{one_fault, play};
     use crate::run;
-    use std::path::Path;
 
-    const TEXT: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: idle
-spec:
-  about: for tests
-  lasts: 60s
-  network: { delay: 1ms..2ms }
-  faults: [ { at: 35s, WHAT } ]
-  expect: { EXPECT }
-";
-
-    fn scenario(what: &str, expect: &str) -> Scenario {
-        Scenario::parse(&TEXT.replace("WHAT", what).replace("EXPECT", expect), Path::new("idle.yaml")).unwrap()
+    fn scenario(fault: &str, expect: &str) -> Scenario {
+        one_fault("60s", &format!("at: 35s, {fault}"), expect)
     }
 
     #[test]
@@ -197,28 +164,23 @@ spec:
             assert_eq!(check(what, good), Ok(()), "{what}: {good}");
             let key = bad.split(':').next().unwrap();
             let message = check(what, bad).unwrap_err();
-            assert!(message.starts_with(&format!("idle.yaml: spec.expect.{key}: ")), "{what}: {bad}: {message}");
+            assert!(message.starts_with(&format!("test.yaml: spec.expect.{key}: ")), "{what}: {bad}: {message}");
         }
         let message = check(crash, "verdictWithin: 4s").unwrap_err();
-        assert!(
-            message.ends_with("it needs a provider or region that is `down` or `cut`, for 4 s or longer"),
-            "{message}"
-        );
+        let needed = "it needs a provider or region that is `down` or `cut`, for 4 s or longer";
+        assert!(message.ends_with(needed), "{message}");
     }
 
     #[test]
     fn unexercised_expectation_is_not_met() {
         // The fault can last long enough, but not in this seed.
         let scenario = scenario("lasts: 1s..5s, what: down, of: aws, how: refuse", "verdictWithin: 4900ms");
-        let candidate = run::fleet(&scenario).unwrap();
-        check_coverage(&scenario, &candidate.fleet).unwrap();
-        let outcome = run::run(&scenario, &candidate, 1, false).unwrap();
+        check_coverage(&scenario, &run::fleet(&scenario).unwrap().fleet).unwrap();
+        let outcome = play(&scenario, 1);
         assert_eq!((outcome.broken.as_slice(), outcome.exercised.as_slice()), (&[][..], &[("verdictWithin", 0)][..]));
         let message = run::aggregate_failures(&scenario, std::slice::from_ref(&outcome));
-        assert!(
-            message.len() == 1 && message[0].what.starts_with("`verdictWithin` was exercised 0 times"),
-            "{message:?}"
-        );
+        assert_eq!(message.len(), 1, "{message:?}");
+        assert!(message[0].what.starts_with("`verdictWithin` was exercised 0 times"), "{message:?}");
         // Another seed exercised it.
         let other = run::Outcome { exercised: vec![("verdictWithin", 1)], ..outcome.clone() };
         assert_eq!(run::aggregate_failures(&scenario, &[outcome, other]), vec![]);

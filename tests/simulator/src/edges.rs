@@ -31,9 +31,9 @@ pub(crate) fn name(fleet: &Fleet, edge: usize) -> String {
     format!("{}-{}", fleet.groups[group(edge).at()].name, edge % EDGES_PER_GROUP + 1)
 }
 
+#[derive(Default)]
 struct Edge {
     name: String,
-    group: GroupIx,
     /// Its newest load report stream.
     stream: u64,
     ejected: BTreeMap<EndpointIx, Nanos>,
@@ -49,15 +49,9 @@ pub(crate) struct Edges {
 }
 
 impl Edges {
-    pub(crate) fn new(fleet: &Fleet, whole: bool) -> Self {
-        let groups = if whole { fleet.groups.len() } else { 0 };
-        let edge = |edge: usize| Edge {
-            name: name(fleet, edge),
-            group: group(edge),
-            stream: 0,
-            ejected: BTreeMap::new(),
-            rows: Vec::new(),
-        };
+    pub(crate) fn new(fleet: &Fleet, enabled: bool) -> Self {
+        let groups = if enabled { fleet.groups.len() } else { 0 };
+        let edge = |edge: usize| Edge { name: name(fleet, edge), ..Edge::default() };
         let mut by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>> = BTreeMap::new();
         for (i, e) in fleet.endpoints.iter().enumerate() {
             by_region.entry((e.service.at(), e.region)).or_default().push(i.into());
@@ -75,7 +69,7 @@ impl Edges {
 /// The window for recent requests, and how long a failing location may stay avoided.
 const RECENT_WINDOW: Nanos = 5 * SECOND;
 const AVOIDED_FOR: Nanos = 60 * SECOND;
-/// Minimum number of failed requests.
+/// Minimum number of failed requests before a location counts as failing.
 const ERRORS_MIN: u64 = 5;
 
 /// Results of one class's requests from one edge to one region in one second.
@@ -101,7 +95,7 @@ pub(crate) struct RequestHistory {
 
 impl RequestHistory {
     /// Records this second's totals.
-    fn take(&mut self, now: Nanos, counts: Counts) {
+    fn record(&mut self, now: Nanos, counts: Counts) {
         self.seconds.push_back((now, counts));
         while self.seconds.front().is_some_and(|(at, _)| at + RECENT_WINDOW < now) {
             self.seconds.pop_front();
@@ -149,27 +143,25 @@ impl World {
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
             let Some(plan) = self.used_by(i) else { continue };
-            let (mut classes, group) = (Vec::new(), edge.group);
+            let (mut classes, group) = (Vec::new(), group(i));
             edge.rows.clear();
             for split in plan.splits.iter().filter(|s| s.group == group) {
                 classes.extend(self.sent(&fleet, &plan, split, edge, &mut counts));
             }
-            let alone = (!partitioned).then_some((0, incarnation));
-            let Some((server, stream)) = (if several { self.reports_to(i) } else { alone }) else { continue };
+            let single_server = (!partitioned).then_some((0, incarnation));
+            let Some((server, stream)) = (if several { self.reports_to(i) } else { single_server }) else { continue };
             let name = edge.name.clone();
             if edge.stream != stream {
                 edge.stream = stream;
-                let opened = LoadEvent::Opened { edge: name.clone(), stream };
-                self.send_load(server, opened);
+                self.send_load(server, LoadEvent::Opened { edge: name.clone(), stream });
             }
-            let group = fleet.groups[edge.group.at()].name.to_string();
+            let group = fleet.groups[group.at()].name.to_string();
             let endpoints = EndpointLoads { revision: fleet.revision, rows: std::mem::take(&mut edge.rows) };
-            let reported = LoadEvent::Reported { edge: name, group, stream, classes, endpoints };
-            self.send_load(server, reported);
+            self.send_load(server, LoadEvent::Reported { edge: name, group, stream, classes, endpoints });
         }
         self.edges.all = edges;
         if !partitioned {
-            self.monitor.requests.take(self.now, counts);
+            self.monitor.requests.record(self.now, counts);
         }
     }
 
@@ -222,12 +214,11 @@ impl World {
         let now = self.now;
         edge.ejected.retain(|_, until| *until > now);
         let service = fleet.classes[split.class.at()].service.at();
-        let none = Vec::new();
-        let there = self.edges.by_region.get(&(service, region)).unwrap_or(&none);
-        let mut rotation: Vec<(EndpointIx, u32, u64, u64)> = there
+        let endpoints = self.edges.by_region.get(&(service, region)).map_or(&[][..], Vec::as_slice);
+        let mut rotation: Vec<(EndpointIx, u32, u64, u64)> = endpoints
             .iter()
             .filter(|e| !plan.excluded_endpoints.contains(e) && !edge.ejected.contains_key(e))
-            .map(|e| (*e, self.fails(fleet, *e, split), 0, self.answers_in(fleet, *e)))
+            .map(|e| (*e, self.fails(fleet, *e, split), 0, self.latency_ms(fleet, *e)))
             .collect();
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
         let mut next = 0;
@@ -236,13 +227,13 @@ impl World {
                 break;
             }
             next = (next + 1) % rotation.len();
-            let (endpoint, part, in_a_row, answers_in) = &mut rotation[next];
+            let (endpoint, error_ppm, in_a_row, latency_ms) = &mut rotation[next];
             let (endpoint, took) = (*endpoint, Millis(0));
             let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0, timed: 0, took });
             row.issued += 1;
-            if self.rng.random_range(0..Share::ALL) >= *part {
+            if self.rng.random_range(0..Share::ALL) >= *error_ppm {
                 *in_a_row = 0;
-                (row.timed, row.took) = (row.timed + 1, Millis(row.took.0 + *answers_in));
+                (row.timed, row.took) = (row.timed + 1, Millis(row.took.0 + *latency_ms));
                 continue;
             }
             row.errors += 1;
@@ -252,16 +243,18 @@ impl World {
                 rotation.swap_remove(next);
             }
         }
-        let sum = |of: fn(&EndpointLoad) -> u64| rows.values().map(of).sum();
+        let sum = |field: fn(&EndpointLoad) -> u64| rows.values().map(field).sum();
         let served = Served { issued: sum(|r| r.issued), errors: sum(|r| r.errors), took: Millis(sum(|r| r.took.0)) };
         edge.rows.extend(rows.into_values());
         served
     }
 
-    fn answers_in(&self, fleet: &Fleet, endpoint: EndpointIx) -> u64 {
-        ANSWER_MS * u64::from(faults::lateness(&self.faults, fleet, endpoint))
+    /// The latency of a successful request, in milliseconds.
+    fn latency_ms(&self, fleet: &Fleet, endpoint: EndpointIx) -> u64 {
+        ANSWER_MS * u64::from(faults::slowdown(&self.faults, fleet, endpoint))
     }
 
+    /// The share of the split's requests that fail at an endpoint, in millionths.
     fn fails(&self, fleet: &Fleet, endpoint: EndpointIx, split: &ClassSplit) -> u32 {
         let region = fleet.endpoints[endpoint.at()].region;
         let gained_traffic = |fault: usize| {
@@ -276,38 +269,21 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
-    use std::path::Path;
-
-    const SCENARIO: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: errs
-spec:
-  about: for tests
-  lasts: 60s
-  network: { delay: 1ms..2ms }
-  faults: [ { at: 35500ms, lasts: 20s, what: WHAT, of: WHOM } ]
-  expect: { falseRegionVerdicts: 0 }
-";
+    use crate::fixtures::{one_fault, world_at};
 
     /// Requests and errors per region for one second of traffic at `at` ms, without reporting to the server.
     fn counted(what: &str, target: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
-        let text = SCENARIO.replace("WHAT", what).replace("WHOM", target);
-        let scenario = Scenario::parse(&text, Path::new("errs.yaml")).unwrap();
-        let candidate = crate::run::fleet(&scenario).unwrap();
-        let mut world = World::new(&scenario, candidate, 1, false).unwrap();
-        world.run_until(at * MILLI).unwrap();
+        let fault = format!("at: 35500ms, lasts: 20s, what: {what}, of: {target}");
+        let mut world = world_at(&one_fault("60s", &fault, "falseRegionVerdicts: 0"), 1, at * MILLI);
         let (fleet, plan) = (Arc::clone(&world.fleet), world.monitor.plan.clone().unwrap());
         let mut edges = std::mem::take(&mut world.edges.all);
         let mut sums: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-        for edge in &mut edges {
-            let group = edge.group;
-            for split in plan.splits.iter().filter(|s| s.group == group) {
-                for key in
-                    world.sent(&fleet, &plan, split, edge, &mut Counts::new()).into_iter().flat_map(|c| c.regions)
-                {
-                    let sum = sums.entry(key.region).or_default();
-                    *sum = (sum.0 + key.issued, sum.1 + key.errors);
+        for (i, edge) in edges.iter_mut().enumerate() {
+            for split in plan.splits.iter().filter(|s| s.group == group(i)) {
+                let class = world.sent(&fleet, &plan, split, edge, &mut Counts::new());
+                for load in class.into_iter().flat_map(|class| class.regions) {
+                    let sum = sums.entry(load.region).or_default();
+                    *sum = (sum.0 + load.issued, sum.1 + load.errors);
                 }
             }
         }

@@ -37,22 +37,28 @@ pub(crate) enum PathSource {
     Group(GroupIx),
 }
 
+pub(crate) fn region_named(fleet: &Fleet, name: &str) -> Option<RegionIx> {
+    fleet.regions.iter().position(|r| r.name.to_string() == name).map(RegionIx::from)
+}
+
+/// The provider or region with this name.
+fn location_named(fleet: &Fleet, name: &str) -> Option<FaultTarget> {
+    let provider = fleet.providers.iter().position(|p| p.name.as_str() == name);
+    provider.map(|i| FaultTarget::Provider(i.into())).or_else(|| region_named(fleet, name).map(FaultTarget::Region))
+}
+
 impl PathSource {
     fn named(fleet: &Fleet, name: &str) -> Option<Self> {
-        let provider =
-            fleet.providers.iter().position(|p| p.name.as_str() == name).map(|i| FaultTarget::Provider(i.into()));
-        let region =
-            || fleet.regions.iter().position(|r| r.name.to_string() == name).map(|i| FaultTarget::Region(i.into()));
         let group = || fleet.groups.iter().position(|g| g.name.as_str() == name).map(|i| Self::Group(i.into()));
-        provider.or_else(region).map(Self::Location).or_else(group)
+        location_named(fleet, name).map(Self::Location).or_else(group)
     }
     /// A client group is located in every region with its area and jurisdiction.
     pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
         match self {
             Self::Location(target) => target.has_region(fleet, region),
             Self::Group(g) => {
-                let (group, of) = (&fleet.groups[g.at()], &fleet.regions[region.at()]);
-                (of.area, of.jurisdiction) == (group.area, group.jurisdiction)
+                let (group, region) = (&fleet.groups[g.at()], &fleet.regions[region.at()]);
+                (region.area, region.jurisdiction) == (group.area, group.jurisdiction)
             }
         }
     }
@@ -85,8 +91,8 @@ impl PlannedFault {
 
     /// Whether the fault affects a region or the paths from it.
     pub(crate) fn touches(&self, fleet: &Fleet, location: RegionIx) -> bool {
-        let beside = self.side.is_some_and(|s| s.has_region(fleet, location));
-        beside || self.minority.contains(&location) || self.target.has_region(fleet, location)
+        let at_source = self.side.is_some_and(|s| s.has_region(fleet, location));
+        at_source || self.minority.contains(&location) || self.target.has_region(fleet, location)
     }
 }
 
@@ -110,10 +116,8 @@ pub(crate) fn plan(
     for _ in 0..scenario.spec.random.as_ref().map_or(0, |r| r.count) {
         faults.push(drawn[rng.random_range(0..drawn.len())].clone());
     }
-    let all = faults.into_iter().map(|(location, fault)| {
-        let only = scenario.spec.gossip_only;
-        planned(fault, only, fleet, servers, rng).with_context(|| location.clone())
-    });
+    let all =
+        faults.into_iter().map(|(position, fault)| planned(fault, scenario, fleet, servers, rng).context(position));
     let mut all = all.collect::<Result<Vec<PlannedFault>>>()?;
     all.sort_by_key(|f| f.begins);
     Ok(all)
@@ -123,45 +127,42 @@ pub(crate) fn plan(
 pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<PlannedFault>> {
     // The target is random, but its kind is not.
     let (mut rng, servers) = (StdRng::seed_from_u64(0), server_regions(scenario, fleet)?);
-    let longest = |(location, fault): (String, &Fault)| {
-        let only = scenario.spec.gossip_only;
-        let mut planned = planned(fault, only, fleet, &servers, &mut rng).with_context(|| location)?;
+    let longest = |(position, fault): (String, &Fault)| {
+        let mut planned = planned(fault, scenario, fleet, &servers, &mut rng).context(position)?;
         (planned.begins, planned.ends) = (fault.at.from, fault.at.from + fault.lasts.to);
         Ok(planned)
     };
     scenario.spec.faults_with_position().map(longest).collect()
 }
 
-/// One fault of this run.
+/// Draws one fault's target, failure mode and times.
 fn planned(
     fault: &Fault,
-    gossip_only: bool,
+    scenario: &Scenario,
     fleet: &Fleet,
     servers: &[RegionIx],
     rng: &mut StdRng,
 ) -> Result<PlannedFault> {
     let target = resolve_target(fault, fleet, servers.len(), rng)?;
-    if gossip_only {
-        let fits = matches!(
-            target,
-            FaultTarget::Provider(_) | FaultTarget::Region(_) | FaultTarget::Vantage(_) | FaultTarget::Everything
+    if scenario.spec.gossip_only {
+        use FaultTarget::{Everything, Provider, Region, Vantage};
+        let has_members = matches!(target, Provider(_) | Region(_) | Vantage(_) | Everything);
+        let needs_targets = fault.what.is_degradation() || matches!(fault.what, FaultKind::Follows | FaultKind::Api);
+        ensure!(
+            has_members && !needs_targets,
+            "not possible with `gossipOnly`, which has neither a server nor targets"
         );
-        let kind = matches!(
-            fault.what,
-            FaultKind::Slow | FaultKind::Errors | FaultKind::Lies | FaultKind::Follows | FaultKind::Api
-        );
-        ensure!(fits && !kind, "not possible with `gossipOnly`, which has neither a server nor targets");
     }
     let minority =
         if fault.what == FaultKind::Split { partition_side(fault, target, fleet, servers, rng)? } else { Vec::new() };
-    let hows = [FailureMode::Refuse, FailureMode::Hang, FailureMode::BlackHole, FailureMode::Err];
-    let how = if fault.how == FailureMode::Any { hows[rng.random_range(0..hows.len())] } else { fault.how };
+    let modes = [FailureMode::Refuse, FailureMode::Hang, FailureMode::BlackHole, FailureMode::Err];
+    let how = if fault.how == FailureMode::Any { modes[rng.random_range(0..modes.len())] } else { fault.how };
     let begins = draw(rng, fault.at);
     let ends = begins + draw(rng, fault.lasts);
     let side = fault.from.as_deref().map(|name| {
         let groups: Vec<&str> = fleet.groups.iter().map(|g| g.name.as_str()).collect();
         let groups = groups.join(", ");
-        let unknown = || format!("`from: {name}` is no provider or region of the fleet, and no client group: {groups}");
+        let unknown = || format!("`from: {name}` is not a provider, a region or one of the client groups {groups}");
         PathSource::named(fleet, name).with_context(unknown)
     });
     let (side, fault) = (side.transpose()?, fault.clone());
@@ -189,7 +190,7 @@ fn partition_side(
         .filter(|r| *r != first && fleet.vantages.iter().any(|v| v.region == *r))
         .collect();
     let wanted = fault.regions as usize;
-    ensure!(wanted <= others.len(), "regions: {wanted} is all there are with vantages: the other side would be empty");
+    ensure!(wanted <= others.len(), "regions: {wanted} is too many: the other side would have no vantage");
     let mut minority = vec![first];
     while minority.len() < wanted {
         minority.push(others.swap_remove(rng.random_range(0..others.len())));
@@ -197,7 +198,7 @@ fn partition_side(
     Ok(minority)
 }
 
-/// `server-2` is the second.
+/// Resolves a name such as `server-2`. Servers are numbered from 1.
 fn server_named(name: &str, servers: usize) -> Option<FaultTarget> {
     let number: usize = name.strip_prefix("server-")?.parse().ok()?;
     (1..=servers).contains(&number).then(|| FaultTarget::OneServer(number - 1))
@@ -212,19 +213,14 @@ fn resolve_target(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng
     let mut clouds: Vec<ProviderIx> = serving.iter().map(|r| fleet.provider_of(*r)).collect();
     clouds.dedup();
     let named = |name: &str| {
-        let provider = fleet.providers.iter().position(|p| p.name.as_str() == name);
-        let region = fleet.regions.iter().position(|r| r.name.to_string() == name);
         let vantage = fleet.vantages.iter().position(|v| v.name.as_str() == name);
         let endpoint = fleet.endpoints.iter().position(|e| e.name.as_str() == name);
-        let provider =
-            provider.map(|i| FaultTarget::Provider(i.into())).or_else(|| region.map(|i| FaultTarget::Region(i.into())));
         let service = || {
             let (service, region) = name.split_once(" in ")?;
             let service = fleet.services.iter().position(|s| s.name.as_str() == service)?;
-            let region = fleet.regions.iter().position(|r| r.name.to_string() == region)?;
-            Some(FaultTarget::Service(service.into(), region.into()))
+            Some(FaultTarget::Service(service.into(), region_named(fleet, region)?))
         };
-        provider
+        location_named(fleet, name)
             .or_else(service)
             .or_else(|| vantage.map(|i| FaultTarget::Vantage(i.into())))
             .or_else(|| endpoint.map(|i| FaultTarget::Endpoint(i.into())))
@@ -244,9 +240,9 @@ fn resolve_target(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng
         name => match server_named(name, servers).filter(|_| several).or_else(|| named(name)) {
             Some(found) => found,
             None => bail!(
-                "`of: {name}` is no provider, region, vantage or endpoint of the fleet, no `SERVICE in REGION`, and none of \
-                 any-provider, any-region, any-endpoint, any-vantage, server, everything; with `servers`, of server-1 and so on, \
-                 any-server, driver, driver-provider"
+                "`of: {name}` is not in the fleet: name a provider, region, vantage, endpoint or `SERVICE in REGION`, \
+                 or write any-provider, any-region, any-endpoint, any-vantage, server or everything; with `servers`, \
+                 also server-1 and so on, any-server, driver or driver-provider"
             ),
         },
     };
@@ -265,29 +261,20 @@ fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
         FaultKind::Down | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies => {
             location || matches!(found, FaultTarget::Endpoint(_) | FaultTarget::Service(..))
         }
-        FaultKind::Crash
-        | FaultKind::Pause
-        | FaultKind::Mute
-        | FaultKind::Deaf
-        | FaultKind::GossipCut
-        | FaultKind::Lossy
-        | FaultKind::Clock => process,
+        FaultKind::Crash | FaultKind::Pause | FaultKind::Clock => process,
+        FaultKind::Mute | FaultKind::Deaf | FaultKind::GossipCut | FaultKind::Lossy => process,
         FaultKind::Cut | FaultKind::Path | FaultKind::Follows => location,
         FaultKind::Split => matches!(found, FaultTarget::Region(_) | FaultTarget::Server | FaultTarget::OneServer(_)),
         FaultKind::Api => matches!(found, FaultTarget::Provider(_)),
         FaultKind::StoreAway => server,
         FaultKind::StoreFull | FaultKind::StoreStall => found == FaultTarget::Server,
     };
-    if !fits {
-        bail!("does not fit `of: {of}`: {}", what.valid_targets());
-    }
+    ensure!(fits, "does not fit `of: {of}`: {}", what.valid_targets());
     if let (FaultKind::Api, FaultTarget::Provider(p)) = (what, found) {
-        let kind = fleet.apis.iter().any(|a| a.provider == p);
+        let is_probed = fleet.apis.iter().any(|a| a.provider == p);
         let name = &fleet.providers[p.at()].name;
-        ensure!(
-            kind,
-            "`of: {of}`: the API of {name} is not probed; give the Provider an `apiStatus`, or a described fleet `apis: true`"
-        );
+        let fix = "give the Provider an `apiStatus`, or set `apis: true` in a generated fleet";
+        ensure!(is_probed, "`of: {of}`: the API of {name} is not probed; {fix}");
     }
     Ok(())
 }
@@ -303,8 +290,8 @@ impl FaultTarget {
         }
     }
     pub(crate) fn has_endpoint(self, fleet: &Fleet, endpoint: EndpointIx) -> bool {
-        let of = &fleet.endpoints[endpoint.at()];
-        self == Self::Endpoint(endpoint) || self.has_service(fleet, of.service, of.region)
+        let endpoint_spec = &fleet.endpoints[endpoint.at()];
+        self == Self::Endpoint(endpoint) || self.has_service(fleet, endpoint_spec.service, endpoint_spec.region)
     }
     /// Whether it covers all of a service's endpoints in a region.
     pub(crate) fn has_service(self, fleet: &Fleet, service: ServiceIx, region: RegionIx) -> bool {
@@ -365,9 +352,9 @@ pub(crate) enum HostState {
     Gone,
 }
 
-/// The state of other hosts in a region, such as store members.
+/// The state of the hosts in a region that are not simulated processes, such as etcd members.
 pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, location: RegionIx) -> HostState {
-    let of = |f: &PlannedFault| match (f.fault.what, f.how) {
+    let state = |f: &PlannedFault| match (f.fault.what, f.how) {
         (FaultKind::Down, FailureMode::Refuse) => HostState::Gone,
         (FaultKind::Crash, _) if f.target == FaultTarget::Everything => HostState::Gone,
         (FaultKind::Down, FailureMode::Hang) => HostState::Frozen,
@@ -375,7 +362,7 @@ pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, location: Regio
         _ => HostState::Runs,
     };
     let here = faults.iter().filter(|f| f.active && f.target.has_region(fleet, location));
-    here.map(of).find(|m| *m != HostState::Runs).unwrap_or(HostState::Runs)
+    here.map(state).find(|m| *m != HostState::Runs).unwrap_or(HostState::Runs)
 }
 
 /// How a backend handles a connection.
@@ -424,42 +411,42 @@ pub(crate) fn api(faults: &[PlannedFault], provider: ProviderIx) -> Backend {
 }
 
 /// The factor by which an endpoint's answers to edges are slowed.
-pub(crate) fn lateness(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
+pub(crate) fn slowdown(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
     let late = |f: &&PlannedFault| {
         matches!(f.fault.what, FaultKind::Slow | FaultKind::Lies) && f.target.has_endpoint(fleet, endpoint)
     };
     faults.iter().filter(|f| f.active).filter(late).map(|f| f.fault.times).max().unwrap_or(1).max(1)
 }
 
-/// The share of a group's requests that fail at an endpoint, in millionths. `fuller` says whether the traffic-following
-/// fault with that number has reached the endpoint's region.
+/// The share of a group's requests that fail at an endpoint, in millionths. `gained_traffic` says whether the
+/// endpoint's region has gained traffic since the `follows` fault with that index began.
 pub(crate) fn failing(
     faults: &[PlannedFault],
     fleet: &Fleet,
     endpoint: EndpointIx,
     group: GroupIx,
-    fuller: impl Fn(usize) -> bool,
+    gained_traffic: impl Fn(usize) -> bool,
 ) -> u32 {
-    let mut minority = 0;
+    let mut worst = 0;
     for (i, f) in faults.iter().enumerate().filter(|(_, f)| f.active) {
         let here = f.target.has_endpoint(fleet, endpoint);
-        minority = minority.max(match f.fault.what {
+        worst = worst.max(match f.fault.what {
             FaultKind::Down | FaultKind::Cut if here => Share::ALL,
             // Edges are on the larger side.
             FaultKind::Split if f.minority.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
             FaultKind::Path if here && f.side == Some(PathSource::Group(group)) => Share::ALL,
             FaultKind::Errors | FaultKind::Lies if here => f.fault.share.0,
-            FaultKind::Follows if here || fuller(i) => f.fault.share.0,
+            FaultKind::Follows if here || gained_traffic(i) => f.fault.share.0,
             _ => 0,
         });
     }
-    minority
+    worst
 }
 
 /// Whether the endpoint serves no outside clients, for any reason. An endpoint that only a server on the smaller side
 /// of a partition cannot reach is not down.
 pub(crate) fn is_down(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> bool {
-    let dead = |f: &PlannedFault| matches!(f.fault.what, FaultKind::Down | FaultKind::Cut);
+    let dead = |f: &PlannedFault| f.fault.what.is_outage();
     let partitioned = |f: &PlannedFault| !f.with_server && f.minority.contains(&fleet.endpoints[endpoint.at()].region);
     faults.iter().any(|f| f.active && (partitioned(f) || dead(f) && f.target.has_endpoint(fleet, endpoint)))
 }

@@ -5,7 +5,7 @@
 use crate::monitor::{Monitor, RecentFlag};
 use crate::network::{Impairment, Network};
 use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::world::World;
+use crate::world::{Process, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_controller::Input;
@@ -35,13 +35,14 @@ struct ServerView {
     members: (u64, Vec<String>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// Whether a prober has no path to a region, by vantage and region.
     lost: Vec<Vec<RecentFlag>>,
     /// Whether a prober's connectivity is impaired towards all targets.
     blind: Vec<RecentFlag>,
     views: Vec<ServerView>,
+    /// Number of false findings.
     pub(crate) wrong: u64,
 }
 
@@ -60,16 +61,16 @@ impl Findings {
                 lost.set(network.is_lost(v, RegionIx::from(r)), now);
             }
             let Impairment { loss, .. } = network.impairments[v];
-            let without = serving.iter().filter(|r| network.is_lost(v, **r)).count();
-            let alone = network.is_cut(fleet.vantages[v].region) || without * 2 > serving.len();
-            self.blind[v].set(alone || loss > Share(0), now);
+            let unreachable = serving.iter().filter(|r| network.is_lost(v, **r)).count();
+            let isolated = network.is_cut(fleet.vantages[v].region) || unreachable * 2 > serving.len();
+            self.blind[v].set(isolated || loss > Share(0), now);
         }
     }
 }
 
 impl Monitor {
     /// Whether a server's finding is true, or was until recently.
-    fn is_found(
+    fn is_true_finding(
         &self,
         fleet: &Fleet,
         (server, state): (usize, &PlannerState),
@@ -102,7 +103,8 @@ impl Monitor {
         let paths = state.paths.iter().map(|p| ServerFinding::Path(p.from, p.to));
         let probers = state.cut_off.iter().map(|c| ServerFinding::CutOff(c.vantage));
         let all = paths.chain(probers).chain(state.partition.iter().map(|_| ServerFinding::Gossip));
-        let wrong: BTreeSet<ServerFinding> = all.filter(|f| !self.is_found(fleet, (server, state), *f, now)).collect();
+        let wrong: BTreeSet<ServerFinding> =
+            all.filter(|f| !self.is_true_finding(fleet, (server, state), *f, now)).collect();
         let current = &mut self.findings.views[server].false_findings;
         let new: Vec<ServerFinding> = wrong.difference(current).copied().collect();
         *current = wrong;
@@ -145,15 +147,11 @@ impl World {
     fn feed_members_to(&mut self, number: usize) -> anyhow::Result<()> {
         let (first, now) = (self.server_at(), self.now);
         let server = first + number;
-        let Some(of) = self.processes.get(server).filter(|s| s.paused == 0) else { return Ok(()) };
-        let Some(node) = &of.node else { return Ok(()) };
+        let Some(Process { node: Some(node), paused: 0, .. }) = self.processes.get(server) else { return Ok(()) };
         let members: Vec<String> = node.members().iter().map(|m| m.name.to_string()).collect();
         let healthy = |p: usize| self.processes[p].node.is_some() && self.monitor.unhealthy_until[p] <= now;
-        let missing: Vec<usize> = (0..first)
-            .filter(|v| {
-                healthy(*v) && healthy(server) && !members.iter().any(|h| h == self.fleet.vantages[*v].name.as_str())
-            })
-            .collect();
+        let is_listed = |v: usize| members.iter().any(|name| name == self.fleet.vantages[v].name.as_str());
+        let missing: Vec<usize> = (0..first).filter(|v| healthy(*v) && healthy(server) && !is_listed(*v)).collect();
         let missing_since = &mut self.monitor.findings.views[number].missing;
         missing_since.retain(|v, _| missing.contains(v));
         let mut late = Vec::new();
@@ -165,10 +163,8 @@ impl World {
         }
         for v in late {
             let (name, ms) = (&self.fleet.vantages[v].name, VISIBLE_WITHIN / MILLI);
-            self.monitor.violation(
-                now,
-                &format!("healthy member `{name}` has been missing from the server's gossip for {ms} ms"),
-            );
+            let message = format!("healthy member `{name}` has been missing from the server's gossip for {ms} ms");
+            self.monitor.violation(now, &message);
         }
         let members = (self.incarnation(server), members);
         let last_sent = &mut self.monitor.findings.views[number].members;
@@ -183,55 +179,22 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
-    use tidegate_domain::{CutOffCause, CutOffProber, GroupIx, Mono, Name, Partition, PathFailure};
-
-    const TEXT: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: findings
-spec:
-  about: for tests
-  lasts: 120s
-  network: { delay: 1ms..2ms }
-  faults: [ { at: 35s, lasts: 20s, what: WHAT } ]
-  expect: { falseFindings: 0 }
-";
+    use crate::fixtures::{one_fault, path_failure, region, unmet, vantage, world_at};
+    use tidegate_domain::{CutOffCause, CutOffProber, Mono, Name, Partition};
 
     fn world(what: &str, until: Nanos) -> World {
-        let scenario = Scenario::parse(&TEXT.replace("WHAT", what), std::path::Path::new("findings.yaml")).unwrap();
-        let mut world = World::new(&scenario, crate::run::fleet(&scenario).unwrap(), 1, false).unwrap();
-        world.run_until(until).unwrap();
-        world
+        world_at(&one_fault("120s", &format!("at: 35s, lasts: 20s, what: {what}"), "falseFindings: 0"), 1, until)
     }
 
-    fn vantage(fleet: &Fleet, name: &str) -> VantageIx {
-        fleet.vantage(&Name::new(name).unwrap()).unwrap()
-    }
-
-    /// All three kinds at once: two gcp probers lost, a prober cut off, and a path from the United States to aws/us-east-1.
-    fn all(fleet: &Fleet) -> PlannerState {
-        let to = fleet.regions.iter().position(|r| r.name.to_string() == "aws/us-east-1").unwrap().into();
-        let from = fleet.groups.iter().position(|g| g.name.as_str() == "edge-us").map(GroupIx::from).unwrap();
+    /// One finding of each kind: a gossip partition, a cut-off prober, and a failed path to aws/us-east-1.
+    fn three_findings(fleet: &Fleet) -> PlannerState {
+        let from = PathFrom::Group(fleet.group(&Name::new("edge-us").unwrap()).unwrap());
         let (since, healthy_since) = (Mono(0), None);
-        let path = PathFailure {
-            from: PathFrom::Group(from),
-            to,
-            since,
-            healthy_since,
-            failing: 2,
-            near: 3,
-            healthy: 4,
-            elsewhere: 4,
-        };
+        let paths = vec![path_failure(from, region(fleet, "aws/us-east-1"), since)];
         let lost = ["gcp-1", "gcp-2"].map(|v| vantage(fleet, v)).to_vec();
         let cause = CutOffCause::References { reached: 0 };
         let cut = CutOffProber { vantage: vantage(fleet, "gcp-1"), since, cause, healthy_since };
-        PlannerState {
-            paths: vec![path],
-            cut_off: vec![cut],
-            partition: Some(Partition { since, lost }),
-            ..PlannerState::default()
-        }
+        PlannerState { paths, cut_off: vec![cut], partition: Some(Partition { since, lost }), ..Default::default() }
     }
 
     #[test]
@@ -246,12 +209,12 @@ spec:
             ("gossip-cut, of: server", 2),
         ] {
             let mut world = world(what, 40 * SECOND);
-            let (fleet, state) = (Arc::clone(&world.fleet), all(&world.fleet));
+            let (fleet, state) = (Arc::clone(&world.fleet), three_findings(&world.fleet));
             let found = world.monitor.found(&fleet, 0, &state, 40 * SECOND);
             assert_eq!(found.len(), wrong, "{what}: {found:?}");
             assert!(world.monitor.found(&fleet, 0, &state, 41 * SECOND).is_empty(), "{what}: reported only once");
             assert_eq!(world.monitor.findings.wrong, wrong as u64, "{what}");
-            let unmet = world.monitor.unmet(&fleet, 0).join("; ");
+            let unmet = unmet(&world);
             assert!(unmet.contains("false findings of paths, gossip or probers"), "{unmet}");
             // After the repair, all three findings must become false.
             world.run_until(60 * SECOND).unwrap();

@@ -14,7 +14,6 @@ const COUNT_MAX: u32 = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct FleetSize {
-    /// Number of providers.
     pub providers: u32,
     /// Regions per provider.
     pub regions_each: u32,
@@ -42,12 +41,12 @@ fn one() -> u32 {
 
 impl FleetSize {
     fn check(self) -> Result<()> {
-        let Self { providers, regions_each, vantages, outside, endpoints, services, apis: _, user_path: _ } = self;
+        let Self { providers, regions_each, vantages, outside, endpoints, services, .. } = self;
         let regions = u64::from(providers) * u64::from(regions_each);
         let all = [providers, regions_each, vantages, endpoints, services];
-        ensure!(all.iter().all(|n| (1..=COUNT_MAX).contains(n)), "each number is from 1 to {COUNT_MAX}");
+        ensure!(all.iter().all(|n| (1..=COUNT_MAX).contains(n)), "each number must be from 1 to {COUNT_MAX}");
         ensure!(regions <= 1_000, "providers × regionsEach = {regions}: at most 1000 regions");
-        ensure!(outside <= vantages, "outside: {outside} of {vantages} vantages");
+        ensure!(outside <= vantages, "outside: {outside} of {vantages} vantages is too many");
         let least = regions * u64::from(services);
         ensure!(u64::from(endpoints) >= least, "endpoints: {least} at least, one for each service in each region");
         Ok(())
@@ -110,13 +109,8 @@ impl FleetSize {
                     format!("p{p}/r{r}")
                 }
             };
-            let address = format!("10.1.{}.{}:7946", i / 250, i % 250 + 1);
-            document(
-                &mut out,
-                "Vantage",
-                &format!("v{}", i + 1),
-                &format!("{{ region: {region}, gossip: \"{address}\" }}"),
-            )?;
+            let spec = format!("{{ region: {region}, gossip: \"10.1.{}.{}:7946\" }}", i / 250, i % 250 + 1);
+            document(&mut out, "Vantage", &format!("v{}", i + 1), &spec)?;
         }
         for (n, network) in ["north", "south", "west"].iter().enumerate() {
             let spec = format!("{{ address: \"10.3.{n}.1:9000\", network: {network} }}");
@@ -153,28 +147,30 @@ impl FleetSize {
     }
 }
 
-fn document(out: &mut String, kind: &str, name: &str, spec: &str) -> Result<()> {
-    writeln!(out, "---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}")?;
-    Ok(())
+fn document(out: &mut String, kind: &str, name: &str, spec: &str) -> std::fmt::Result {
+    writeln!(out, "---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SMALL: FleetSize = FleetSize {
+        providers: 2,
+        regions_each: 2,
+        vantages: 8,
+        outside: 2,
+        endpoints: 8,
+        services: 2,
+        apis: false,
+        user_path: false,
+    };
+
     #[test]
     fn generated_fleet_has_requested_size_and_is_valid() {
-        let of = FleetSize {
-            providers: 5,
-            regions_each: 4,
-            vantages: 32,
-            outside: 2,
-            endpoints: 64,
-            services: 2,
-            apis: true,
-            user_path: true,
-        };
-        let fleet = tidegate_config::load_documents(of.documents().unwrap()).unwrap_or_else(|f| panic!("{f}")).fleet;
+        let size = FleetSize { providers: 5, regions_each: 4, vantages: 32, endpoints: 64, ..SMALL };
+        let size = FleetSize { apis: true, user_path: true, ..size };
+        let fleet = tidegate_config::load_documents(size.documents().unwrap()).unwrap_or_else(|f| panic!("{f}")).fleet;
         assert_eq!((fleet.providers.len(), fleet.regions.len()), (6, 21), "including `outside/hub`");
         assert_eq!((fleet.vantages.len(), fleet.endpoints.len(), fleet.services.len()), (32, 64, 2));
         assert!(fleet.services.iter().all(|s| s.check.user_path.is_some()));
@@ -187,23 +183,12 @@ mod tests {
 
     #[test]
     fn numbers_that_do_not_fit_are_refused() {
-        let (providers, regions_each, vantages, outside, endpoints, services) = (2, 2, 8, 2, 8, 2);
-        let good = FleetSize {
-            providers,
-            regions_each,
-            vantages,
-            outside,
-            endpoints,
-            services,
-            apis: false,
-            user_path: false,
-        };
-        assert!(good.documents().is_ok());
+        assert!(SMALL.documents().is_ok());
         for (bad, expected) in [
-            (FleetSize { providers: 0, ..good }, "from 1"),
-            (FleetSize { outside: 9, ..good }, "9 of 8"),
-            (FleetSize { endpoints: 7, ..good }, "8 at least"),
-            (FleetSize { providers: 600, endpoints: 9_999, ..good }, "at most 1000"),
+            (FleetSize { providers: 0, ..SMALL }, "from 1"),
+            (FleetSize { outside: 9, ..SMALL }, "9 of 8"),
+            (FleetSize { endpoints: 7, ..SMALL }, "8 at least"),
+            (FleetSize { providers: 600, endpoints: 9_999, ..SMALL }, "at most 1000"),
         ] {
             assert!(bad.documents().unwrap_err().to_string().contains(expected), "{bad:?}");
         }

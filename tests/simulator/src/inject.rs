@@ -29,8 +29,8 @@ impl World {
             let label = if begins { "FAULT" } else { "REPAIRED" };
             format!("{label} {:?} of {} ({how:?})", fault.what, target.name(&fleet))
         });
-        let regions_of_servers = self.server_regions.clone();
-        for process in (0..self.processes.len()).filter(|p| target.has_process(&fleet, &regions_of_servers, *p)) {
+        let server_regions = self.server_regions.clone();
+        for process in (0..self.processes.len()).filter(|p| target.has_process(&fleet, &server_regions, *p)) {
             self.apply_to_process(process, &planned, begins)?;
         }
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
@@ -38,10 +38,10 @@ impl World {
             let here = |f: &&PlannedFault| {
                 f.active && f.target.has_region(&fleet, region) && f.target != FaultTarget::Everything
             };
-            let shut: Vec<&PlannedFault> =
+            let cuts: Vec<&PlannedFault> =
                 self.faults.iter().filter(here).filter(|f| f.fault.what == FaultKind::Cut || black_hole(f)).collect();
-            let both = shut.iter().any(|f| !f.fault.one_way);
-            self.network.cut[region.at()] = CutDirections { out: !shut.is_empty(), into: both };
+            let both = cuts.iter().any(|f| !f.fault.one_way);
+            self.network.cut[region.at()] = CutDirections { out: !cuts.is_empty(), into: both };
             let partitioned = |f: &PlannedFault| f.active && f.minority.contains(&region);
             self.network.partition[region.at()] = self.faults.iter().position(partitioned).map_or(0, |i| i + 1);
         }
@@ -102,18 +102,18 @@ impl World {
             };
         }
         let first = self.server_at();
-        for (server, of) in self.servers.iter_mut().enumerate() {
+        for (server, state) in self.servers.iter_mut().enumerate() {
             let process = first + server;
-            let mut away = self.faults.iter().filter(|f| {
+            let mut store_faults = self.faults.iter().filter(|f| {
                 f.active
                     && f.fault.what == FaultKind::StoreAway
                     && f.target.has_process(&self.fleet, &self.server_regions, process)
             });
             // Some faults drop only the responses.
-            let shut = |f: &PlannedFault| {
+            let block = |f: &PlannedFault| {
                 if f.how == FailureMode::Hang { server::StoreBlock::Responses } else { server::StoreBlock::Both }
             };
-            of.io.blocked = away.next().map(shut);
+            state.io.blocked = store_faults.next().map(block);
         }
     }
 
@@ -172,10 +172,10 @@ impl World {
     fn halt(&mut self, process: usize) {
         let waits = self.is_clustered() && process >= self.server_at();
         let drawn = if waits { self.rng.random_range(0..3) } else { 0 };
-        let of = &mut self.processes[process];
+        let state = &mut self.processes[process];
         match [None, Some(PausePoint::AnyWrite), Some(PausePoint::DecisionWrite)][drawn] {
-            Some(stops) if of.paused == 0 && of.pause_at.is_none() => of.pause_at = Some(stops),
-            _ => of.paused += 1,
+            Some(point) if state.paused == 0 && state.pause_at.is_none() => state.pause_at = Some(point),
+            _ => state.paused += 1,
         }
     }
 }

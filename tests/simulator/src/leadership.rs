@@ -27,7 +27,8 @@ struct Gap {
 pub(crate) struct LeadershipChecker {
     /// The highest term acquired.
     pub(crate) newest: u64,
-    by: BTreeMap<u64, usize>,
+    /// The server that acquired each term.
+    holders: BTreeMap<u64, usize>,
     /// Number of writes attempted under an old term.
     pub(crate) late: u64,
     /// Since when each server has been able to lead.
@@ -45,7 +46,7 @@ impl LeadershipChecker {
     /// Records that a server acquired a term, which restarts the wait for a leader.
     pub(crate) fn term_acquired(&mut self, term: u64, server: usize, now: Nanos) {
         self.newest = self.newest.max(term);
-        self.by.insert(term, server);
+        self.holders.insert(term, server);
         if self.idle {
             self.gaps.push(Gap { from: now, term: self.newest, waited: 0 });
         }
@@ -83,9 +84,7 @@ impl LeadershipChecker {
     pub(crate) fn unmet(&self, limit: Nanos) -> Vec<String> {
         let message = |gap: &Gap| {
             let (at, waited, ms) = (gap.from / SECOND, gap.waited / MILLI, limit / MILLI);
-            format!(
-                "from {at} s there was no leader for {waited} ms though a server could lead, expected within {ms} ms"
-            )
+            format!("from {at} s there was no leader for {waited} ms though a server could lead; the limit is {ms} ms")
         };
         self.gaps.iter().filter(|gap| gap.waited > limit).map(message).collect()
     }
@@ -96,7 +95,7 @@ impl World {
     pub(crate) fn leader(&self) -> usize {
         let runs = |s: usize| self.processes.get(self.server_at() + s).is_some_and(|p| p.node.is_some());
         let leads = |s: &usize| runs(*s) && self.servers[*s].controller.is_leader();
-        let last = self.monitor.terms.by.values().next_back().copied();
+        let last = self.monitor.terms.holders.values().next_back().copied();
         last.filter(leads).or_else(|| (0..self.servers.len()).find(leads)).or(last).unwrap_or(0)
     }
 
@@ -119,17 +118,10 @@ impl World {
     /// Checks that a server publishes exactly the plan stored under that generation.
     pub(crate) fn check_shared_publication(&mut self, server: usize, plan: &Arc<Plan>, generation: u64) {
         let stored = self.store.plans.get(&generation).cloned();
-        if let Err(violation) = check::is_committed(stored.as_deref(), generation, plan) {
-            self.monitor.violation(self.now, &violation);
-        }
+        self.monitor.check(self.now, check::is_committed(stored.as_deref(), generation, plan));
         let checked = self.monitor.published.map_or(0, |p| p.generation);
-        let new: Vec<Arc<CommittedPlan>> = self
-            .store
-            .plans
-            .values()
-            .filter(|p| p.generation > checked && p.generation <= generation)
-            .cloned()
-            .collect();
+        let unchecked = self.store.plans.values().filter(|p| p.generation > checked && p.generation <= generation);
+        let new: Vec<Arc<CommittedPlan>> = unchecked.cloned().collect();
         new.iter().for_each(|committed| self.check_committed(committed));
         let held = PlanVersion { generation, term: stored.map_or(0, |c| c.term) };
         self.offer_all(server, Offer { held, plan: Arc::clone(plan) });
@@ -140,7 +132,7 @@ impl World {
         let (fleet, now, plan) = (Arc::clone(&self.fleet), self.now, Arc::new(committed.plan.clone()));
         let (generation, term) = (committed.generation, committed.term);
         let clock = |world: &Self, term| {
-            let server = world.monitor.terms.by.get(&term).copied().unwrap_or(0);
+            let server = world.monitor.terms.holders.get(&term).copied().unwrap_or(0);
             world.server_now(server).mono
         };
         if let Some(last) = self.monitor.published.filter(|last| last.term != term) {
@@ -148,8 +140,8 @@ impl World {
             self.monitor.paced.rebase_clock(old, new);
         }
         let alarms = self.decided(&plan, committed.decision);
-        let checks = [check::permitted(&fleet, &plan), within_limits(&fleet, &plan, &alarms)];
-        checks.into_iter().filter_map(Result::err).for_each(|violation| self.monitor.violation(now, &violation));
+        self.monitor.check(now, check::permitted(&fleet, &plan));
+        self.monitor.check(now, within_limits(&fleet, &plan, &alarms));
         self.monitor.published = Some(PublicationStamp { generation, term, decided: term, start: 0 });
         self.monitor.plan(&fleet, &plan, now);
     }
@@ -177,10 +169,10 @@ mod tests {
         let lost = then(&[(one, false); 8]);
         assert!(lost.unmet(3 * SECOND)[0].contains("from 2 s there was no leader for 3500 ms"), "{lost:?}");
         assert_eq!(then(&[(one, false); 7]).unmet(3 * SECOND), Vec::<String>::new(), "just in time");
-        assert_eq!(then(&[(none, false); 60]).unmet(3 * SECOND), Vec::<String>::new(), "nobody could");
+        assert_eq!(then(&[(none, false); 60]).unmet(3 * SECOND), Vec::<String>::new(), "no server could lead");
         // A server does not count if it loses eligibility again or has only just regained it.
-        let turns: Vec<(&[bool], bool)> = (0..30).map(|i| (if i % 4 == 0 { none } else { one }, false)).collect();
-        assert_eq!(then(&turns).unmet(3 * SECOND), Vec::<String>::new());
+        let flapping: Vec<(&[bool], bool)> = (0..30).map(|i| (if i % 4 == 0 { none } else { one }, false)).collect();
+        assert_eq!(then(&flapping).unmet(3 * SECOND), Vec::<String>::new());
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! Deterministic simulation of a cell in virtual time: network, processes, backends, injected faults, and checkers that
+//! Deterministic simulation of a fleet in virtual time: network, processes, backends, injected faults, and checkers that
 //! watch every step.
 //!
 //! It runs the real gossip, prober, controller and planner code with no real time or I/O, so a violation found here is
 //! a bug in the product.
 
-pub mod apis;
+mod apis;
 mod bandwidth;
 mod burst_loss;
 pub mod check;
@@ -14,6 +14,8 @@ pub mod databases;
 mod edges;
 mod faults;
 mod findings;
+#[cfg(test)]
+mod fixtures;
 pub mod generated_fleet;
 mod inject;
 pub mod kubernetes;

@@ -65,20 +65,14 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
         }
         return Ok(all);
     }
-    let of_file = Path::new(name);
     let by_name = |folder| Path::new(folder).join(format!("{name}.yaml"));
-    match [of_file, &by_name(SHIPPED), &by_name(DATABASES)].into_iter().find(|p| p.is_file()) {
-        Some(path) => Ok(vec![path.to_path_buf()]),
-        None => {
-            let names: Vec<String> = [built_in(SHIPPED)?, built_in(DATABASES)?]
-                .iter()
-                .flatten()
-                .filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned()))
-                .chain(kubernetes::SCENARIOS.map(|scenario| scenario.name.to_owned()))
-                .collect();
-            bail!("no file or scenario named `{name}`; built-in scenarios: {}", names.join(", "))
-        }
+    if let Some(path) = [PathBuf::from(name), by_name(SHIPPED), by_name(DATABASES)].into_iter().find(|p| p.is_file()) {
+        return Ok(vec![path]);
     }
+    let files = [built_in(SHIPPED)?, built_in(DATABASES)?].concat();
+    let stems = files.iter().filter_map(|file| file.file_stem()?.to_str());
+    let names: Vec<&str> = stems.chain(kubernetes::SCENARIOS.iter().map(|scenario| scenario.name)).collect();
+    bail!("no file or scenario named `{name}`; built-in scenarios: {}", names.join(", "))
 }
 
 /// Default number of seeds.
@@ -107,35 +101,33 @@ fn skipped_message(names: &[String], seeds: &Range<u64>, n: u64) -> Option<Strin
 const DETAILED_FAILURES: usize = 5;
 
 /// Whether all checks passed.
-fn holds(over_all: &[AggregateFailure], outcomes: &[Outcome]) -> bool {
-    over_all.is_empty() && outcomes.iter().all(|o| o.broken.is_empty())
+fn holds(aggregate: &[AggregateFailure], outcomes: &[Outcome]) -> bool {
+    aggregate.is_empty() && outcomes.iter().all(|o| o.broken.is_empty())
 }
 
 fn print_results(
     out: &mut impl Write,
     scenario: &Scenario,
     named: &str,
-    (over_all, outcomes): (&[AggregateFailure], &[Outcome]),
+    (aggregate, outcomes): (&[AggregateFailure], &[Outcome]),
 ) -> io::Result<()> {
     writeln!(out, "{}", run::line(&scenario.name, outcomes))?;
-    let again =
-        |seed: u64| format!("again: cargo xtask simulate --scenario {named} --seeds {seed}..{} --trace", seed + 1);
     for broken in outcomes.iter().filter(|o| !o.broken.is_empty()).take(DETAILED_FAILURES) {
         writeln!(out, "  seed {} of `{}`:", broken.seed, scenario.name)?;
         for failure in &broken.broken {
             writeln!(out, "    {failure}")?;
         }
-        writeln!(out, "    {}", again(broken.seed))?;
+        writeln!(out, "    {}", run::rerun_hint(named, broken.seed))?;
     }
     let rest: Vec<String> =
         outcomes.iter().filter(|o| !o.broken.is_empty()).skip(DETAILED_FAILURES).map(|o| o.seed.to_string()).collect();
     if !rest.is_empty() {
         writeln!(out, "  and seeds {}", rest.join(", "))?;
     }
-    for failure in over_all {
+    for failure in aggregate {
         writeln!(out, "  all seeds of `{}` together: {}", scenario.name, failure.what)?;
         if let Some(seed) = failure.worst {
-            writeln!(out, "    {}", again(seed))?;
+            writeln!(out, "    {}", run::rerun_hint(named, seed))?;
         }
     }
     Ok(())
@@ -167,19 +159,14 @@ fn run_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Writ
     }
     let broken: Vec<_> = outcomes.iter().filter(|outcome| !outcome.violations.is_empty()).collect();
     for outcome in broken.iter().take(DETAILED_FAILURES) {
-        let (name, seed) = (scenario.name, outcome.seed);
-        writeln!(out, "  seed {seed}: {}", outcome.violations[0])?;
-        writeln!(out, "    again: cargo xtask simulate --scenario {name} --seeds {seed}..{} --trace", seed + 1)?;
+        writeln!(out, "  seed {}: {}", outcome.seed, outcome.violations[0])?;
+        writeln!(out, "    {}", run::rerun_hint(scenario.name, outcome.seed))?;
     }
     *held = broken.is_empty();
     let replayed: usize = outcomes.iter().map(|outcome| outcome.replayed).sum();
     let verdict = if *held { "everything held".to_owned() } else { format!("{} BROKEN", broken.len()) };
-    Ok(writeln!(
-        out,
-        "{} runs, {replayed} decisions replayed, in {} s: {verdict}",
-        seeds.len(),
-        began.elapsed().as_secs()
-    )?)
+    let (runs, seconds) = (seeds.len(), began.elapsed().as_secs());
+    Ok(writeln!(out, "{runs} runs, {replayed} decisions replayed, in {seconds} s: {verdict}")?)
 }
 
 fn hex(hash: &[u8]) -> String {
@@ -191,10 +178,6 @@ fn simulate(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     if let Some(scenario) = kubernetes::SCENARIOS.iter().find(|scenario| scenario.name == cli.scenario) {
         return run_workloads(cli, scenario, out, held);
     }
-    run_files(cli, out, held)
-}
-
-fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let files = chosen(&cli.scenario)?;
     if let [file] = files.as_slice()
         && let Some(scenario) = databases::Scenario::read(file)?
@@ -204,7 +187,7 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let (began, n) = (Instant::now(), files.len() as u64);
     let (all, mut skipped) = (seed_range(cli.seeds.as_ref(), n), Vec::new());
     let (mut node_seconds, mut faults, mut verdicts, mut replayed) = (0, 0, 0, 0);
-    let (mut stalls, mut bad_hosts, mut bad_links) = (0, 0, 0);
+    let (mut stalls, mut host_bursts, mut link_bursts) = (0, 0, 0);
     for (i, file) in files.iter().enumerate() {
         let scenario = Scenario::read(file)?;
         let candidate = run::fleet(&scenario)?;
@@ -221,37 +204,32 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         } else {
             run::run_all(&scenario, &candidate, &seeds)?
         };
-        let over_all = run::aggregate_failures(&scenario, &outcomes);
-        *held &= holds(&over_all, &outcomes);
+        let aggregate = run::aggregate_failures(&scenario, &outcomes);
+        *held &= holds(&aggregate, &outcomes);
         for o in outcomes.iter().filter(|_| cli.trace) {
             writeln!(out, "{LEGEND}\n")?;
-            for line in &o.lines {
-                writeln!(out, "{line}")?;
-            }
+            o.lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
             writeln!(out, "{} events, trace {}", o.events, hex(&o.hash))?;
         }
-        print_results(out, &scenario, &named, (&over_all, &outcomes))?;
+        print_results(out, &scenario, &named, (&aggregate, &outcomes))?;
         for o in &outcomes {
             node_seconds += o.node_seconds;
             faults += o.faults;
             stalls += o.stalls;
-            bad_hosts += o.host_bursts;
-            bad_links += o.link_bursts;
+            host_bursts += o.host_bursts;
+            link_bursts += o.link_bursts;
             verdicts += o.verdicts;
             replayed += o.replayed;
         }
     }
+    let (hours, seconds) = (node_seconds / 3600, began.elapsed().as_secs());
+    let passed = if skipped.is_empty() { "everything held" } else { "the scenarios that ran held" };
+    let verdict = if *held { passed } else { "BROKEN" };
     writeln!(
         out,
-        "{} node-hours of virtual time, {faults} faults of the files, {stalls} stalls and {bad_hosts} bad times of hosts \
-         injected, {bad_links} of links beside them, {verdicts} verdicts checked, {replayed} decisions replayed, in {} s: {}",
-        node_seconds / 3600,
-        began.elapsed().as_secs(),
-        match (*held, skipped.is_empty()) {
-            (false, _) => "BROKEN",
-            (true, true) => "everything held",
-            (true, false) => "the scenarios that ran held",
-        }
+        "{hours} node-hours of virtual time, {faults} scenario faults, {stalls} process stalls, \
+         {host_bursts} host and {link_bursts} link loss bursts, {verdicts} verdicts checked, \
+         {replayed} decisions replayed, in {seconds} s: {verdict}"
     )?;
     if let Some(message) = skipped_message(&skipped, &all, n) {
         writeln!(out, "{message}")?;
@@ -311,10 +289,8 @@ mod tests {
         assert_eq!((few.clone(), idle(&few, 5), idle(&(7..12), 5)), (7..9, 3, 0));
         assert_eq!(skipped_message(&[], &few, 5), None);
         let output = skipped_message(&["gray", "split"].map(str::to_owned), &few, 5).unwrap();
-        assert!(
-            output.starts_with("2 of 5 ") && output.contains("--seeds 7..12") && output.ends_with("gray, split"),
-            "{output}"
-        );
+        assert!(output.starts_with("2 of 5 ") && output.contains("--seeds 7..12"), "{output}");
+        assert!(output.ends_with("gray, split"), "{output}");
     }
 
     #[test]
@@ -325,13 +301,13 @@ mod tests {
         let seed = |seed: u64, ms: u64| Outcome { seed, losses: vec![lost(ms); 6], ..Outcome::default() };
         let broken = Outcome { broken: vec!["1.000 s: panicked".to_owned()], ..seed(5, 900) };
         let outcomes = [seed(3, 900), seed(4, 5_200), broken, seed(6, 5_100)];
-        let over_all = run::aggregate_failures(&scenario, &outcomes);
-        assert!(!holds(&over_all, &outcomes[..2]) && !holds(&[], &outcomes));
+        let aggregate = run::aggregate_failures(&scenario, &outcomes);
+        assert!(!holds(&aggregate, &outcomes[..2]) && !holds(&[], &outcomes));
         let mut out = Vec::new();
-        print_results(&mut out, &scenario, "my.yaml", (&over_all, &outcomes)).unwrap();
+        print_results(&mut out, &scenario, "my.yaml", (&aggregate, &outcomes)).unwrap();
         let output = String::from_utf8(out).unwrap();
         for message in [
-            "p99 of 24 losses to their verdicts is 5200 ms, expected within 4000 ms; the slowest, 5200 ms, is of seed 4",
+            "p99 of 24 losses to their verdicts is 5200 ms, expected within 4000 ms; the slowest, 5200 ms, was in seed 4",
             "again: cargo xtask simulate --scenario my.yaml --seeds 4..5 --trace",
             "again: cargo xtask simulate --scenario my.yaml --seeds 5..6 --trace",
         ] {

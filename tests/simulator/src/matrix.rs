@@ -12,17 +12,17 @@ use tidegate_domain::Fleet;
 const MS_MAX: f64 = 10_000.0;
 
 /// One-way latency (half the round trip) by pair of regions, smaller index first.
-pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMap<(usize, usize), Nanos>> {
-    let path = folder.join(&of.matrix);
-    let shown = path.display();
-    let text = std::fs::read_to_string(&path).with_context(|| shown.to_string())?;
+pub(crate) fn read(latency: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMap<(usize, usize), Nanos>> {
+    let path = folder.join(&latency.matrix);
+    let file = path.display();
+    let text = std::fs::read_to_string(&path).with_context(|| file.to_string())?;
     let mut lines = text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty() && !l.starts_with('#'));
     let head: Vec<&str> = lines.next().map(|(_, l)| l.split(',').map(str::trim).collect()).unwrap_or_default();
-    ensure!(head.len() > 1, "{shown}: the first row names no places: write `origin,place-1,place-2`");
+    ensure!(head.len() > 1, "{file}: the first row names no locations: write `origin,paris,tokyo`");
     let mut trips: BTreeMap<(&str, &str), f64> = BTreeMap::new();
     for (n, line) in lines {
         let cells: Vec<&str> = line.split(',').map(str::trim).collect();
-        let row = format!("{shown}: line {} (`{}`)", n + 1, cells[0]);
+        let row = format!("{file}: line {} (`{}`)", n + 1, cells[0]);
         ensure!(cells.len() == head.len(), "{row}: {} cells, the first row has {}", cells.len(), head.len());
         for (to, cell) in head.iter().zip(&cells).skip(1) {
             let ms: Option<f64> = cell.parse().ok().filter(|ms| (0.0..=MS_MAX).contains(ms));
@@ -39,8 +39,8 @@ pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMa
     names.retain(|name| known.insert(*name));
     let location = |r: usize| {
         let region = fleet.regions[r].name.to_string();
-        let assigned = of.deal.then(|| names[r * names.len() / regions].to_owned());
-        assigned.or_else(|| of.locations.get(&region).cloned()).unwrap_or(region)
+        let assigned = latency.deal.then(|| names[r * names.len() / regions].to_owned());
+        assigned.or_else(|| latency.locations.get(&region).cloned()).unwrap_or(region)
     };
     let mut out = BTreeMap::new();
     for a in 0..regions {
@@ -49,7 +49,7 @@ pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMa
             let ms = trips.get(&(from.as_str(), to.as_str())).or_else(|| trips.get(&(to.as_str(), from.as_str())));
             let ms = ms.with_context(|| {
                 format!(
-                    "{shown}: no round trip from `{from}` to `{to}`; name places of the matrix under `latency.places`, \
+                    "{file}: no round trip from `{from}` to `{to}`; map the regions under `latency.places`, \
                      or write `deal: true`"
                 )
             })?;

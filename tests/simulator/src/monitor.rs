@@ -62,6 +62,9 @@ pub(crate) struct Truth {
     pub(crate) dead: RecentFlag,
 }
 
+/// Selects one of an endpoint's ground-truth conditions.
+type Condition = fn(&Truth) -> RecentFlag;
+
 /// An outage that must be detected.
 #[derive(Debug, Clone)]
 pub(crate) struct Outage {
@@ -79,12 +82,21 @@ pub(crate) struct Outage {
 /// How long a condition lasted and how long it took to detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Detection {
-    /// Nanoseconds.
     pub lasted: Nanos,
-    /// Nanoseconds from its start. `None` if it was not detected while it lasted.
+    /// Time from its start to its detection. `None` if it was not detected while it lasted.
     pub found: Option<Nanos>,
 }
+/// Formats a reaction time for a message.
+pub(crate) fn after_or_never(took: Option<Nanos>) -> String {
+    took.map_or("never".to_owned(), |took| format!("after {} ms", took / MILLI))
+}
+
 impl Detection {
+    /// A condition that held between `from` and `to`, and was detected at `found_at`.
+    pub(crate) fn between(from: Nanos, to: Nanos, found_at: Option<Nanos>) -> Self {
+        Self { lasted: to.saturating_sub(from), found: found_at.map(|at| at - from) }
+    }
+
     /// Whether it lasted at least `limit` and was not detected by then.
     pub(crate) fn is_late(&self, limit: Nanos) -> bool {
         self.lasted >= limit && self.found.is_none_or(|after| after > limit)
@@ -113,7 +125,7 @@ pub(crate) struct ServerRecord {
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Monitor {
     expect: Expect,
     /// Moves and verdicts before this time count as startup.
@@ -157,46 +169,29 @@ pub(crate) struct Monitor {
     /// Moves made before any location had a fault.
     pub(crate) needless: u64,
     pub(crate) violations: Vec<String>,
-    pub(crate) more: u64,
+    /// Violations beyond [`VIOLATIONS_MAX`].
+    pub(crate) unlisted_violations: u64,
 }
 
 /// Whether a fault makes a process count as unhealthy.
 pub(crate) fn impairs(f: &PlannedFault, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
+    use FaultKind::{Crash, Cut, Deaf, GossipCut, Lossy, Mute, Path, Pause, Split};
     // Members on opposite sides of a partition or broken path cannot reach each other.
-    let beside = match fleet.vantages.get(process) {
+    let at_source = match fleet.vantages.get(process) {
         Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
         None => f.touches(fleet, servers[process - fleet.vantages.len()]),
     };
-    let hit = f.target.has_process(fleet, servers, process) || beside || f.fault.what == FaultKind::Split;
-    let own = matches!(
-        f.fault.what,
-        FaultKind::Crash
-            | FaultKind::Pause
-            | FaultKind::Mute
-            | FaultKind::Deaf
-            | FaultKind::GossipCut
-            | FaultKind::Lossy
-            | FaultKind::Cut
-            | FaultKind::Split
-            | FaultKind::Path
-    );
+    let hit = f.target.has_process(fleet, servers, process) || at_source || f.fault.what == FaultKind::Split;
+    let own = matches!(f.fault.what, Crash | Pause | Mute | Deaf | GossipCut | Lossy | Cut | Split | Path);
     hit && (own || (f.fault.what == FaultKind::Down && f.how != FailureMode::Err))
 }
 
 /// The outage that a fault causes, if any, in a run that lasts until `end`.
 fn loss(f: &PlannedFault, end: Nanos) -> Option<Outage> {
-    let liar = f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2;
-    let lost = f.target.is_location() && (liar || matches!(f.fault.what, FaultKind::Down | FaultKind::Cut));
-    let (from, to, reported) = (f.begins, f.ends.min(end), f.fault.what != FaultKind::Lies);
-    lost.then_some(Outage {
-        target: f.target,
-        from,
-        to,
-        expects_verdict: reported,
-        verdict: None,
-        moved: None,
-        unserved: 0,
-    })
+    let fails_requests = f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2;
+    let lost = f.target.is_location() && (fails_requests || f.fault.what.is_outage());
+    let (target, from, to, expects_verdict) = (f.target, f.begins, f.ends.min(end), f.fault.what != FaultKind::Lies);
+    lost.then_some(Outage { target, from, to, expects_verdict, verdict: None, moved: None, unserved: 0 })
 }
 
 impl Monitor {
@@ -209,9 +204,12 @@ impl Monitor {
         let death = |f: &PlannedFault| {
             let process = if let FaultTarget::Vantage(v) = f.target { v.at() } else { 0 };
             let to = if f.ends > f.begins { f.ends } else { end };
-            let over = |g: &PlannedFault| if g.ends > g.begins { g.ends + LAG } else { end };
-            let touched =
-                |p: usize| all.iter().any(|g| impairs(g, fleet, servers, p) && g.begins <= to && over(g) >= f.begins);
+            let recovered_at = |other: &PlannedFault| if other.ends > other.begins { other.ends + LAG } else { end };
+            let touched = |p: usize| {
+                all.iter().any(|other| {
+                    impairs(other, fleet, servers, p) && other.begins <= to && recovered_at(other) >= f.begins
+                })
+            };
             let by = (0..members).filter(|p| !touched(*p)).collect();
             Death { process, from: f.begins, to, by, seen: BTreeMap::new() }
         };
@@ -224,32 +222,13 @@ impl Monitor {
             unhealthy_until: vec![0; fleet.vantages.len() + servers.len()],
             servers: servers.iter().map(record).collect(),
             regions: servers.to_vec(),
-            terms: LeadershipChecker::default(),
-            in_use: Vec::new(),
-            touched: false,
-            plan: None,
             reductions: ReductionChecker::new(all, end),
             apis: ApiChecker::new(fleet, all, end),
             findings: Findings::new(fleet, servers.len()),
             recovery: RecoveryChecker::new(fleet, servers.len(), settled, end),
-            requests: RequestHistory::default(),
-            published: None,
-            paced: PacingChecker::default(),
             losses: all.iter().filter_map(|f| loss(f, end)).collect(),
             deaths: all.iter().filter(dead).map(death).collect(),
-            heals: Vec::new(),
-            verdicts: 0,
-            false_at_start: 0,
-            false_verdicts: 0,
-            false_region_verdicts: 0,
-            outlived: 0,
-            false_member_downs: 0,
-            gray_downs: 0,
-            downs: 0,
-            moves: 0,
-            needless: 0,
-            violations: Vec::new(),
-            more: 0,
+            ..Self::default()
         }
     }
 
@@ -263,7 +242,14 @@ impl Monitor {
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(format!("{}: {what}", moment(at)));
         } else {
-            self.more += 1;
+            self.unlisted_violations += 1;
+        }
+    }
+
+    /// Records the result of an invariant check.
+    pub(crate) fn check(&mut self, at: Nanos, result: Result<(), String>) {
+        if let Err(violation) = result {
+            self.violation(at, &violation);
         }
     }
 
@@ -272,10 +258,8 @@ impl Monitor {
         for (e, truth) in self.truth.iter_mut().enumerate() {
             let endpoint = EndpointIx::from(e);
             let degraded = |f: &PlannedFault| {
-                f.active
-                    && (f.fault.what == FaultKind::Follows
-                        || matches!(f.fault.what, FaultKind::Slow | FaultKind::Errors | FaultKind::Lies)
-                            && f.target.has_endpoint(fleet, endpoint))
+                let is_hit = f.fault.what.is_degradation() && f.target.has_endpoint(fleet, endpoint);
+                f.active && (f.fault.what == FaultKind::Follows || is_hit)
             };
             let down = faults::is_down(all, fleet, endpoint);
             let half = |f: &PlannedFault| match f.fault.what {
@@ -302,33 +286,29 @@ impl Monitor {
         }
     }
 
-    pub(crate) fn region_was(
-        &self,
-        fleet: &Fleet,
-        region: RegionIx,
-        now: Nanos,
-        what: fn(&Truth) -> RecentFlag,
-    ) -> bool {
-        let of: Vec<usize> = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region).collect();
-        let bad = of.iter().filter(|e| what(&self.truth[**e]).was(now)).count();
-        !of.is_empty() && bad * 10 >= of.len() * 6
+    pub(crate) fn region_was(&self, fleet: &Fleet, region: RegionIx, now: Nanos, condition: Condition) -> bool {
+        let endpoints: Vec<usize> =
+            (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region).collect();
+        let bad = endpoints.iter().filter(|e| condition(&self.truth[**e]).was(now)).count();
+        !endpoints.is_empty() && bad * 10 >= endpoints.len() * 6
     }
-    fn provider_was(&self, fleet: &Fleet, provider: ProviderIx, now: Nanos, what: fn(&Truth) -> RecentFlag) -> bool {
+
+    fn provider_was(&self, fleet: &Fleet, provider: ProviderIx, now: Nanos, condition: Condition) -> bool {
         let serving: BTreeSet<RegionIx> =
             fleet.endpoints.iter().map(|e| e.region).filter(|r| fleet.provider_of(*r) == provider).collect();
-        let bad = serving.iter().filter(|r| self.region_was(fleet, **r, now, what)).count();
+        let bad = serving.iter().filter(|r| self.region_was(fleet, **r, now, condition)).count();
         bad >= 2 || (bad > 0 && bad == serving.len())
     }
 
-    /// Whether the subject, or its region or provider, is or recently was in state `what`.
-    fn is_true(&self, fleet: &Fleet, subject: Subject, now: Nanos, what: fn(&Truth) -> RecentFlag) -> bool {
+    /// Whether the subject, or its region or provider, is or recently was in `condition`.
+    fn is_true(&self, fleet: &Fleet, subject: Subject, now: Nanos, condition: Condition) -> bool {
         let region = |r: RegionIx| {
-            self.region_was(fleet, r, now, what) || self.provider_was(fleet, fleet.provider_of(r), now, what)
+            self.region_was(fleet, r, now, condition) || self.provider_was(fleet, fleet.provider_of(r), now, condition)
         };
         match subject {
-            Subject::Provider(p) => self.provider_was(fleet, p, now, what),
+            Subject::Provider(p) => self.provider_was(fleet, p, now, condition),
             Subject::Region(r) => region(r),
-            Subject::Endpoint(e) => what(&self.truth[e.at()]).was(now) || region(fleet.endpoints[e.at()].region),
+            Subject::Endpoint(e) => condition(&self.truth[e.at()]).was(now) || region(fleet.endpoints[e.at()].region),
         }
     }
 
@@ -380,7 +360,7 @@ impl Monitor {
     ) -> Result<(), String> {
         let (cut_off, (reported, now)) = (record.cut_off.as_slice(), at);
         let failing = self.requests.failing(now);
-        let of = |reports: &[Option<VantageReport>], now: Mono| {
+        let check_at = |reports: &[Option<VantageReport>], now: Mono| {
             check::meets_quorum(fleet, verdict, Evidence { reports, now, failing: &failing, cut_off })
         };
         let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_max_age).0 + 1);
@@ -392,10 +372,10 @@ impl Monitor {
         let mut undo = record.undo.iter().rev().peekable();
         let mut result = Ok(());
         for at in moments.range(since..=reported).rev() {
-            result = of(&reports, *at);
-            while let Some((_, v, before)) = undo.next_if(|(came, ..)| result.is_err() && came >= at) {
+            result = check_at(&reports, *at);
+            while let Some((_, v, before)) = undo.next_if(|(arrived, ..)| result.is_err() && arrived >= at) {
                 reports[*v].clone_from(before);
-                result = of(&reports, *at);
+                result = check_at(&reports, *at);
             }
             if result.is_ok() {
                 break;
@@ -408,9 +388,7 @@ impl Monitor {
     pub(crate) fn verdict(&mut self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> bool {
         let (_, now) = at;
         self.verdicts += 1;
-        if let Err(violation) = self.check_quorum(fleet, &self.servers[server], verdict, at) {
-            self.violation(now, &violation);
-        }
+        self.check(now, self.check_quorum(fleet, &self.servers[server], verdict, at));
         if verdict.health != Health::Down {
             return false;
         }
@@ -423,9 +401,7 @@ impl Monitor {
                 (FaultTarget::Service(..), Subject::Endpoint(e)) => loss.target.has_endpoint(fleet, e),
                 _ => false,
             };
-            if found {
-                loss.verdict = Some(now);
-            }
+            loss.verdict = found.then_some(now);
         }
         self.is_false(fleet, verdict.subject, now)
     }
@@ -439,8 +415,8 @@ impl Monitor {
         let endpoint = if let Subject::Endpoint(e) = subject { Some(e) } else { None };
         // Near a 50 % error rate, the edges may see more than half fail.
         let edges_see_failures = endpoint.is_some_and(|e| {
-            let (of, failing) = (&fleet.endpoints[e.at()], self.requests.failing(now));
-            [None, Some(e)].iter().any(|part| failing.contains(&(of.service, of.region, *part)))
+            let (spec, failing) = (&fleet.endpoints[e.at()], self.requests.failing(now));
+            [None, Some(e)].iter().any(|part| failing.contains(&(spec.service, spec.region, *part)))
         });
         if gray && edges_see_failures {
             return false;
@@ -461,9 +437,7 @@ impl Monitor {
     pub(crate) fn plan(&mut self, fleet: &Fleet, plan: &Arc<Plan>, now: Nanos) {
         let weights = |p: &Plan| p.splits.iter().map(|s| (s.serving, s.weights.clone())).collect::<Vec<_>>();
         if let Some(before) = self.plan.clone() {
-            if let Err(violation) = check::routes_stay(fleet, &before, plan) {
-                self.violation(now, &violation);
-            }
+            self.check(now, check::routes_stay(fleet, &before, plan));
             let moves = u64::from(now >= self.settled && weights(&before) != weights(plan));
             self.moves += moves;
             self.needless += if self.touched { 0 } else { moves };
@@ -488,83 +462,71 @@ impl Monitor {
             return;
         }
         for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
-            if !carries(loss.target) {
-                loss.moved = Some(now);
-            }
+            loss.moved = (!carries(loss.target)).then_some(now);
         }
     }
 
     /// Each outage's duration and time to its verdict.
     pub(crate) fn losses(&self) -> Vec<Detection> {
-        let of = |l: &Outage| Detection { lasted: l.to.saturating_sub(l.from), found: l.verdict.map(|at| at - l.from) };
-        self.losses.iter().filter(|l| l.expects_verdict).map(of).collect()
+        let detection = |outage: &Outage| Detection::between(outage.from, outage.to, outage.verdict);
+        self.losses.iter().filter(|outage| outage.expects_verdict).map(detection).collect()
     }
 
     /// Each outage's duration and time until it carried no traffic.
-    pub(crate) fn lasted(&self) -> Vec<Detection> {
-        let of = |l: &Outage| Detection { lasted: l.to.saturating_sub(l.from), found: l.moved.map(|at| at - l.from) };
-        self.losses.iter().map(of).collect()
+    pub(crate) fn evacuations(&self) -> Vec<Detection> {
+        self.losses.iter().map(|outage| Detection::between(outage.from, outage.to, outage.moved)).collect()
     }
 
     /// For each partition, the remaining run time after it healed and the time to converge.
     pub(crate) fn healed(&self) -> Vec<Detection> {
-        let of = |(healed, met): &(Nanos, Option<Nanos>)| Detection {
-            lasted: self.end.saturating_sub(*healed),
-            found: met.map(|at| at - healed),
-        };
-        self.heals.iter().map(of).collect()
+        self.heals.iter().map(|(healed, converged)| Detection::between(*healed, self.end, *converged)).collect()
     }
 
     /// For each killed prober, how long it was dead and the time until every fault-free member noticed.
     pub(crate) fn deaths(&self) -> Vec<Detection> {
-        let of = |d: &Death| {
+        let detection = |d: &Death| {
             let seen: Option<Vec<Nanos>> = d.by.iter().map(|p| d.seen.get(p).map(|at| at - d.from)).collect();
             Detection { lasted: d.to.saturating_sub(d.from), found: seen.and_then(|s| s.into_iter().max()) }
         };
-        self.deaths.iter().filter(|d| !d.by.is_empty()).map(of).collect()
+        self.deaths.iter().filter(|d| !d.by.is_empty()).map(detection).collect()
     }
 
     /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, renewals: u64) -> Vec<String> {
-        let e = &self.expect;
+        let expect = &self.expect;
         let mut out = Vec::new();
         let mut most = |limit: Option<u64>, got: u64, what: &str| {
             if let Some(limit) = limit.filter(|l| got > *l) {
                 out.push(format!("{got} {what}, expected at most {limit}"));
             }
         };
-        let too_gray = self.gray_downs.saturating_sub(e.gray_downs.unwrap_or(0));
+        let too_gray = self.gray_downs.saturating_sub(expect.gray_downs.unwrap_or(0));
         let outlived = format!("false verdicts, {} of them long after the repair", self.outlived);
         let what = if self.outlived > 0 { &outlived } else { "false Down verdicts" };
-        most(e.false_verdicts, self.false_verdicts + too_gray, what);
-        most(e.false_region_verdicts, self.false_region_verdicts, "of them on regions or providers");
-        most(e.false_findings, self.findings.wrong, "false findings of paths, gossip or probers");
-        most(e.downs, self.downs, "Down verdicts");
-        most(
-            e.false_member_downs,
-            self.false_member_downs,
-            "times a healthy member was declared down by a healthy one",
-        );
-        most(e.renewals, renewals, "members came back under a new generation");
-        most(e.moves, self.moves, "moves");
-        most(e.needless_moves, self.needless, "moves before any location had a fault");
+        most(expect.false_verdicts, self.false_verdicts + too_gray, what);
+        most(expect.false_region_verdicts, self.false_region_verdicts, "false verdicts on regions or providers");
+        most(expect.false_findings, self.findings.wrong, "false findings of paths, gossip or probers");
+        most(expect.downs, self.downs, "Down verdicts");
+        most(expect.false_member_downs, self.false_member_downs, "healthy members declared down by healthy ones");
+        most(expect.renewals, renewals, "rejoins under a new generation");
+        most(expect.moves, self.moves, "moves");
+        most(expect.needless_moves, self.needless, "moves before any location had a fault");
         out.extend(self.late_reactions(fleet));
-        if let Some(limit) = e.member_down_within {
-            let late = |l: &Detection| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
+        if let Some(limit) = expect.member_down_within {
             let observed = self.deaths.iter().filter(|d| !d.by.is_empty());
-            for (death, _) in observed.zip(self.deaths()).filter(|(_, l)| late(l)) {
+            for (death, _) in observed.zip(self.deaths()).filter(|(_, detection)| detection.is_late(limit.0)) {
                 let (name, at) = (&fleet.vantages[death.process].name, death.from / SECOND);
                 let ms = limit.0 / MILLI;
                 out.push(format!("`{name}`, killed at {at} s, was not down within {ms} ms for every member"));
             }
         }
-        out.extend(e.leader_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
-        out.extend(self.reductions.unmet(fleet, e));
-        out.extend(self.apis.unmet(fleet, e));
-        out.extend(self.recovery.unmet(fleet, e));
-        if let Some(limit) = e.converged_within {
-            for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
-                let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
+        out.extend(expect.leader_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
+        out.extend(self.reductions.unmet(fleet, expect));
+        out.extend(self.apis.unmet(fleet, expect));
+        out.extend(self.recovery.unmet(fleet, expect));
+        if let Some(limit) = expect.converged_within {
+            for ((healed, _), detection) in self.heals.iter().zip(self.healed()).filter(|(_, d)| d.is_late(limit.0)) {
+                let after = after_or_never(detection.found);
                 let (at, ms) = (healed / SECOND, limit.0 / MILLI);
                 out.push(format!("healed at {at} s, membership converged {after}, expected within {ms} ms"));
             }
@@ -574,35 +536,24 @@ impl Monitor {
 
     /// Messages for the losses whose verdict or weight removal came too late.
     fn late_reactions(&self, fleet: &Fleet) -> Vec<String> {
-        let e = &self.expect;
+        let expect = &self.expect;
         let mut out = Vec::new();
         for loss in &self.losses {
             let mut late = |limit: Option<Nanos>, got: Option<Nanos>, what: &str| {
-                let Some(limit) = limit.filter(|l| loss.to - loss.from.min(loss.to) >= *l) else { return };
-                if got.is_none_or(|at| at - loss.from > limit) {
-                    let name = loss.target.name(fleet);
-                    let after = got.map_or("never".to_owned(), |at| format!("{} ms", (at - loss.from) / MILLI));
-                    out.push(format!(
-                        "{name}, lost at {} s: {what} {after}, expected within {} ms",
-                        loss.from / SECOND,
-                        limit / MILLI
-                    ));
+                let detection = Detection::between(loss.from, loss.to, got);
+                if let Some(limit) = limit.filter(|limit| detection.is_late(*limit)) {
+                    let (name, at, ms) = (loss.target.name(fleet), loss.from / SECOND, limit / MILLI);
+                    let after = after_or_never(detection.found);
+                    out.push(format!("{name}, lost at {at} s: {what} {after}, expected within {ms} ms"));
                 }
             };
-            late(
-                e.verdict_within.map(|l| l.0).filter(|_| loss.expects_verdict),
-                loss.verdict,
-                "its verdict came after",
-            );
+            late(expect.verdict_within.map(|l| l.0).filter(|_| loss.expects_verdict), loss.verdict, "its verdict came");
             let served = loss.moved.map(|at| at - loss.unserved);
             // Weight that was never removed is only late if a server could act for that long during the outage.
             let had_time =
                 |limit: &Nanos| served.is_some() || loss.to.saturating_sub(loss.from + loss.unserved) >= *limit;
-            late(
-                e.moved_within.map(|l| l.0).filter(had_time),
-                served,
-                "counting only time with an active server, its weight was removed after",
-            );
+            let what = "counting only time with an active server, its weight was removed";
+            late(expect.moved_within.map(|l| l.0).filter(had_time), served, what);
         }
         out
     }
@@ -623,21 +574,21 @@ fn is_open(fleet: &Fleet, state: &PlannerState, class: ClassIx, group: GroupIx, 
 }
 
 impl World {
-    /// Records that member `by` saw another come up or go down.
-    pub(crate) fn member(&mut self, by: usize, name: &Name, up: bool) {
-        let of = self.process_named(name);
-        self.trace.event(self.now, if up { "up" } else { "gone" }, by, name.as_str().as_bytes());
+    /// Records that `observer` saw another come up or go down.
+    pub(crate) fn member(&mut self, observer: usize, name: &Name, up: bool) {
+        let member = self.process_named(name);
+        self.trace.event(self.now, if up { "up" } else { "gone" }, observer, name.as_str().as_bytes());
         if up {
             return;
         }
         let now = self.now;
-        for death in self.monitor.deaths.iter_mut().filter(|d| d.process == of && (d.from..=d.to).contains(&now)) {
-            death.seen.entry(by).or_insert(now);
+        for death in self.monitor.deaths.iter_mut().filter(|d| d.process == member && (d.from..=d.to).contains(&now)) {
+            death.seen.entry(observer).or_insert(now);
         }
         let healthy = |p: usize| self.monitor.unhealthy_until[p] <= now;
-        if healthy(by) && healthy(of) {
+        if healthy(observer) && healthy(member) {
             self.monitor.false_member_downs += 1;
-            self.trace.note(now, || format!("FALSE member {name} declared down by process {by}"));
+            self.trace.note(now, || format!("FALSE member {name} declared down by process {observer}"));
         }
     }
 
@@ -661,9 +612,7 @@ impl World {
             within_limits(&fleet, plan, &alarms),
             check::is_committed(committed.as_ref(), generation, plan),
         ];
-        for violation in checks.into_iter().filter_map(Result::err) {
-            self.monitor.violation(now, &violation);
-        }
+        checks.into_iter().for_each(|result| self.monitor.check(now, result));
         // A restarted server republishes the stored plan, which is not a new decision.
         if self.monitor.published.is_some_and(|last| last.generation < generation) {
             self.decided(plan, decision);
@@ -675,16 +624,12 @@ impl World {
     /// Checks I8 for classes, I9, I10, I13 and I16 against the decision's input. Returns its alarms.
     pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        let (decision, input) = match self.store.decided(decision) {
-            Ok(Some(found)) => found,
-            Ok(None) => {
-                self.monitor.violation(now, &format!("I12: decision {decision} is not stored"));
-                return Vec::new();
-            }
-            Err(error) => {
-                self.monitor.violation(now, &format!("I12: decision {decision}: {error:#}"));
-                return Vec::new();
-            }
+        let stored = match self.store.decided(decision) {
+            Ok(stored) => stored.ok_or_else(|| format!("I12: decision {decision} is not stored")),
+            Err(error) => Err(format!("I12: decision {decision}: {error:#}")),
+        };
+        let Ok((decision, input)) = stored.inspect_err(|violation| self.monitor.violation(now, violation)) else {
+            return Vec::new();
         };
         let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
         let Some(before) = self.monitor.plan.clone() else { return report.alarms };
@@ -693,9 +638,7 @@ impl World {
         let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
         let kinds: MoveKinds = decision.moves.iter().filter_map(kind).collect();
         let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));
-        if let Err(violation) = within_shares(&fleet, &before, plan, open) {
-            self.monitor.violation(now, &violation);
-        }
+        self.monitor.check(now, within_shares(&fleet, &before, plan, open));
         if let Err(violations) = self.monitor.paced.decided(&input, &found, (&before, plan), &kinds) {
             violations.iter().for_each(|violation| self.monitor.violation(now, violation));
         }
@@ -730,17 +673,17 @@ impl World {
         }
         let regions: String = (0..fleet.regions.len()).map(|r| self.region_symbol(RegionIx::from(r))).collect();
         let generation = self.monitor.published.map_or(0, |p| p.generation);
-        let store = format!("{:?}", self.store.fault).to_lowercase().replace("none", "well");
+        let store = format!("{:?}", self.store.fault).to_lowercase().replace("none", "ok");
         self.trace.line(|| format!("t={:>4} {probers} {regions} gen={generation} store={store}", now / SECOND));
     }
 
     fn process_symbol(&self, process: usize) -> char {
-        let (of, impairment) = (&self.processes[process], self.network.impairments[process]);
+        let (state, impairment) = (&self.processes[process], self.network.impairments[process]);
         let server = process.checked_sub(self.server_at());
         let region = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.server_regions[server]);
-        if of.node.is_none() {
+        if state.node.is_none() {
             'x'
-        } else if of.paused > 0 {
+        } else if state.paused > 0 {
             'p'
         } else if impairment.mute || impairment.deaf || impairment.gossip_cut || self.network.is_cut(region) {
             'm'
@@ -760,8 +703,8 @@ impl World {
             Some(Health::Degraded) => '~',
             Some(Health::Unknown) | None => '?',
         };
-        let of = |e: &usize| self.fleet.endpoints[*e].region == region;
-        let bad = (0..self.fleet.endpoints.len()).filter(of).any(|e| self.monitor.truth[e].bad.active);
+        let in_region = |e: &usize| self.fleet.endpoints[*e].region == region;
+        let bad = (0..self.fleet.endpoints.len()).filter(in_region).any(|e| self.monitor.truth[e].bad.active);
         if bad { format!("{result}!") } else { result.to_string() }
     }
 }

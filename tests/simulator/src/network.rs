@@ -66,18 +66,15 @@ impl Network {
             known.copied().unwrap_or(drawn)
         };
         let delay: Vec<Vec<Nanos>> = (0..n).map(|a| (0..n).map(|b| one_way(a, b)).collect()).collect();
-        let (impairments, cut, partition) =
-            (vec![Impairment::default(); regions.len()], vec![CutDirections::default(); n], vec![0; n]);
-        let burst_loss = spec.bursts.map(|bursts| BurstLoss::new(bursts, regions.len(), regions.len() + n));
         Ok(Self {
             spec: spec.clone(),
             delay,
-            regions,
-            impairments,
-            cut,
-            partition,
+            impairments: vec![Impairment::default(); regions.len()],
+            cut: vec![CutDirections::default(); n],
+            partition: vec![0; n],
             severed: Vec::new(),
-            bursts: burst_loss,
+            bursts: spec.bursts.map(|bursts| BurstLoss::new(bursts, regions.len(), regions.len() + n)),
+            regions,
             rng,
         })
     }
@@ -113,8 +110,8 @@ impl Network {
     /// Delays after which a datagram arrives: none, one or two.
     pub(crate) fn datagram(&mut self, from: usize, to: usize, now: Nanos) -> Vec<Nanos> {
         let (sender, receiver) = (self.impairments[from], self.impairments[to]);
-        let shut = sender.mute || receiver.deaf || sender.gossip_cut || receiver.gossip_cut;
-        if shut || !self.has_path(self.regions[from], self.regions[to]) {
+        let blocked = sender.mute || receiver.deaf || sender.gossip_cut || receiver.gossip_cut;
+        if blocked || !self.has_path(self.regions[from], self.regions[to]) {
             return Vec::new();
         }
         let mut arrivals = Vec::new();
@@ -136,14 +133,14 @@ impl Network {
         }
         let link = (from, self.impairments.len() + to.at());
         let mut took = 0;
-        for again in [SYN_RTO, SYN_RTO, DATA_RTO, DATA_RTO] {
+        for rto in [SYN_RTO, SYN_RTO, DATA_RTO, DATA_RTO] {
             let mut attempts = 0;
             while self.lost(link.0, link.1, now + took) {
                 attempts += 1;
                 if attempts > RETRANSMITS_MAX {
                     return None;
                 }
-                took += again << (attempts - 1);
+                took += rto << (attempts - 1);
             }
             took += self.one_way(self.regions[from], to);
         }
@@ -152,30 +149,30 @@ impl Network {
 
     /// Time to connect to another process's host. `None` if it fails.
     pub(crate) fn connect(&mut self, from: usize, to: usize, now: Nanos) -> Option<Nanos> {
-        let shut = self.impairments[to].mute || self.impairments[to].deaf;
-        if shut { None } else { self.exchange(from, self.regions[to], now).map(|t| t / 2) }
+        let blocked = self.impairments[to].mute || self.impairments[to].deaf;
+        if blocked { None } else { self.exchange(from, self.regions[to], now).map(|t| t / 2) }
     }
 
     /// Latency from a process to a region over an open connection. `None` if the message is lost.
     pub(crate) fn there(&mut self, process: usize, region: RegionIx, now: Nanos) -> Option<Nanos> {
         let open = !self.impairments[process].mute && self.has_path(self.regions[process], region);
-        if open { self.carried(process, region, now) } else { None }
+        if open { self.latency_with_retransmits(process, region, now) } else { None }
     }
 
     /// The same from the region to the process.
     pub(crate) fn back(&mut self, process: usize, region: RegionIx, now: Nanos) -> Option<Nanos> {
         let open = !self.impairments[process].deaf && self.has_path(region, self.regions[process]);
-        if open { self.carried(process, region, now) } else { None }
+        if open { self.latency_with_retransmits(process, region, now) } else { None }
     }
 
-    fn carried(&mut self, process: usize, region: RegionIx, now: Nanos) -> Option<Nanos> {
+    fn latency_with_retransmits(&mut self, process: usize, region: RegionIx, now: Nanos) -> Option<Nanos> {
         let link = self.impairments.len() + region.at();
         let mut late = 0;
-        for again in 0..=RETRANSMITS_MAX {
+        for attempt in 0..=RETRANSMITS_MAX {
             if !self.lost(process, link, now + late) {
                 return Some(late + self.one_way(self.regions[process], region));
             }
-            late += DATA_RTO << again;
+            late += DATA_RTO << attempt;
         }
         None
     }
@@ -196,7 +193,7 @@ impl Network {
     }
 
     fn lost(&mut self, from: usize, to: usize, now: Nanos) -> bool {
-        let impairments = |of: usize| self.impairments.get(of).map_or(Share::default(), |h| h.loss);
+        let impairments = |process: usize| self.impairments.get(process).map_or(Share::default(), |h| h.loss);
         let (own, theirs, rng) = (impairments(from), impairments(to), &mut self.rng);
         [self.spec.loss, own, theirs].into_iter().any(|share| share.hits(rng))
             || self.bursts.as_mut().is_some_and(|burst_loss| burst_loss.drops(from, to, now, rng))

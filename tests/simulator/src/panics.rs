@@ -34,9 +34,7 @@ mod tests {
     fn panic_message_has_location_and_cause() {
         assert_eq!(catch_panic(|| 7), Ok(7));
         let message = catch_panic(|| assert_eq!(1, 2, "no {}", "such")).unwrap_err();
-        assert!(
-            message.starts_with("panicked at ") && message.contains("panics.rs:") && message.contains("no such"),
-            "{message}"
-        );
+        assert!(message.starts_with("panicked at ") && message.contains("panics.rs:"), "{message}");
+        assert!(message.contains("no such"), "{message}");
     }
 }

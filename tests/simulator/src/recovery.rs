@@ -2,8 +2,7 @@
 //! neither the location nor its observers have a fault.
 
 use crate::faults::{FaultTarget, PlannedFault};
-use crate::monitor::impairs;
-use crate::run::Detection;
+use crate::monitor::{Detection, after_or_never, impairs};
 use crate::scenario::{Expect, FaultKind};
 use crate::traffic_reduction::carried;
 use crate::units::{MILLI, Nanos, SECOND};
@@ -60,13 +59,14 @@ struct TrafficBaseline {
     repaired_at: Nanos,
     before: u64,
     /// Whether its traffic dropped.
-    left: bool,
+    dropped: bool,
     /// How long the fleet was fault-free without the traffic returning.
     waited: Nanos,
-    again: bool,
+    /// Whether its traffic is back at the baseline.
+    regained: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RecoveryChecker {
     end: Nanos,
     /// By provider index.
@@ -82,16 +82,8 @@ pub(crate) struct RecoveryChecker {
 
 /// Whether a fault affects part of a provider or the paths to it.
 fn affects(f: &PlannedFault, fleet: &Fleet, provider: ProviderIx) -> bool {
-    let affects_locations = matches!(
-        f.fault.what,
-        FaultKind::Down
-            | FaultKind::Slow
-            | FaultKind::Errors
-            | FaultKind::Lies
-            | FaultKind::Cut
-            | FaultKind::Split
-            | FaultKind::Path
-    );
+    use FaultKind::{Cut, Down, Errors, Lies, Path, Slow, Split};
+    let affects_locations = matches!(f.fault.what, Down | Slow | Errors | Lies | Cut | Split | Path);
     let own = |r: RegionIx| fleet.provider_of(r) == provider;
     let endpoint = match f.target {
         FaultTarget::Endpoint(e) => own(fleet.endpoints[e.at()].region),
@@ -106,11 +98,8 @@ fn affects(f: &PlannedFault, fleet: &Fleet, provider: ProviderIx) -> bool {
 /// Whether the fault can trip passive health checks, which outlast the probers' findings.
 fn trips_passive_checks(f: &PlannedFault) -> bool {
     // Edges may see errors in a region before the probers find the one dead endpoint.
-    let one = f.fault.what == FaultKind::Down && matches!(f.target, FaultTarget::Endpoint(_));
-    one || matches!(
-        f.fault.what,
-        FaultKind::Slow | FaultKind::Errors | FaultKind::Lies | FaultKind::Follows | FaultKind::Path
-    )
+    let is_dead_endpoint = f.fault.what == FaultKind::Down && matches!(f.target, FaultTarget::Endpoint(_));
+    is_dead_endpoint || f.fault.what.is_degradation() || matches!(f.fault.what, FaultKind::Follows | FaultKind::Path)
 }
 
 /// The provider that a subject belongs to.
@@ -130,8 +119,7 @@ impl RecoveryChecker {
             providers: vec![recovery; fleet.providers.len()],
             observers_healthy_since: Some(settled),
             verdicts: vec![BTreeMap::new(); servers],
-            returns: Vec::new(),
-            loads: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -201,18 +189,13 @@ impl RecoveryChecker {
     /// Records the traffic of newly faulty locations. Skipped while another location is still recovering, since there
     /// is no baseline then.
     fn begin_loads(&mut self, fleet: &Fleet, all: &[PlannedFault], plan: &Plan) {
-        let degrades = |f: &PlannedFault| {
-            matches!(
-                f.fault.what,
-                FaultKind::Down | FaultKind::Cut | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies
-            )
-        };
-        let has_baseline = self.loads.values().all(|l| !l.left || l.again);
+        let degrades = |f: &PlannedFault| f.fault.what.is_outage() || f.fault.what.is_degradation();
+        let has_baseline = self.loads.values().all(|l| !l.dropped || l.regained);
         for (i, f) in all.iter().enumerate().filter(|(_, f)| has_baseline && f.active && degrades(f)) {
             let before = carried(fleet, plan, f.target, None);
             if f.target.is_location() && before > 0 {
                 let (target, repaired_at) = (f.target, f.ends);
-                let load = TrafficBaseline { target, repaired_at, before, left: false, waited: 0, again: false };
+                let load = TrafficBaseline { target, repaired_at, before, dropped: false, waited: 0, regained: false };
                 self.loads.entry(i).or_insert(load);
             }
         }
@@ -220,13 +203,13 @@ impl RecoveryChecker {
 
     /// Updates traffic recovery after a plan is published or time passes.
     pub(crate) fn observe_plan(&mut self, fleet: &Fleet, plan: &Plan, now: Nanos) {
-        let calm = self.all_clear_since();
-        for load in self.loads.values_mut().filter(|l| !l.again) {
+        let fault_free_since = self.all_clear_since();
+        for load in self.loads.values_mut().filter(|l| !l.regained) {
             let carries = carried(fleet, plan, load.target, None);
-            load.left |= carries < load.before;
-            if let Some(since) = calm.filter(|_| load.left && now >= load.repaired_at) {
+            load.dropped |= carries < load.before;
+            if let Some(since) = fault_free_since.filter(|_| load.dropped && now >= load.repaired_at) {
                 load.waited = load.waited.max(now - since);
-                load.again = carries >= load.before;
+                load.regained = carries >= load.before;
             }
         }
     }
@@ -274,10 +257,10 @@ impl RecoveryChecker {
     /// Marks providers as recovered once the leader has no unhealthy verdict on them.
     fn mark_recovered(&mut self, fleet: &Fleet, server: usize, now: Nanos) {
         let seen = &self.verdicts[server];
-        for back in self.returns.iter_mut().filter(|r| r.to == self.end && r.healthy_at.is_none()) {
-            match seen.iter().find(|(subject, _)| provider(fleet, **subject) == back.provider) {
-                Some((subject, seen)) => back.last = Some((*subject, seen.health)),
-                None => back.healthy_at = Some(now),
+        for period in self.returns.iter_mut().filter(|r| r.to == self.end && r.healthy_at.is_none()) {
+            match seen.iter().find(|(subject, _)| provider(fleet, **subject) == period.provider) {
+                Some((subject, seen)) => period.last = Some((*subject, seen.health)),
+                None => period.healthy_at = Some(now),
             }
         }
     }
@@ -285,36 +268,37 @@ impl RecoveryChecker {
     /// For each provider that was unhealthy when its last fault ended: the fault-free duration, and the time until all
     /// of it was declared healthy.
     pub(crate) fn returns(&self) -> Vec<Detection> {
-        let of = |r: &RecoveryPeriod| Detection { lasted: r.to - r.from, found: r.healthy_at.map(|at| at - r.from) };
-        self.returns.iter().filter(|r| r.last.is_some()).map(of).collect()
+        let detection = |period: &RecoveryPeriod| Detection::between(period.from, period.to, period.healthy_at);
+        self.returns.iter().filter(|r| r.last.is_some()).map(detection).collect()
     }
 
     /// For each location that lost weight to a fault: the fault-free time until it got it back.
     pub(crate) fn loads(&self) -> Vec<Detection> {
-        let of = |l: &TrafficBaseline| Detection { lasted: l.waited, found: l.again.then_some(l.waited) };
-        self.loads.values().filter(|l| l.left).map(of).collect()
+        let detection = |l: &TrafficBaseline| Detection { lasted: l.waited, found: l.regained.then_some(l.waited) };
+        self.loads.values().filter(|l| l.dropped).map(detection).collect()
     }
 
     /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, expect: &Expect) -> Vec<String> {
         let mut out = Vec::new();
-        let after = |found: Option<Nanos>| found.map_or("never".to_owned(), |t| format!("after {} ms", t / MILLI));
         if let Some(limit) = expect.healthy_again_within {
             let returns = self.returns.iter().filter_map(|r| Some((r, r.last?)));
-            for ((back, (subject, health)), lasted) in returns.zip(self.returns()).filter(|(_, l)| l.is_late(limit.0)) {
-                let (name, at) = (&fleet.providers[back.provider.at()].name, back.from / SECOND);
+            for ((period, (subject, health)), detection) in
+                returns.zip(self.returns()).filter(|(_, l)| l.is_late(limit.0))
+            {
+                let (name, at) = (&fleet.providers[period.provider.at()].name, period.from / SECOND);
                 let (seen, ms) = (format!("{} {health:?}", fleet.subject_name(subject)), limit.0 / MILLI);
-                let after = after(lasted.found);
+                let after = after_or_never(detection.found);
                 out.push(format!(
                     "{name}, repaired at {at} s, was declared healthy {after} (last: {seen}), expected within {ms} ms"
                 ));
             }
         }
         if let Some(limit) = expect.carries_again_within {
-            let loads = self.loads.values().filter(|l| l.left);
-            for (load, lasted) in loads.zip(self.loads()).filter(|(_, l)| l.is_late(limit.0)) {
+            let loads = self.loads.values().filter(|l| l.dropped);
+            for (load, detection) in loads.zip(self.loads()).filter(|(_, l)| l.is_late(limit.0)) {
                 let (name, at, ms) = (load.target.name(fleet), load.repaired_at / SECOND, limit.0 / MILLI);
-                let after = after(lasted.found);
+                let after = after_or_never(detection.found);
                 out.push(format!("{name}, repaired at {at} s, regained its traffic {after}, expected within {ms} ms"));
             }
         }
@@ -330,9 +314,8 @@ impl World {
             let process = self.processes.get(self.server_at() + server);
             let runs = process.is_some_and(|p| p.node.is_some() && p.paused == 0);
             let Some(model) = self.servers[server].controller.model().filter(|_| runs) else { continue };
-            for subject in
-                self.monitor.recovery.observe_verdicts(&fleet, (server, server == leader), &model.verdicts, now)
-            {
+            let recovery = &mut self.monitor.recovery;
+            for subject in recovery.observe_verdicts(&fleet, (server, server == leader), &model.verdicts, now) {
                 self.monitor.outlived += 1;
                 self.monitor.count_false(subject);
                 let name = fleet.subject_name(subject);
@@ -348,32 +331,20 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::{assert_mentions, one_fault, play, verdict, world_at};
     use crate::run;
     use crate::scenario::Scenario;
-    use std::path::Path;
-    use tidegate_domain::{Millis, Mono};
-
-    const TEXT: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: again
-spec:
-  about: for tests
-  lasts: 150s
-  network: { delay: 1ms..2ms }
-  faults: [ { at: 35s, lasts: 20s, what: WHAT } ]
-  expect: { EXPECT }
-";
+    use tidegate_domain::Millis;
 
     fn scenario(what: &str, expect: &str) -> Scenario {
-        Scenario::parse(&TEXT.replace("WHAT", what).replace("EXPECT", expect), Path::new("again.yaml")).unwrap()
+        one_fault("150s", &format!("at: 35s, lasts: 20s, what: {what}"), expect)
     }
 
     /// Runs with backends that stay broken after the repair, so the verdicts persist as if the product never
     /// re-evaluated them. Returns the violations.
     fn stuck(what: &str, expect: &str) -> Vec<String> {
         let scenario = scenario(what, expect);
-        let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
-        world.run_until(56 * SECOND).unwrap();
+        let mut world = world_at(&scenario, 1, 56 * SECOND);
         assert!(!world.faults[0].active);
         world.faults[0].active = true;
         world.run_until(scenario.spec.lasts.0).unwrap();
@@ -385,9 +356,7 @@ spec:
     #[test]
     fn verdict_long_after_repair_is_false() {
         for expect in ["falseVerdicts: 0", "falseRegionVerdicts: 0"] {
-            let scenario = scenario(DOWN, expect);
-            let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1, false).unwrap();
-            assert_eq!(outcome.broken, Vec::<String>::new());
+            assert_eq!(play(&scenario(DOWN, expect), 1).broken, Vec::<String>::new());
             assert!(!stuck(DOWN, expect).is_empty(), "{expect}");
         }
         // A provider, its three regions and two endpoints in each. Each counts once, however long it lasts.
@@ -401,18 +370,12 @@ spec:
         let fleet = run::fleet(&scenario).unwrap().fleet;
         let mut recovery = RecoveryChecker::new(&fleet, 1, 30 * SECOND, scenario.spec.lasts.0);
         let mut at = |second: u64, health| {
-            let (subject, since, votes) = (Subject::Region(RegionIx(0)), Mono(0), Vec::new());
-            let (voters, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
-            let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
+            let verdict = verdict(Subject::Region(RegionIx(0)), health);
             recovery.observe_verdicts(&fleet, (0, true), &[verdict], second * SECOND).len()
         };
         // Twenty probes, `upAfter` and report delivery add up to 18 s.
         assert_eq!([31, 48, 49, 50].map(|second| at(second, Health::Degraded)), [0, 0, 1, 0]);
-        assert_eq!(
-            [51, 68, 69].map(|second| at(second, Health::Down)),
-            [0, 0, 1],
-            "a different verdict restarts the timer"
-        );
+        assert_eq!([51, 68, 69].map(|second| at(second, Health::Down)), [0, 0, 1], "a new verdict restarts the timer");
         assert_eq!([70, 71, 88].map(|second| at(second, Health::Healthy)), [0; 3]);
         assert_eq!([89, 120].map(|second| at(second, Health::Unknown)), [0; 2], "Unknown is not an unhealthy verdict");
     }
@@ -420,13 +383,11 @@ spec:
     #[test]
     fn late_healthy_verdict_is_reported() {
         let expect = "wellAgainWithin: 10s";
-        let scenario = scenario(DOWN, expect);
-        let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1, false).unwrap();
+        let outcome = play(&scenario(DOWN, expect), 1);
         assert_eq!((outcome.broken, outcome.recoveries.len()), (vec![], 1));
         let took = outcome.recoveries[0].found.unwrap();
-        assert!(took > 4 * SECOND, "up slow: {took} ns");
-        let seen = stuck(DOWN, expect).join("; ");
-        assert!(seen.contains("aws, repaired at 55 s, was declared healthy never (last: "), "{seen}");
+        assert!(took > 4 * SECOND, "recovery must wait for `upAfter`: {took} ns");
+        assert_mentions(&stuck(DOWN, expect), "aws, repaired at 55 s, was declared healthy never (last: ");
     }
 
     #[test]
@@ -439,7 +400,7 @@ spec:
         };
         let soon = played(30_000);
         assert_eq!((soon.broken, soon.refilled.len()), (vec![], 1));
-        let seen = played(1_800_000).broken.join("; ");
-        assert!(seen.contains("aws, repaired at 55 s, regained its traffic never, expected within 80000 ms"), "{seen}");
+        let seen = played(1_800_000).broken;
+        assert_mentions(&seen, "aws, repaired at 55 s, regained its traffic never, expected within 80000 ms");
     }
 }

@@ -9,10 +9,8 @@ use crate::units::{MILLI, Nanos, SECOND};
 use crate::world::World;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_controller::Candidate;
 use tidegate_controller::policy::Bundle;
 
@@ -22,7 +20,6 @@ pub struct Outcome {
     pub seed: u64,
     /// SHA-256 over all events in order. Equal for two runs of one seed.
     pub hash: [u8; 32],
-    /// Number of events.
     pub events: u64,
     /// Virtual seconds, times processes.
     pub node_seconds: u64,
@@ -50,7 +47,7 @@ pub struct Outcome {
     pub false_findings: u64,
     /// Healthy members declared down by healthy ones.
     pub false_member_downs: u64,
-    /// New generations of members.
+    /// Times a gossip member rejoined under a new generation.
     pub renewals: u64,
     /// Location outages and the time to their verdicts.
     pub losses: Vec<Detection>,
@@ -95,23 +92,23 @@ impl Outcome {
 pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     let loaded = match &scenario.spec.fleet {
         Some(FleetSource::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
-        Some(FleetSource::Generated(of)) => {
-            let documents = of.documents().with_context(|| format!("`{}`: spec.fleet", scenario.name))?;
+        Some(FleetSource::Generated(size)) => {
+            let documents = size.documents().with_context(|| format!("`{}`: spec.fleet", scenario.name))?;
             tidegate_config::load_documents(documents)
         }
         None => tidegate_config::load_documents(tidegate_config::example_payroll()),
     };
-    let loaded = loaded.map_err(|faults| anyhow::anyhow!("the fleet of `{}`: {faults}", scenario.name))?;
+    let loaded = loaded.map_err(|errors| anyhow::anyhow!("the fleet of `{}`: {errors}", scenario.name))?;
     let bundle =
         Bundle::compile(loaded.policy).map_err(|e| anyhow::anyhow!("the policy of `{}`: {e}", scenario.name))?;
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
 /// Runs one seed. A panic or runtime error is reported in the outcome; `Err` means the scenario does not fit its fleet.
-pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -> Result<Outcome> {
+pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, trace_lines: bool) -> Result<Outcome> {
     let context = || format!("{}: seed {seed}", scenario.file.display());
     let broken = |what: String| Outcome { seed, broken: vec![what], ..Outcome::default() };
-    let mut world = match catch_panic(|| World::new(scenario, candidate.clone(), seed, dense)) {
+    let mut world = match catch_panic(|| World::new(scenario, candidate.clone(), seed, trace_lines)) {
         Ok(world) => world.with_context(context)?,
         Err(panic) => return Ok(broken(format!("0.000 s: {panic}"))),
     };
@@ -132,8 +129,8 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
     let fleet = Arc::clone(&world.fleet);
     let renewals: u64 = world.processes.iter().filter_map(|p| p.node.as_ref()).map(|n| n.counters().rejoins).sum();
     let mut broken = std::mem::take(&mut world.monitor.violations);
-    if world.monitor.more > 0 {
-        broken.push(format!("and {} more", world.monitor.more));
+    if world.monitor.unlisted_violations > 0 {
+        broken.push(format!("and {} more", world.monitor.unlisted_violations));
     }
     broken.extend(world.monitor.unmet(&fleet, renewals));
     let replayed = world.store.replays().unwrap_or_else(|fault| {
@@ -204,20 +201,20 @@ pub struct AggregateFailure {
 #[must_use]
 pub fn aggregate_failures(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<AggregateFailure> {
     let expect = &scenario.spec.expect;
-    let late = |limit: Option<Nanos>, of: fn(&Outcome) -> &Vec<Detection>, what: &str| {
+    let late = |limit: Option<Nanos>, field: fn(&Outcome) -> &Vec<Detection>, what: &str| {
         let limit = limit?;
         // Faults shorter than the limit need not have been detected.
-        let long =
-            |o: &Outcome| of(o).iter().filter(|l| l.lasted >= limit).map(|l| l.found.unwrap_or(Nanos::MAX)).max();
-        let each = outcomes.iter().flat_map(of).filter(|l| l.lasted >= limit);
+        let slowest_in =
+            |o: &Outcome| field(o).iter().filter(|l| l.lasted >= limit).map(|l| l.found.unwrap_or(Nanos::MAX)).max();
+        let each = outcomes.iter().flat_map(field).filter(|l| l.lasted >= limit);
         let mut all: Vec<Nanos> = each.map(|l| l.found.unwrap_or(Nanos::MAX)).collect();
         let n = all.len();
         let p99 = quantile(&mut all, 99).filter(|p99| *p99 > limit)?;
         let ms = |t: Nanos| if t == Nanos::MAX { "never".to_owned() } else { format!("{} ms", t / MILLI) };
-        let (slowest, seed) = outcomes.iter().filter_map(|o| Some((long(o)?, o.seed))).max_by_key(|(t, _)| *t)?;
+        let (slowest, seed) = outcomes.iter().filter_map(|o| Some((slowest_in(o)?, o.seed))).max_by_key(|(t, _)| *t)?;
         let (p99, limit, slowest) = (ms(p99), limit / MILLI, ms(slowest));
         let what = format!(
-            "p99 of {n} {what} is {p99}, expected within {limit} ms; the slowest, {slowest}, is of seed {seed}"
+            "p99 of {n} {what} is {p99}, expected within {limit} ms; the slowest, {slowest}, was in seed {seed}"
         );
         Some(AggregateFailure { what, worst: Some(seed) })
     };
@@ -232,6 +229,12 @@ pub fn aggregate_failures(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Aggr
         worst: None,
     });
     verdicts.into_iter().chain(all_see).chain(idle).collect()
+}
+
+/// The line that tells the user how to trace a failing seed.
+#[must_use]
+pub fn rerun_hint(scenario: &str, seed: u64) -> String {
+    format!("again: cargo xtask simulate --scenario {scenario} --seeds {seed}..{} --trace", seed + 1)
 }
 
 /// Formats a time within a run.
@@ -252,8 +255,7 @@ pub(crate) fn on_all_cores<T: Send>(seeds: &[u64], play: impl Fn(u64) -> T + Syn
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
-                loop {
-                    let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied() else { return };
+                while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcome = play(seed);
                     all.lock().unwrap_or_else(PoisonError::into_inner).push((seed, outcome));
                 }
@@ -281,7 +283,7 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     let broken = outcomes.iter().filter(|o| !o.broken.is_empty()).count();
     let fewest = outcomes.iter().map(Outcome::injected).min().unwrap_or(0);
     let mut out = format!(
-        "{name:<22} {:>6} seeds {hours:>8.1} node-h {:>7} verdicts {:>4} false (and {} at the start, {} on gray targets) {:>4} findings false {:>4} member downs false {:>4} renewals {:>6} moves   {}\n    injected: {} scenario faults, {} process stalls, {} host loss bursts, together at least {fewest} a seed; {} link loss bursts",
+        "{name:<22} {:>6} seeds {hours:>8.1} node-h {:>7} verdicts {:>4} false (and {} at the start, {} on gray targets) {:>4} findings false {:>4} member downs false {:>4} renewals {:>6} moves   {}\n    injected: {} scenario faults, {} process stalls, {} host loss bursts, at least {fewest} in each seed; {} link loss bursts",
         outcomes.len(),
         sum(|o| o.verdicts),
         sum(|o| o.false_verdicts),
@@ -297,9 +299,10 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
         sum(|o| o.host_bursts),
         sum(|o| o.link_bursts),
     );
-    let found = |of: fn(&Outcome) -> &Vec<Detection>| outcomes.iter().flat_map(of).filter_map(|l| l.found).collect();
+    let found =
+        |field: fn(&Outcome) -> &Vec<Detection>| outcomes.iter().flat_map(field).filter_map(|l| l.found).collect();
     times(&mut out, "location outages, until the verdict", found(|o| &o.losses));
-    let found_all = |of: fn(&Outcome) -> &Vec<Nanos>| outcomes.iter().flat_map(of).copied().collect();
+    let found_all = |field: fn(&Outcome) -> &Vec<Nanos>| outcomes.iter().flat_map(field).copied().collect();
     times(&mut out, "provider repairs, until declared healthy", found(|o| &o.recoveries));
     times(&mut out, "location repairs, until traffic returned", found(|o| &o.refilled));
     let reductions = found_all(|o| &o.reductions);
@@ -311,21 +314,11 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
         out += &format!("\n    {late} writes arrived under an old term");
     }
     times(&mut out, "probers killed, until the last member knew", found(|o| &o.deaths));
-    times(
-        &mut out,
-        "partitions healed, until membership converged",
-        outcomes.iter().flat_map(|o| o.convergences.iter().flatten()).copied().collect(),
-    );
-    byte_rates(
-        &mut out,
-        "sent by a member outside of faults",
-        &outcomes.iter().filter_map(|o| o.steady).collect::<Vec<_>>(),
-    );
-    byte_rates(
-        &mut out,
-        "sent by a member in the 10 s after a loss",
-        &outcomes.iter().filter_map(|o| o.after_loss).collect::<Vec<_>>(),
-    );
+    let convergences = outcomes.iter().flat_map(|o| o.convergences.iter().flatten()).copied().collect();
+    times(&mut out, "partitions healed, until membership converged", convergences);
+    let rates = |field: fn(&Outcome) -> Option<ByteRate>| outcomes.iter().filter_map(field).collect::<Vec<_>>();
+    byte_rates(&mut out, "sent by a member outside of faults", &rates(|o| o.steady));
+    byte_rates(&mut out, "sent by a member in the 10 s after a loss", &rates(|o| o.after_loss));
     out
 }
 

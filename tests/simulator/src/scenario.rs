@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 mod keys;
 
-/// A scenario file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Scenario {
@@ -17,9 +16,8 @@ pub struct Scenario {
     pub api_version: String,
     /// `Scenario`.
     pub kind: String,
-    /// Its name on the command line.
+    /// The scenario's name on the command line.
     pub name: String,
-    /// The scenario's content.
     pub spec: Spec,
     /// The file's directory. Paths in the file are relative to it.
     #[serde(skip)]
@@ -58,16 +56,13 @@ pub struct Spec {
     /// The regions of that etcd's members. Defaults to one next to each server.
     #[serde(default)]
     pub members: Vec<String>,
-    /// The network model.
     pub network: Network,
     /// Random stalls of every process.
     pub stalls: Option<Stalls>,
-    /// Scheduled faults.
     #[serde(default)]
     pub faults: Vec<Fault>,
     /// Additional faults drawn from the seed.
     pub random: Option<Random>,
-    /// The expected results.
     pub expect: Expect,
 }
 
@@ -135,8 +130,7 @@ pub struct Latency {
     /// The CSV, relative to the scenario's file.
     pub matrix: PathBuf,
     /// Maps fleet regions to matrix locations. Other regions use their own name.
-    #[serde(default)]
-    #[serde(rename = "places")]
+    #[serde(default, rename = "places")]
     pub locations: std::collections::BTreeMap<String, String>,
     /// Assign matrix locations to regions evenly over its rows, instead of by name.
     #[serde(default)]
@@ -166,7 +160,6 @@ pub struct Bursts {
 pub struct Stalls {
     /// Mean time between two stalls of one process; drawn from an exponential distribution.
     pub every: Length,
-    /// Duration of a stall.
     pub lasts: Span,
 }
 
@@ -178,7 +171,6 @@ pub struct Fault {
     pub at: Span,
     /// Time until repair. A clock step, and a crash without `lasts`, are permanent.
     pub lasts: Span,
-    /// The kind of fault.
     pub what: FaultKind,
     /// The target: a name, `s1 in p1/r1` for a service in a region, or `any-provider`, `any-region`, `any-endpoint`,
     /// `any-vantage`, `server`, `everything`. With several servers also `server-1`, …, `any-server`, `driver`,
@@ -194,7 +186,7 @@ pub struct Fault {
     pub step: Length,
     /// For `clock`: how fast it runs while the fault lasts, or how slow if `back` is true.
     pub drift: Drift,
-    /// For `clock`.
+    /// For `clock`: reverses `step` and `drift`.
     pub back: bool,
     /// For `path`: the provider, region or client group whose path to `of` is broken.
     pub from: Option<String>,
@@ -206,7 +198,6 @@ pub struct Fault {
     keys: Vec<(&'static str, u64)>,
 }
 
-/// Kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
@@ -227,19 +218,19 @@ pub enum FaultKind {
     Crash,
     /// A process is frozen: its timers fire late and its datagrams queue.
     Pause,
-    /// All its outbound traffic is dropped.
+    /// All of a process's outbound traffic is dropped.
     Mute,
-    /// All its inbound traffic is dropped.
+    /// All of a process's inbound traffic is dropped.
     Deaf,
-    /// Its gossip is dropped in both directions, but its probes get through.
+    /// A process's gossip is dropped in both directions, but its probes get through.
     GossipCut,
-    /// Extra loss on all its links.
+    /// Extra loss on all of a process's links.
     Lossy,
     /// A location is cut off from all others.
     Cut,
-    /// Its region and some drawn from the seed are partitioned from the rest.
+    /// The target's region, and others drawn from the seed, are partitioned from the rest.
     Split,
-    /// Its wall clock steps, or its clocks go too fast or too slowly.
+    /// A process's wall clock steps, or its clocks drift.
     Clock,
     /// The provider's own API does not serve; its backends do.
     Api,
@@ -252,6 +243,16 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
+    /// Whether the target stops serving altogether.
+    pub(crate) fn is_outage(self) -> bool {
+        matches!(self, Self::Down | Self::Cut)
+    }
+
+    /// Whether the target keeps serving, but slowly or with errors.
+    pub(crate) fn is_degradation(self) -> bool {
+        matches!(self, Self::Slow | Self::Errors | Self::Lies)
+    }
+
     /// The keyword in a scenario file.
     #[must_use]
     pub fn keyword(self) -> &'static str {
@@ -318,7 +319,7 @@ pub enum FailureMode {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Random {
-    /// How many in one run.
+    /// Number of faults in one run.
     #[serde(deserialize_with = "whole")]
     pub count: u32,
     /// The faults to draw from. Each is timed independently.
@@ -327,7 +328,7 @@ pub struct Random {
 }
 
 /// Expected results. Omitted keys are not checked, but invariants always are.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Expect {
     /// Maximum Down verdicts on subjects that were healthy or only gray.
@@ -383,8 +384,7 @@ pub struct Expect {
     #[serde(rename = "apiToldWithin")]
     pub api_detected_within: Option<Length>,
     /// Maximum healthy provider APIs reported as impaired.
-    #[serde(deserialize_with = "some_whole")]
-    #[serde(rename = "falseApiTroubles")]
+    #[serde(deserialize_with = "some_whole", rename = "falseApiTroubles")]
     pub false_api_outages: Option<u64>,
     /// Deadline for declaring all of a provider healthy after its last fault, counted from when the servers and all but
     /// one prober are healthy too.
@@ -403,27 +403,17 @@ pub struct Expect {
 }
 
 impl Expect {
+    /// `grayDowns` only modifies another expectation, so it does not count as one.
     fn is_empty(&self) -> bool {
-        let Self { false_verdicts, false_region_verdicts, false_member_downs, renewals, moves, .. } = self;
-        let counts = [false_verdicts, false_region_verdicts, false_member_downs, renewals, moves];
-        let bytes = [&self.steady_bytes, &self.loss_bytes, &self.false_api_outages, &self.false_findings, &self.downs];
-        let bytes = bytes.into_iter().chain([&self.needless_moves]);
-        let times = [self.verdict_within, self.moved_within, self.member_down_within, self.converged_within];
-        let shares = [self.verdict_p99, self.all_see_p99, self.reduced_within, self.path_moved_within];
-        let shares = shares.into_iter().chain([self.api_detected_within, self.ejected_within, self.leader_within]);
-        let shares = shares.chain([self.healthy_again_within, self.carries_again_within]);
-        counts.into_iter().chain(bytes).all(Option::is_none) && times.into_iter().chain(shares).all(|t| t.is_none())
+        *self == Self { gray_downs: self.gray_downs, ..Self::default() }
     }
 
     /// Whether any expectation needs a server, which a gossip-only scenario lacks.
     fn needs_server(&self) -> bool {
-        let counts = [self.false_verdicts, self.false_region_verdicts, self.moves, self.false_api_outages];
-        let counts = counts.into_iter().chain([self.false_findings, self.downs, self.needless_moves]);
-        let moves = [self.moved_within, self.reduced_within, self.ejected_within, self.path_moved_within];
-        let times = [self.verdict_within, self.verdict_p99, self.api_detected_within, self.leader_within];
-        let again = [self.healthy_again_within, self.carries_again_within];
-        let times = times.into_iter().chain(moves).chain(again);
-        counts.into_iter().any(|c| c.is_some()) || times.into_iter().any(|t| t.is_some())
+        let mut rest = self.clone();
+        (rest.false_member_downs, rest.renewals, rest.steady_bytes, rest.loss_bytes) = (None, None, None, None);
+        (rest.member_down_within, rest.all_see_p99, rest.converged_within) = (None, None, None);
+        !rest.is_empty()
     }
 }
 
@@ -435,14 +425,9 @@ impl Spec {
         let Self { servers, members, .. } = self;
         let several = !servers.is_empty();
         ensure!(!several || self.server.is_none(), "spec.servers: write `server` for one, or `servers` for several");
-        ensure!(
-            !several || (2..=SERVERS_MAX).contains(&servers.len()),
-            "spec.servers: list 2 to {SERVERS_MAX} regions; use `server` for a single one"
-        );
-        ensure!(
-            several || members.is_empty(),
-            "spec.members: lists the members of a shared etcd, so it needs `servers`"
-        );
+        let fits = !several || (2..=SERVERS_MAX).contains(&servers.len());
+        ensure!(fits, "spec.servers: list 2 to {SERVERS_MAX} regions; use `server` for a single one");
+        ensure!(several || members.is_empty(), "spec.members: only applies to the etcd of several `servers`");
         ensure!(several || self.expect.leader_within.is_none(), "spec.expect.drivenWithin: needs several `servers`");
         ensure!(!several || !self.gossip_only, "spec.gossipOnly: there are no servers in this mode; remove `servers`");
         Ok(())
@@ -467,63 +452,54 @@ impl Scenario {
 
     /// Parses the text of the file at `path`.
     pub fn parse(text: &str, path: &Path) -> Result<Self> {
-        let at = || path.display().to_string();
-        let mut read: Self = serde_saphyr::from_str(text).map_err(|e| anyhow::anyhow!("{}: {e}", at()))?;
-        ensure!(read.api_version == "tidegate/v1", "{}: apiVersion: write `tidegate/v1`", at());
-        ensure!(read.kind == "Scenario", "{}: kind: write `Scenario`", at());
-        let spec = &read.spec;
-        ensure!(spec.lasts.0 > 0, "{}: spec.lasts: must be above zero", at());
-        ensure!(!spec.expect.is_empty(), "{}: spec.expect: name at least one expectation", at());
+        let file = path.display();
+        let mut scenario: Self = serde_saphyr::from_str(text).map_err(|e| anyhow::anyhow!("{file}: {e}"))?;
+        ensure!(scenario.api_version == "tidegate/v1", "{file}: apiVersion: write `tidegate/v1`");
+        ensure!(scenario.kind == "Scenario", "{file}: kind: write `Scenario`");
+        let spec = &scenario.spec;
+        ensure!(spec.lasts.0 > 0, "{file}: spec.lasts: must be above zero");
+        ensure!(!spec.expect.is_empty(), "{file}: spec.expect: name at least one expectation");
         ensure!(
             spec.expect.gray_downs.is_none() || spec.expect.false_verdicts.is_some(),
-            "{}: spec.expect.grayDowns: only applies together with `falseVerdicts`; add that too",
-            at()
+            "{file}: spec.expect.grayDowns: only applies together with `falseVerdicts`; add that too"
         );
-        spec.check_servers().with_context(at)?;
+        spec.check_servers().with_context(|| file.to_string())?;
         if let Some(bursts) = &spec.network.bursts {
-            let sound = bursts.mean < bursts.loss && bursts.lasts.0 > 0;
-            ensure!(sound, "{}: spec.network.bursts: `mean` must be below `loss`, and `lasts` above zero", at());
+            let valid = bursts.mean < bursts.loss && bursts.lasts.0 > 0;
+            ensure!(valid, "{file}: spec.network.bursts: `mean` must be below `loss`, and `lasts` above zero");
         }
         ensure!(
             !spec.gossip_only || (spec.server.is_none() && !spec.expect.needs_server()),
-            "{}: spec.gossipOnly: no server means no verdicts and no moves; remove `server` and those expectations",
-            at()
+            "{file}: spec.gossipOnly: no server means no verdicts and no moves; remove `server` and those expectations"
         );
         if let Some(latency) = &spec.network.latency {
-            let one = latency.locations.is_empty() || !latency.deal;
-            ensure!(one, "{}: spec.network.latency: write `places` or `deal: true`, not both", at());
+            let valid = latency.locations.is_empty() || !latency.deal;
+            ensure!(valid, "{file}: spec.network.latency: write `places` or `deal: true`, not both");
         }
         for (position, fault) in spec.faults_with_position() {
-            let begins = fault.at.to <= spec.lasts.0;
-            fault
-                .check()
-                .and_then(|()| {
-                    ensure!(begins, "at: the fault would begin after the run ends at {}", spec.lasts);
-                    Ok(())
-                })
-                .with_context(|| format!("{}: {position}", at()))?;
-            let alone = fault.what == FaultKind::StoreAway && fault.how != FailureMode::Any && spec.servers.is_empty();
+            fault.check(spec.lasts).with_context(|| format!("{file}: {position}"))?;
+            let needs_servers =
+                fault.what == FaultKind::StoreAway && fault.how != FailureMode::Any && spec.servers.is_empty();
             ensure!(
-                !alone,
-                "{}: {position}: how: only applies to a store shared by several `servers`; remove it",
-                at()
+                !needs_servers,
+                "{file}: {position}: how: only applies to a store shared by several `servers`; remove it"
             );
             if let Some((line, what)) = fault.inapplicable_key() {
-                bail!("{}:{line}: {position}: {what}", at());
+                bail!("{file}:{line}: {position}: {what}");
             }
         }
         if let Some(random) = &spec.random {
-            ensure!(!random.choices.is_empty(), "{}: spec.random.among: name at least one fault to draw", at());
-            ensure!(random.count > 0, "{}: spec.random.count: write 1 or more", at());
+            ensure!(!random.choices.is_empty(), "{file}: spec.random.among: name at least one fault to draw");
+            ensure!(random.count > 0, "{file}: spec.random.count: write 1 or more");
         }
-        read.folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
-        read.file = path.to_path_buf();
-        Ok(read)
+        scenario.folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
+        scenario.file = path.to_path_buf();
+        Ok(scenario)
     }
 }
 
 impl Fault {
-    fn check(&self) -> Result<()> {
+    fn check(&self, run_lasts: Length) -> Result<()> {
         let needs_end = !matches!(self.what, FaultKind::Clock | FaultKind::Crash);
         ensure!(!needs_end || self.lasts.to > 0, "lasts: a duration is required");
         match self.what {
@@ -534,12 +510,7 @@ impl Fault {
             FaultKind::Errors | FaultKind::Lossy | FaultKind::Follows => {
                 ensure!(self.share.0 > 0, "share: write more than `0 %`");
             }
-            FaultKind::Path => {
-                ensure!(
-                    self.from.is_some(),
-                    "from: name the source of the path: a provider, a region or a client group"
-                )
-            }
+            FaultKind::Path => ensure!(self.from.is_some(), "from: name the source provider, region or client group"),
             FaultKind::Clock => {
                 ensure!(self.step.0 > 0 || self.drift.0 > 0, "step: a `clock` fault needs `step` or `drift`");
                 let ends = self.lasts.to == 0 || self.drift.0 > 0;
@@ -548,6 +519,7 @@ impl Fault {
             FaultKind::Split => ensure!(self.regions > 0, "regions: say how many are on the smaller side"),
             _ => {}
         }
+        ensure!(self.at.to <= run_lasts.0, "at: the fault would begin after the run ends at {run_lasts}");
         Ok(())
     }
 }

@@ -13,8 +13,7 @@ use tidegate_controller::{
 };
 use tidegate_store::Store;
 use tidegate_store::record::{BlobHash, LeaderRow};
-use tidegate_xds::server::LagDetector;
-use tidegate_xds::server::{FreshnessBound, PeerGeneration};
+use tidegate_xds::server::{FreshnessBound, LagDetector, PeerGeneration};
 
 pub(crate) struct Server {
     pub(crate) controller: Controller,
@@ -155,7 +154,7 @@ pub(crate) struct ServerIo {
     pub(crate) blocked: Option<StoreBlock>,
     /// The plan offered to its subscribers.
     pub(crate) published: Option<Offer>,
-    /// Whether other servers serve a newer plan, and what its subscribers need to know about that.
+    /// Detects that other servers serve a newer plan. `elsewhere` holds its latest result.
     pub(crate) behind: LagDetector,
     pub(crate) elsewhere: PeerGeneration,
     /// Edge stream counter, the streams whose freshness is confirmed, and whether any is still waiting.

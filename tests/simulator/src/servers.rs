@@ -25,13 +25,13 @@ const WRITE_TIMEOUT: Nanos = 2 * SECOND;
 /// Total time after which no further member is tried.
 const CALL_TIMEOUT: Nanos = 4 * SECOND;
 /// Time to give up on a member that refuses connections.
-const REFUSED: Nanos = 20 * MILLI;
+const REFUSAL_LATENCY: Nanos = 20 * MILLI;
 /// How long a member holds a request while there is no leader.
-const HELD: Nanos = 7 * SECOND;
+const HOLD_TIMEOUT: Nanos = 7 * SECOND;
 /// Retry interval for a held request.
-const POLL: Nanos = 50 * MILLI;
+const HOLD_RETRY: Nanos = 50 * MILLI;
 /// Time for a write to reach the disk.
-const DISK: Nanos = 2 * MILLI;
+const DISK_LATENCY: Nanos = 2 * MILLI;
 /// Poll interval when no watch event arrives.
 const POLL_INTERVAL: Nanos = 500 * MILLI;
 /// Retry interval for opening an unavailable store.
@@ -92,6 +92,11 @@ impl World {
         self.quorum.is_some()
     }
 
+    /// Schedules an event for a server's I/O task.
+    pub(crate) fn send_io(&mut self, after: Nanos, server: usize, event: ServerIoEvent) {
+        self.send(after, self.server_at() + server, ProcessEvent::Io(event));
+    }
+
     /// The region of a store member, with `number` wrapping around.
     fn member_at(&self, number: usize) -> Option<RegionIx> {
         self.quorum.as_ref().map(|q| q.regions[number % q.regions.len()])
@@ -101,10 +106,10 @@ impl World {
     pub(crate) fn start_clustered(&mut self, server: usize) -> Result<()> {
         let name = format!("server-{}", server + 1);
         let api = format!("http://{name}:8400");
-        let of = &mut self.servers[server];
-        of.controller = Controller::clustered(ServerIdentity { name, api });
-        of.io.end();
-        of.io.fence = self.store.fences[server];
+        let state = &mut self.servers[server];
+        state.controller = Controller::clustered(ServerIdentity { name, api });
+        state.io.end();
+        state.io.fence = self.store.fences[server];
         self.work(server, StoreWork::Load)
     }
 
@@ -138,32 +143,33 @@ impl World {
 
     /// Runs a piece of work as far as the store has answered.
     fn resume_work(&mut self, server: usize, number: u64) -> Result<()> {
-        let of = &mut self.servers[server];
-        let (is_leader, mut heads) = (of.controller.is_leader(), of.io.heads);
-        let Some(call) = of.io.calls.get_mut(&number) else { return Ok(()) };
+        let state = &mut self.servers[server];
+        let (is_leader, mut heads) = (state.controller.is_leader(), state.io.heads);
+        let Some(call) = state.io.calls.get_mut(&number) else { return Ok(()) };
         let steps = ReplayStore::new(&self.store.memory, &call.known, &call.answers);
         let done = call.work.run(&steps, &self.candidate, (&mut heads, is_leader));
         let committed =
             matches!(call.work, StoreWork::ConfirmFresh { .. }).then(|| persist::committed(&steps).ok()).flatten();
         if let Some(op) = steps.open() {
             call.open = Some((op, self.now));
-            return self.send_request(server, number);
+            self.send_request(server, number);
+            return Ok(());
         }
-        let Some(Call { work, answers, .. }) = of.io.calls.remove(&number) else { return Ok(()) };
+        let Some(Call { work, answers, .. }) = state.io.calls.remove(&number) else { return Ok(()) };
         for answer in answers {
             if let StoreOpResult::Blobs(hashes) = answer {
-                Arc::make_mut(&mut of.io.known).extend(hashes);
+                Arc::make_mut(&mut state.io.known).extend(hashes);
             }
         }
         match work {
             StoreWork::Load => self.loaded(server, done),
             StoreWork::ConfirmFresh { streams } => {
                 self.confirm_freshness(server, streams, committed.flatten().map(|plan| plan.generation));
-                self.send(CONFIRM_INTERVAL, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::ConfirmPending));
+                self.send_io(CONFIRM_INTERVAL, server, ServerIoEvent::ConfirmPending);
                 Ok(())
             }
             StoreWork::Poll { .. } => {
-                of.io.heads = heads;
+                state.io.heads = heads;
                 self.poll_finished(server, done)
             }
             StoreWork::Write { .. } | StoreWork::Head { .. } | StoreWork::Lead { .. } | StoreWork::Heartbeat { .. } => {
@@ -185,7 +191,7 @@ impl World {
 
     fn loaded(&mut self, server: usize, done: Result<Vec<Input>, String>) -> Result<()> {
         let Ok(inputs) = done else {
-            self.send(REOPEN_INTERVAL, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::Load));
+            self.send_io(REOPEN_INTERVAL, server, ServerIoEvent::Load);
             return Ok(());
         };
         self.servers[server].io.loaded = true;
@@ -213,45 +219,43 @@ impl World {
     /// Handles the result of a poll.
     fn poll_finished(&mut self, server: usize, polled: Result<Vec<Input>, String>) -> Result<()> {
         let io = &mut self.servers[server].io;
-        let away = std::mem::replace(&mut io.unavailable, polled.is_err());
+        let was_unavailable = std::mem::replace(&mut io.unavailable, polled.is_err());
         let mut inputs = match polled {
             Ok(inputs) => inputs,
-            Err(_) if away => Vec::new(),
+            Err(_) if was_unavailable => Vec::new(),
             Err(reason) => vec![Input::StoreHealth(StoreState::Unavailable { message: reason })],
         };
-        if away && !io.unavailable {
+        if was_unavailable && !io.unavailable {
             inputs.push(Input::StoreHealth(StoreState::Healthy));
         }
         (io.polling, io.polls) = (false, io.polls + 1);
         inputs.into_iter().try_for_each(|input| self.feed(server, input))?;
         let io = &self.servers[server].io;
-        let next = ProcessEvent::Io(ServerIoEvent::Poll(io.polls));
         if io.polling {
             return Ok(());
         }
         if io.notified || io.reload {
             return self.poll_store(server);
         }
-        self.send(POLL_INTERVAL, self.server_at() + server, next);
+        self.send_io(POLL_INTERVAL, server, ServerIoEvent::Poll(io.polls));
         Ok(())
     }
 
     /// Handles an event for a server's I/O task.
     pub(crate) fn handle_io_event(&mut self, server: usize, event: ServerIoEvent) -> Result<()> {
         match event {
-            ServerIoEvent::Answered { call, step, answer } => {
-                if !self.waits(server, call, step) {
-                    return Ok(());
-                }
+            ServerIoEvent::Answered { call, step, answer } if self.waits(server, call, step) => {
                 self.servers[server].io.connected = true;
                 self.answered(server, call, answer)
             }
             ServerIoEvent::Missed { call, step, member, maybe_executed } if self.waits(server, call, step) => {
                 self.missed(server, call, member, maybe_executed)
             }
-            ServerIoEvent::Missed { .. } => Ok(()),
-            ServerIoEvent::Unsent { call, step } if self.waits(server, call, step) => self.send_request(server, call),
-            ServerIoEvent::Unsent { .. } => Ok(()),
+            ServerIoEvent::Unsent { call, step } if self.waits(server, call, step) => {
+                self.send_request(server, call);
+                Ok(())
+            }
+            ServerIoEvent::Answered { .. } | ServerIoEvent::Missed { .. } | ServerIoEvent::Unsent { .. } => Ok(()),
             ServerIoEvent::Load => self.work(server, StoreWork::Load),
             ServerIoEvent::Poll(number) => {
                 let io = &self.servers[server].io;
@@ -259,10 +263,7 @@ impl World {
             }
             ServerIoEvent::ConfirmPending => self.confirm_waiting_edges(server),
             ServerIoEvent::WatchEvent => self.poll_store(server),
-            ServerIoEvent::Acked => match self.progress(server) {
-                Some(progress) => self.feed(server, progress),
-                None => Ok(()),
-            },
+            ServerIoEvent::Acked => self.progress(server).map_or(Ok(()), |progress| self.feed(server, progress)),
         }
     }
 
@@ -288,7 +289,8 @@ impl World {
         }
         let since = io.calls.get(&number).and_then(|c| c.open.as_ref()).map_or(0, |(_, since)| *since);
         if !maybe_executed && since + CALL_TIMEOUT > self.now {
-            return self.send_request(server, number);
+            self.send_request(server, number);
+            return Ok(());
         }
         io.fence += u64::from(maybe_executed);
         let changed = if maybe_executed { WriteEffect::Perhaps } else { WriteEffect::No };
@@ -297,57 +299,39 @@ impl World {
     }
 
     /// Sends a call's pending request to the current member.
-    fn send_request(&mut self, server: usize, number: u64) -> Result<()> {
+    fn send_request(&mut self, server: usize, call: u64) {
         let (process, now) = (self.server_at() + server, self.now);
-        self.pause_before_write(process, number);
+        self.pause_before_write(process, call);
         let io = &self.servers[server].io;
-        let Some(call) = io.calls.get(&number) else { return Ok(()) };
-        let Some((op, _)) = call.open.clone() else { return Ok(()) };
-        let step = call.answers.len();
+        let Some(Call { work, answers, open: Some((op, _)), .. }) = io.calls.get(&call) else { return };
+        let (op, step, term) = (op.clone(), answers.len(), work.term());
         if self.processes[process].paused > 0 {
-            self.processes[process].held.push(ProcessEvent::Io(ServerIoEvent::Unsent { call: number, step }));
-            return Ok(());
+            return self.processes[process].held.push(ProcessEvent::Io(ServerIoEvent::Unsent { call, step }));
         }
-        let (member, connected, shut) = (io.member, io.connected, io.blocked);
-        let (fence, term) = (io.fence, call.work.term());
-        let Some(region) = self.member_at(member) else { return Ok(()) };
+        let (member, connected, blocked, fence) = (io.member, io.connected, io.blocked, io.fence);
+        let Some(region) = self.member_at(member) else { return };
         let writes = matches!(op, StoreOp::Write(_));
         // Opening a connection needs both directions.
-        let reached = shut != Some(StoreBlock::Both) && (connected || !self.network.is_lost(process, region));
+        let reached = blocked != Some(StoreBlock::Both) && (connected || !self.network.is_lost(process, region));
         let latency = if reached { self.network.there(process, region, now) } else { None };
-        let missed =
-            |maybe_executed| ProcessEvent::Io(ServerIoEvent::Missed { call: number, step, member, maybe_executed });
+        let missed = |maybe_executed| ServerIoEvent::Missed { call, step, member, maybe_executed };
         if latency.is_some() && faults::host_state(&self.faults, &self.fleet, region) == HostState::Gone {
-            self.send(REFUSED, process, missed(false));
-            return Ok(());
+            return self.send_io(REFUSAL_LATENCY, server, missed(false));
         }
         if latency.is_none() && !connected {
-            self.send(READ_TIMEOUT, process, missed(false));
-            return Ok(());
+            return self.send_io(READ_TIMEOUT, server, missed(false));
         }
-        self.send(if writes { WRITE_TIMEOUT } else { READ_TIMEOUT }, process, missed(writes));
+        self.send_io(if writes { WRITE_TIMEOUT } else { READ_TIMEOUT }, server, missed(writes));
         if let Some(after) = latency {
-            let (incarnation, queued) = (self.incarnation(process), false);
-            let request = StoreCallRequest {
-                server,
-                incarnation,
-                call: number,
-                step,
-                member,
-                sent: now,
-                fence,
-                term,
-                op,
-                queued,
-            };
+            let (incarnation, sent, queued) = (self.incarnation(process), now, false);
+            let request = StoreCallRequest { server, incarnation, call, step, member, sent, fence, term, op, queued };
             self.push(now + after, WorldEvent::Store(Box::new(request)));
         }
-        Ok(())
     }
 
     /// Handles a request at a member. It is answered once the member can reach a store leader.
     pub(crate) fn at_store(&mut self, mut request: Box<StoreCallRequest>) {
-        let (now, again) = (self.now, self.now + POLL);
+        let (now, again) = (self.now, self.now + HOLD_RETRY);
         let Some(region) = self.member_at(request.member) else { return };
         match faults::host_state(&self.faults, &self.fleet, region) {
             HostState::Gone => return,
@@ -360,7 +344,7 @@ impl World {
             HostState::Runs => {}
         }
         let Some(after) = self.commit_latency(region) else {
-            if now < request.sent + HELD {
+            if now < request.sent + HOLD_TIMEOUT {
                 self.push(again, WorldEvent::Store(request));
             }
             return;
@@ -372,10 +356,8 @@ impl World {
         };
         let open = self.servers[request.server].io.blocked.is_none();
         let Some(back) = self.network.back(process, region, now).filter(|_| open) else { return };
-        self.push(
-            now + after + back,
-            WorldEvent::To { process, incarnation: request.incarnation, next: ProcessEvent::Io(event) },
-        );
+        let (incarnation, next) = (request.incarnation, ProcessEvent::Io(event));
+        self.push(now + after + back, WorldEvent::To { process, incarnation, next });
     }
 
     /// Time for the member in `region` to get a majority's agreement. `None` if it cannot reach a leader.
@@ -389,7 +371,7 @@ impl World {
         }
         let mut round_trips: Vec<Nanos> = quorum.regions.iter().map(|p| network.round_trip(leader, *p)).collect();
         round_trips.sort_unstable();
-        Some(network.round_trip(region, leader) + round_trips[round_trips.len() / 2] + DISK)
+        Some(network.round_trip(region, leader) + round_trips[round_trips.len() / 2] + DISK_LATENCY)
     }
 
     /// Executes a request. Returns `None` for a write whose fence has since been raised.
@@ -400,7 +382,7 @@ impl World {
         let store = &self.store.memory;
         let (label, answer) = match &request.op {
             StoreOp::Get(key) => (key.as_str(), store.get(key).map(StoreOpResult::Row)),
-            StoreOp::Several(keys) => {
+            StoreOp::GetAll(keys) => {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 ("several", store.get_all(&keys).map(StoreOpResult::Each))
             }
@@ -432,9 +414,7 @@ impl World {
             terms.term_acquired(term, request.server, now);
             self.trace.note(now, || format!("server-{} takes term {term}", request.server + 1));
         }
-        if let Err(fault) = checked {
-            self.monitor.violation(now, &fault);
-        }
+        self.monitor.check(now, checked);
         for server in (0..self.servers.len()).filter(|_| wrote.leader || wrote.plan) {
             self.notify_watch(server);
         }
@@ -448,15 +428,15 @@ impl World {
         if self.commit_latency(region).is_some()
             && let Some(after) = self.network.back(process, region, self.now)
         {
-            self.send(after, process, ProcessEvent::Io(ServerIoEvent::WatchEvent));
+            self.send_io(after, server, ServerIoEvent::WatchEvent);
         }
     }
 
     /// Whether a server is running, loaded and connected to the store.
     pub(crate) fn can_lead(&mut self, server: usize) -> bool {
         let process = self.server_at() + server;
-        let (of, io) = (&self.processes[process], &self.servers[server].io);
-        if of.node.is_none() || of.paused > 0 || !io.loaded || io.blocked.is_some() {
+        let (state, io) = (&self.processes[process], &self.servers[server].io);
+        if state.node.is_none() || state.paused > 0 || !io.loaded || io.blocked.is_some() {
             return false;
         }
         let regions = self.quorum.as_ref().map_or_else(Vec::new, |q| q.regions.clone());
@@ -472,14 +452,14 @@ impl World {
         let Some(call) = io.calls.get(&number).filter(|c| matches!(c.open, Some((StoreOp::Write(_), _)))) else {
             return;
         };
-        let of = &mut self.processes[process];
-        let here = match of.pause_at {
+        let state = &mut self.processes[process];
+        let here = match state.pause_at {
             Some(PausePoint::DecisionWrite) => matches!(call.work, StoreWork::Write { .. }),
             Some(PausePoint::AnyWrite) => true,
             None => false,
         };
         if here {
-            (of.pause_at, of.paused) = (None, of.paused + 1);
+            (state.pause_at, state.paused) = (None, state.paused + 1);
             self.trace.note(self.now, || format!("process {process} pauses just before sending a write"));
             self.update_connections();
         }

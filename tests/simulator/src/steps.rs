@@ -17,7 +17,7 @@ use tidegate_store::{
 #[derive(Debug, Clone)]
 pub(crate) enum StoreOp {
     Get(String),
-    Several(Vec<String>),
+    GetAll(Vec<String>),
     Range(String),
     Write(Txn),
     /// Read or write all of these blobs at once.
@@ -86,7 +86,7 @@ impl Store for ReplayStore<'_> {
         }
     }
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError> {
-        match self.request(StoreOp::Several(keys.iter().map(|key| (*key).to_owned()).collect()))? {
+        match self.request(StoreOp::GetAll(keys.iter().map(|key| (*key).to_owned()).collect()))? {
             StoreOpResult::Each(rows) => Ok(rows),
             _ => no_answer("other keys"),
         }

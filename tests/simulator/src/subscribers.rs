@@ -57,16 +57,15 @@ enum EdgeEventKind {
     Opened,
     /// The connection was closed.
     Closed,
-    /// The server's silence with this number has timed out.
+    /// The keep-alive has timed out. The number identifies the period of silence.
     Silent(u64),
     /// The wait for a freshness confirmation has timed out.
     ConfirmTimeout,
     Offered(Offer),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Subscriber {
-    pub(crate) group: GroupIx,
     /// All servers in this edge's own order, and the index of the current one.
     order: Vec<usize>,
     at: usize,
@@ -92,30 +91,21 @@ impl Subscriber {
     fn server(&self) -> usize {
         self.order[self.at]
     }
+
+    /// Whether it has a connection to `server` that has not fallen silent.
+    fn is_listening_to(&self, server: usize) -> bool {
+        self.incarnation.is_some() && self.server() == server && !self.silent
+    }
 }
 
 /// Creates the edges of all groups. Empty with a single server, which needs no connection model.
 pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscriber> {
-    let one = |edge: usize| {
+    let subscriber = |_| {
         let mut order: Vec<usize> = (0..servers).collect();
         order.shuffle(rng);
-        Subscriber {
-            group: edges::group(edge),
-            order,
-            at: 0,
-            attempt: 0,
-            incarnation: None,
-            served: false,
-            unconfirmed: None,
-            differs: false,
-            silences: 0,
-            silent: false,
-            failed: 0,
-            rounds: 0,
-            uses: None,
-        }
+        Subscriber { order, ..Subscriber::default() }
     };
-    (0..fleet.groups.len() * EDGES_PER_GROUP).filter(|_| servers > 0).map(one).collect()
+    (0..fleet.groups.len() * EDGES_PER_GROUP).filter(|_| servers > 0).map(subscriber).collect()
 }
 
 impl World {
@@ -148,10 +138,10 @@ impl World {
     }
 
     fn connect(&mut self, edge: usize) {
-        let of = &mut self.subscribers[edge];
-        of.attempt += 1;
-        let (group, server) = (of.group, of.server());
-        let has_plan = of.uses.is_some();
+        let client = &mut self.subscribers[edge];
+        client.attempt += 1;
+        let (group, server) = (edges::group(edge), client.server());
+        let has_plan = client.uses.is_some();
         let io = &self.servers[server].io;
         // A server that is behind turns away edges that already have a plan.
         let accepts = !(has_plan && io.elsewhere.lag_persists && io.is_behind());
@@ -166,21 +156,23 @@ impl World {
     /// Handles an event for an edge.
     pub(crate) fn handle_edge_event(&mut self, event: EdgeEvent) {
         let EdgeEvent { edge, attempt, what } = event;
-        let of = &mut self.subscribers[edge];
-        if of.attempt != attempt {
+        let client = &mut self.subscribers[edge];
+        if client.attempt != attempt {
             return;
         }
         match what {
             EdgeEventKind::Try => self.connect(edge),
             EdgeEventKind::Failed | EdgeEventKind::Closed => self.leave(edge),
-            EdgeEventKind::Silent(number) if of.silent && of.silences == number => self.leave(edge),
-            EdgeEventKind::ConfirmTimeout if of.unconfirmed.is_some() && of.differs && !of.silent => self.leave(edge),
+            EdgeEventKind::Silent(number) if client.silent && client.silences == number => self.leave(edge),
+            EdgeEventKind::ConfirmTimeout if client.unconfirmed.is_some() && client.differs && !client.silent => {
+                self.leave(edge)
+            }
             EdgeEventKind::Silent(_) | EdgeEventKind::ConfirmTimeout => {}
             EdgeEventKind::Opened => {
-                let server = of.server();
+                let server = client.server();
                 let incarnation = self.incarnation(self.server_at() + server);
-                let of = &mut self.subscribers[edge];
-                (of.incarnation, of.served) = (Some(incarnation), false);
+                let client = &mut self.subscribers[edge];
+                (client.incarnation, client.served) = (Some(incarnation), false);
                 self.await_confirmation(edge);
                 self.offer(edge);
                 self.update_connections();
@@ -191,17 +183,22 @@ impl World {
 
     /// Makes an edge that arrives with a plan wait until its server's plan is confirmed to be no older.
     fn await_confirmation(&mut self, edge: usize) {
-        let of = &mut self.subscribers[edge];
-        let server = of.server();
+        let client = &mut self.subscribers[edge];
+        let server = client.server();
         let io = &mut self.servers[server].io;
         io.streams += 1;
-        of.differs = of.uses.as_ref().is_some_and(|uses| io.published.as_ref().is_none_or(|own| own.plan != uses.plan));
-        of.unconfirmed = (of.uses.is_some() && !self.monitor.terms.trusts_stale_state).then_some(io.streams);
-        if of.unconfirmed.is_some() {
+        client.differs =
+            client.uses.as_ref().is_some_and(|uses| io.published.as_ref().is_none_or(|own| own.plan != uses.plan));
+        client.unconfirmed = (client.uses.is_some() && !self.monitor.terms.trusts_stale_state).then_some(io.streams);
+        if client.unconfirmed.is_some() {
             io.confirm_pending = true;
-            self.send(0, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::ConfirmPending));
-            self.schedule_edge(Limits::default().freshness_wait_ms * MILLI, edge, EdgeEventKind::ConfirmTimeout);
+            self.send_io(0, server, ServerIoEvent::ConfirmPending);
+            self.start_confirm_timeout(edge);
         }
+    }
+
+    fn start_confirm_timeout(&mut self, edge: usize) {
+        self.schedule_edge(Limits::default().freshness_wait_ms * MILLI, edge, EdgeEventKind::ConfirmTimeout);
     }
 
     /// Records the committed generation that a server read from the store. On failure the server retries.
@@ -212,8 +209,8 @@ impl World {
         };
         self.servers[server].io.confirmed = FreshnessBound { streams, tag };
         for edge in 0..self.subscribers.len() {
-            let of = &self.subscribers[edge];
-            if of.unconfirmed.is_some() && of.incarnation.is_some() && of.server() == server && !of.silent {
+            let client = &self.subscribers[edge];
+            if client.unconfirmed.is_some() && client.is_listening_to(server) {
                 self.offer(edge);
             }
         }
@@ -221,11 +218,11 @@ impl World {
 
     /// Sends an edge its server's latest plan. A server that is behind only sends it to edges that have none.
     fn offer(&mut self, edge: usize) {
-        let of = &mut self.subscribers[edge];
-        let io = &self.servers[of.server()].io;
+        let client = &mut self.subscribers[edge];
+        let io = &self.servers[client.server()].io;
         let current = io.published.as_ref().is_some_and(|own| io.confirmed.tag <= own.held.generation);
-        of.unconfirmed.take_if(|stream| *stream <= io.confirmed.streams && current);
-        if of.unconfirmed.is_some() || (of.uses.is_some() && io.is_behind()) {
+        client.unconfirmed.take_if(|stream| *stream <= io.confirmed.streams && current);
+        if client.unconfirmed.is_some() || (client.uses.is_some() && io.is_behind()) {
             return;
         }
         if let Some(offer) = io.published.clone() {
@@ -236,8 +233,8 @@ impl World {
     /// Whether a server gets responses from another.
     fn reaches_server(&self, server: usize, other: usize) -> bool {
         let (from, to) = (self.server_at() + server, self.server_at() + other);
-        let (of, impairment) = (&self.processes[to], self.network.impairments[to]);
-        let answers = of.node.is_some() && of.paused == 0 && !impairment.mute && !impairment.deaf;
+        let (state, impairment) = (&self.processes[to], self.network.impairments[to]);
+        let answers = state.node.is_some() && state.paused == 0 && !impairment.mute && !impairment.deaf;
         server != other && answers && !self.network.is_lost(from, self.server_regions[other])
     }
 
@@ -257,9 +254,9 @@ impl World {
     /// Servers compare the generations they serve and update their subscribers accordingly.
     pub(crate) fn compare(&mut self) {
         for server in 0..self.servers.len() {
-            let of = &self.processes[self.server_at() + server];
+            let state = &self.processes[self.server_at() + server];
             let published = |s: usize| self.servers[s].io.published.as_ref().map(|p| p.held.generation);
-            let Some(own) = published(server).filter(|_| of.node.is_some() && of.paused == 0) else { continue };
+            let Some(own) = published(server).filter(|_| state.node.is_some() && state.paused == 0) else { continue };
             let others: Vec<u64> =
                 (0..self.servers.len()).filter(|o| self.reaches_server(server, *o)).filter_map(published).collect();
             let now = self.server_now(server).mono;
@@ -268,8 +265,8 @@ impl World {
             let reads = io.reads();
             io.elsewhere = io.behind.update(own, others, reads, std::time::Duration::from_nanos(now.0));
             let (is_behind, lasts) = (io.is_behind(), io.elsewhere.lag_persists);
-            let own = |s: &Subscriber| s.incarnation.is_some() && s.server() == server && !s.silent;
-            let subscribed: Vec<usize> = (0..self.subscribers.len()).filter(|e| own(&self.subscribers[*e])).collect();
+            let subscribed: Vec<usize> =
+                (0..self.subscribers.len()).filter(|e| self.subscribers[*e].is_listening_to(server)).collect();
             for edge in subscribed {
                 if lasts && !lasted {
                     let after = self.rng.random_range(0..LEAVING);
@@ -285,14 +282,10 @@ impl World {
     pub(crate) fn offer_all(&mut self, server: usize, offer: Offer) {
         self.servers[server].io.published = Some(offer);
         for edge in 0..self.subscribers.len() {
-            let of = &mut self.subscribers[edge];
-            if of.incarnation.is_some() && of.server() == server && !of.silent {
-                if of.unconfirmed.is_some() && !std::mem::replace(&mut of.differs, true) {
-                    self.schedule_edge(
-                        Limits::default().freshness_wait_ms * MILLI,
-                        edge,
-                        EdgeEventKind::ConfirmTimeout,
-                    );
+            let client = &mut self.subscribers[edge];
+            if client.is_listening_to(server) {
+                if client.unconfirmed.is_some() && !std::mem::replace(&mut client.differs, true) {
+                    self.start_confirm_timeout(edge);
                 }
                 self.offer(edge);
             }
@@ -302,14 +295,12 @@ impl World {
     }
 
     fn offered(&mut self, edge: usize, offer: Offer) {
-        let (now, of) = (self.now, &mut self.subscribers[edge]);
-        let used = of.uses.as_ref().map(|o| o.held);
-        if let Err(fault) = never_regresses(used, offer.held) {
-            self.monitor.violation(now, &fault);
-        }
-        (of.served, of.failed, of.rounds) = (true, 0, 0);
-        of.uses = Some(offer);
-        let server = of.server();
+        let (now, client) = (self.now, &mut self.subscribers[edge]);
+        let used = client.uses.as_ref().map(|o| o.held);
+        self.monitor.check(now, never_regresses(used, offer.held));
+        (client.served, client.failed, client.rounds) = (true, 0, 0);
+        client.uses = Some(offer);
+        let server = client.server();
         self.notify_subscribers_changed(server);
         let fleet = Arc::clone(&self.fleet);
         self.monitor.in_use =
@@ -319,19 +310,15 @@ impl World {
 
     /// Notifies a server that its subscribers changed.
     fn notify_subscribers_changed(&mut self, server: usize) {
-        let process = self.server_at() + server;
-        self.send(REPORT_LATENCY, process, ProcessEvent::Io(ServerIoEvent::Acked));
+        self.send_io(REPORT_LATENCY, server, ServerIoEvent::Acked);
     }
 
     /// The acknowledgement progress of a server's plan among its subscribers.
     pub(crate) fn progress(&self, server: usize) -> Option<Input> {
         let generation = self.servers[server].io.published.as_ref()?.held.generation;
         let incarnation = self.incarnation(self.server_at() + server);
-        let own = self
-            .subscribers
-            .iter()
-            .enumerate()
-            .filter(|(_, s)| s.incarnation == Some(incarnation) && s.server() == server);
+        let edges = self.subscribers.iter().enumerate();
+        let own = edges.filter(|(_, s)| s.incarnation == Some(incarnation) && s.server() == server);
         let (acked, behind): (Vec<_>, Vec<_>) =
             own.partition(|(_, s)| s.uses.as_ref().is_some_and(|o| o.held.generation == generation));
         let outstanding = behind.into_iter().map(|(edge, _)| edges::name(&self.fleet, edge)).collect();
@@ -340,23 +327,23 @@ impl World {
 
     /// Moves an edge to the next server. Leaving a server that served it is not a failure, but is jittered.
     fn leave(&mut self, edge: usize) {
-        let of = &mut self.subscribers[edge];
-        let (server, was_connected) = (of.server(), of.incarnation.take().is_some());
-        let stream = of.attempt;
+        let client = &mut self.subscribers[edge];
+        let (server, was_connected) = (client.server(), client.incarnation.take().is_some());
+        let stream = client.attempt;
         // Invalidate events still in flight for this connection.
-        (of.attempt, of.silent) = (stream + 1, false);
+        (client.attempt, client.silent) = (stream + 1, false);
         let drawn = self.rng.random_range(0..PAUSE);
-        let pause = (PAUSE << of.rounds.min(5)).min(PAUSE_MAX) + drawn;
-        let wait = if of.served {
-            (of.failed, of.rounds) = (0, 0);
+        let pause = (PAUSE << client.rounds.min(5)).min(PAUSE_MAX) + drawn;
+        let wait = if client.served {
+            (client.failed, client.rounds) = (0, 0);
             drawn * 3
         } else {
-            of.failed += 1;
-            let round = of.failed.is_multiple_of(of.order.len());
-            of.rounds += u32::from(round);
+            client.failed += 1;
+            let round = client.failed.is_multiple_of(client.order.len());
+            client.rounds += u32::from(round);
             if round { pause } else { 0 }
         };
-        (of.at, of.served) = ((of.at + 1) % of.order.len(), false);
+        (client.at, client.served) = ((client.at + 1) % client.order.len(), false);
         self.schedule_edge(wait, edge, EdgeEventKind::Try);
         if was_connected {
             let gone = LoadEvent::Gone { edge: edges::name(&self.fleet, edge), stream };
@@ -368,9 +355,9 @@ impl World {
     /// Updates connections after processes or paths change: they end, fall silent or resume.
     pub(crate) fn update_connections(&mut self) {
         for edge in 0..self.subscribers.len() {
-            let of = &self.subscribers[edge];
-            let Some(incarnation) = of.incarnation else { continue };
-            let (group, server, silent) = (of.group, of.server(), of.silent);
+            let client = &self.subscribers[edge];
+            let Some(incarnation) = client.incarnation else { continue };
+            let (group, server, silent) = (edges::group(edge), client.server(), client.silent);
             let process = self.server_at() + server;
             let ended = self.processes[process].node.is_none() || self.incarnation(process) != incarnation;
             if ended && self.is_reachable(group, server) {
@@ -387,9 +374,9 @@ impl World {
                 }
                 (false, true) => {
                     let after = self.rng.random_range(SILENT);
-                    let of = &mut self.subscribers[edge];
-                    (of.silent, of.silences) = (true, of.silences + 1);
-                    let number = of.silences;
+                    let client = &mut self.subscribers[edge];
+                    (client.silent, client.silences) = (true, client.silences + 1);
+                    let number = client.silences;
                     self.schedule_edge(after, edge, EdgeEventKind::Silent(number));
                 }
                 (true, true) | (false, false) => {}
@@ -399,7 +386,7 @@ impl World {
 
     /// The server and stream to which an edge reports its load, if any.
     pub(crate) fn reports_to(&self, edge: usize) -> Option<(usize, u64)> {
-        let of = self.subscribers.get(edge)?;
-        of.incarnation.filter(|_| !of.silent).map(|_| (of.server(), of.attempt))
+        let client = self.subscribers.get(edge)?;
+        client.incarnation.filter(|_| !client.silent).map(|_| (client.server(), client.attempt))
     }
 }

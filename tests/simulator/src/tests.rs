@@ -1,21 +1,16 @@
 //! Tests of the simulator itself: determinism, errors for invalid files, and that each checker trips when it should.
 
-use crate::run::{self, AggregateFailure, Outcome};
+use crate::fixtures::{ELIGIBLE, assert_mentions, play, provider, region, shipped, unmet, vantage, verdict, world_at};
+use crate::run::{self, AggregateFailure};
 use crate::scenario::Scenario;
 use crate::units::{MILLI, SECOND};
 use crate::world::World;
 use std::path::Path;
 use tidegate_controller::IncomingReport;
-use tidegate_domain::{Health, Mono, Name, Subject, TargetState, VantageHealth, Verdict};
+use tidegate_domain::{Health, Mono, Subject, TargetState};
 
-fn shipped(name: &str) -> Scenario {
-    Scenario::read(&Path::new(crate::SHIPPED).join(format!("{name}.yaml"))).unwrap()
-}
-
-fn play(scenario: &Scenario, seed: u64) -> Outcome {
-    run::run(scenario, &run::fleet(scenario).unwrap(), seed, false).unwrap()
-}
-
+/// The keys that select the fault in [`SHORT`].
+const DOWN: &str = "what: down, of: aws, how: refuse";
 const SHORT: &str = "apiVersion: tidegate/v1
 kind: Scenario
 name: short
@@ -52,64 +47,40 @@ fn one_seed_gives_one_trace() {
 fn an_expectation_that_cannot_be_met_is_reported() {
     let scenario = short(&[("verdictWithin: 4s", "verdictWithin: 300ms"), ("movedWithin: 4s", "moves: 0")]).unwrap();
     let broken = play(&scenario, 1).broken;
-    assert!(broken.iter().any(|b| b.contains("aws") && b.contains("its verdict came after")), "{broken:?}");
-    assert!(broken.iter().any(|b| b.contains("moves, expected at most 0")), "{broken:?}");
+    assert!(broken.iter().any(|b| b.contains("aws") && b.contains("its verdict came")), "{broken:?}");
+    assert_mentions(&broken, "moves, expected at most 0");
 }
 
 #[test]
 fn verdict_on_healthy_provider_counts_as_false() {
-    let scenario = short(&[]).unwrap();
-    let candidate = run::fleet(&scenario).unwrap();
-    let fleet = candidate.fleet.clone();
-    let mut world = World::new(&scenario, candidate, 1, false).unwrap();
-    let down = |name: &str| Verdict {
-        subject: Subject::Provider(fleet.provider(&Name::new(name).unwrap()).unwrap()),
-        health: Health::Down,
-        since: Mono(0),
-        voters: 6,
-        eligible: 6,
-        agreeing: 6,
-        agreeing_providers: 3,
-        votes: Vec::new(),
-    };
     // In the middle of the fault, AWS is down and Azure is healthy.
-    world.run_until(50 * SECOND).unwrap();
+    let mut world = world_at(&short(&[]).unwrap(), 1, 50 * SECOND);
+    let fleet = world.fleet.clone();
+    let down = |name: &str| verdict(Subject::Provider(provider(&fleet, name)), Health::Down);
     assert_eq!(world.monitor.false_verdicts, 0);
     world.monitor.verdict(&fleet, 0, &down("aws"), (Mono(u64::MAX), 50 * SECOND));
     assert_eq!(world.monitor.false_verdicts, 0);
-    assert!(
-        world.monitor.violations.iter().all(|f| f.contains("I15: aws")),
-        "no report supports it: {:?}",
-        world.monitor.violations
-    );
+    let violations = &world.monitor.violations;
+    assert!(violations.iter().all(|message| message.contains("I15: aws")), "no report supports it: {violations:?}");
     world.monitor.verdict(&fleet, 0, &down("azure"), (Mono(u64::MAX), 50 * SECOND));
     assert_eq!((world.monitor.false_verdicts, world.monitor.false_region_verdicts), (1, 1));
-    let unmet = world.monitor.unmet(&fleet, 0);
-    assert!(unmet.iter().any(|u| u.contains("1 false Down verdicts")), "{unmet:?}");
+    assert_mentions(&world.monitor.unmet(&fleet, 0), "1 false Down verdicts");
 }
 
 /// `falseVerdicts` covers gray subjects too. `grayDowns` exempts gray endpoints, but not regions.
 #[test]
 fn down_verdict_on_gray_subject_counts_as_false() {
-    let gray_fault = ("what: down, of: aws, how: refuse", "what: errs, of: aws, share: 30 %");
+    let gray_fault = (DOWN, "what: errs, of: aws, share: 30 %");
     let reported = |changes: &[(&str, &str)]| {
-        let scenario = short(&[&[gray_fault], changes].concat()).unwrap();
-        let candidate = run::fleet(&scenario).unwrap();
-        let fleet = candidate.fleet.clone();
-        let mut world = World::new(&scenario, candidate, 1, false).unwrap();
-        world.run_until(36 * SECOND).unwrap();
-        let down = |subject| {
-            let (health, since, votes) = (Health::Down, Mono(0), Vec::new());
-            let (voters, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
-            Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes }
-        };
-        let aws = fleet.provider(&Name::new("aws").unwrap()).unwrap();
+        let mut world = world_at(&short(&[&[gray_fault], changes].concat()).unwrap(), 1, 36 * SECOND);
+        let fleet = world.fleet.clone();
+        let aws = provider(&fleet, "aws");
         let endpoint = fleet.endpoints.iter().position(|e| fleet.provider_of(e.region) == aws).unwrap();
         let mut output = Vec::new();
         for subject in [Subject::Endpoint(endpoint.into()), Subject::Provider(aws)] {
             let at = (Mono(u64::MAX), 36 * SECOND);
-            assert!(world.monitor.verdict(&fleet, 0, &down(subject), at), "{subject:?}");
-            output.push(world.monitor.unmet(&fleet, 0).join("; "));
+            assert!(world.monitor.verdict(&fleet, 0, &verdict(subject, Health::Down), at), "{subject:?}");
+            output.push(unmet(&world));
         }
         output
     };
@@ -125,20 +96,12 @@ fn down_verdict_on_gray_subject_counts_as_false() {
 #[test]
 fn one_way_faults_leave_the_other_direction_open() {
     let ways = |what: &str| {
-        let scenario = short(&[("what: down, of: aws, how: refuse", what), ("loss: 1 %", "loss: 0 %")]).unwrap();
-        let candidate = run::fleet(&scenario).unwrap();
-        let fleet = candidate.fleet.clone();
-        let at = |name: &str| fleet.vantage(&Name::new(name).unwrap()).unwrap().at();
-        let (aws, gcp) = (at("aws-1"), at("gcp-1"));
-        let mut world = World::new(&scenario, candidate, 1, false).unwrap();
-        world.run_until(40 * SECOND).unwrap();
-        let network = &mut world.network;
+        let scenario = short(&[(DOWN, what), ("loss: 1 %", "loss: 0 %")]).unwrap();
+        let World { fleet, mut network, .. } = world_at(&scenario, 1, 40 * SECOND);
+        let (aws, gcp) = (vantage(&fleet, "aws-1").at(), vantage(&fleet, "gcp-1").at());
         let completes = network.exchange(aws, fleet.vantages[gcp].region, 0).is_some();
-        assert_eq!(
-            network.exchange(gcp, fleet.vantages[aws].region, 0).is_some(),
-            completes,
-            "{what}: a request needs both directions"
-        );
+        let completes_in_reverse = network.exchange(gcp, fleet.vantages[aws].region, 0).is_some();
+        assert_eq!(completes_in_reverse, completes, "{what}: a request needs both directions");
         (!network.datagram(aws, gcp, 0).is_empty(), !network.datagram(gcp, aws, 0).is_empty(), completes)
     };
     assert_eq!(ways("what: cut, of: azure"), (true, true, true));
@@ -152,9 +115,7 @@ fn one_way_faults_leave_the_other_direction_open() {
 #[test]
 fn a_clock_that_drifts_wakes_its_process_at_other_times() {
     let timers = |what: &str| {
-        let scenario = short(&[("what: down, of: aws, how: refuse", what)]).unwrap();
-        let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
-        world.run_until(34 * SECOND).unwrap();
+        let mut world = world_at(&short(&[(DOWN, what)]).unwrap(), 1, 34 * SECOND);
         let began = world.mono(0);
         world.run_until(74 * SECOND).unwrap();
         world.mono(0).since(began).0
@@ -170,7 +131,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
     let scenario = short(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
     let fleet = candidate.fleet.clone();
-    let region = fleet.regions.iter().position(|r| r.name.to_string() == "azure/eastus").unwrap();
+    let region = region(&fleet, "azure/eastus");
     let violations_at = |ms: u64| {
         let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
         let fresh = fleet.rules.report_max_age.0;
@@ -179,7 +140,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
         let all = [("aws-1", 4_000, true), ("aws-2", 4_000, true), ("gcp-1", 4_010, true)];
         let fail = ["gcp-2", "outside-1", "outside-2"].map(|name| (name, 5_000, false));
         for (sequence, (name, stale, healthy)) in all.into_iter().chain(fail).enumerate() {
-            let sees = |e: &tidegate_domain::Endpoint| match healthy || e.region.at() != region {
+            let sees = |e: &tidegate_domain::Endpoint| match healthy || e.region != region {
                 true => TargetState::Ok,
                 false => TargetState::Failing,
             };
@@ -188,7 +149,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
                 incarnation: 1,
                 sequence: sequence as u64,
                 revision: fleet.revision.short(),
-                local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+                local_health: ELIGIBLE,
                 targets: fleet.endpoints.iter().map(sees).collect(),
                 rtt: Vec::new(),
                 causes: Vec::new(),
@@ -196,10 +157,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
             let arrived = (stale - fresh) * MILLI;
             world.monitor.reported(&fleet, 0, &report, Mono(arrived));
         }
-        let (voters, eligible, agreeing, agreeing_providers) = (7, 4, 3, 2);
-        let (subject, health, since) = (Subject::Region(region.into()), Health::Down, Mono(0));
-        let verdict =
-            Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes: Vec::new() };
+        let verdict = verdict(Subject::Region(region), Health::Down);
         world.monitor.verdict(&fleet, 0, &verdict, (Mono(ms * MILLI), ms * MILLI));
         world.monitor.violations
     };
@@ -210,72 +168,67 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
 
 #[test]
 fn invalid_file_names_location_and_fix() {
-    let refused = |changes: &[(&str, &str)]| match short(changes) {
-        Err(error) => format!("{error:#}"),
-        Ok(scenario) => match run::fleet(&scenario).and_then(|f| run::run(&scenario, &f, 0, false)) {
-            Err(error) => format!("{error:#}"),
-            Ok(_) => String::new(),
-        },
+    let refused = |change: (&str, &str)| {
+        let ran = short(&[change]).and_then(|scenario| run::run(&scenario, &run::fleet(&scenario)?, 0, false));
+        ran.map_or_else(|error| format!("{error:#}"), |_| String::new())
     };
-    for (changes, fragment) in [
-        ([("lasts: 90s", "lasts: 90")], "is not a duration: write"),
-        ([("loss: 1 %", "loss: 1")], "is not a share: write"),
-        ([("delay: 1ms..2ms", "delay: 2ms..1ms")], "the shorter first"),
-        ([("about:", "abuot:")], "abuot"),
-        ([("kind: Scenario", "kind: Service")], "kind: write `Scenario`"),
-        ([("what: down, of: aws", "what: api, of: aws/us-east-1")], "it applies to a provider"),
-        ([("what: down, of: aws", "what: api, of: aws")], "give the Provider an `apiStatus`"),
+    for (from, to, fragment) in [
+        ("lasts: 90s", "lasts: 90", "is not a duration: write"),
+        ("loss: 1 %", "loss: 1", "is not a share: write"),
+        ("delay: 1ms..2ms", "delay: 2ms..1ms", "the shorter first"),
+        ("about:", "abuot:", "abuot"),
+        ("kind: Scenario", "kind: Service", "kind: write `Scenario`"),
+        ("what: down, of: aws", "what: api, of: aws/us-east-1", "it applies to a provider"),
+        ("what: down, of: aws", "what: api, of: aws", "give the Provider an `apiStatus`"),
+        (DOWN, "what: path, from: edge-fr, of: aws", "one of the client groups edge-de, edge-us"),
+        ("falseVerdicts: 0", "falseVerdicts: none", "`none` is not a whole number: write one without a unit"),
+        ("what: down,", "what: slow, times: 2x,", "`2x` is not a whole number: write one without a unit"),
+        ("falseVerdicts: 0", "falseVerdicts: -1", "`-1` is not a whole number"),
+        ("what: down,", "what: clock, drift: 50,", "`50` is not a clock drift: write `50 ppm`, from 1 to 100000"),
+        ("what: down,", "what: clock, drift: 200000 ppm,", "`200000 ppm` is not a clock drift"),
         (
-            [("what: down, of: aws, how: refuse", "what: path, from: edge-fr, of: aws")],
-            "no client group: edge-de, edge-us",
-        ),
-        ([("falseVerdicts: 0", "falseVerdicts: none")], "`none` is not a whole number: write one without a unit"),
-        ([("what: down,", "what: slow, times: 2x,")], "`2x` is not a whole number: write one without a unit"),
-        ([("falseVerdicts: 0", "falseVerdicts: -1")], "`-1` is not a whole number"),
-        ([("what: down,", "what: clock, drift: 50,")], "`50` is not a clock drift: write `50 ppm`, from 1 to 100000"),
-        ([("what: down,", "what: clock, drift: 200000 ppm,")], "`200000 ppm` is not a clock drift"),
-        (
-            [("what: down, of: aws, how: refuse", "what: slow, times: 9, drift: 50 ppm, of: aws")],
+            DOWN,
+            "what: slow, times: 9, drift: 50 ppm, of: aws",
             "short.yaml:9: spec.faults, number 1 (`what: slow`): drift: only applies to `clock`; remove it",
         ),
         (
-            [("what: down,", "what: cut,")],
+            "what: down,",
+            "what: cut,",
             "short.yaml:9: spec.faults, number 1 (`what: cut`): how: only applies to `down`, `api`",
         ),
-        ([("what: down,", "what: down, share: 5 %,")], "share: only applies to `errs`, `lies`, `follows` and `lossy`"),
-        ([("what: down,", "what: down, times: 3,")], "times: only applies to `slow` and `lies`; remove it"),
-        ([("what: down,", "what: down, regions: 3,")], "regions: only applies to `split`; remove it"),
-        ([("what: down,", "what: down, back: true,")], "back: only applies to `clock`; remove it"),
-        ([("what: down,", "what: down, from: gcp,")], "from: only applies to `path`"),
-        ([("what: down, of: aws", "what: clock, of: aws-1")], "step: a `clock` fault needs `step` or `drift`"),
-        ([("what: down,", "what: down, oneWay: true,")], "oneWay: only applies to `path` and `cut`"),
-        ([("falseVerdicts: 0", "grayDowns: 1")], "spec.expect.grayDowns: only applies together with `falseVerdicts`"),
-        ([("of: aws,", "of: awz,")], "`of: awz` is no provider, region, vantage or endpoint"),
-        ([("what: down, of: aws, how: refuse", "what: mute, of: aws")], "does not fit `of: aws`"),
-        ([("lasts: 40s,", "")], "a duration is required"),
-        ([("what: down,", "what: errs,")], "share: write more than"),
-        ([("{ falseVerdicts: 0, verdictWithin: 4s, movedWithin: 4s }", "{}")], "at least one expectation"),
-        ([("delay: 1ms..2ms", "latency: { matrix: nowhere.csv }, delay: 1ms")], "nowhere.csv"),
+        ("what: down,", "what: down, share: 5 %,", "share: only applies to `errs`, `lies`, `follows` and `lossy`"),
+        ("what: down,", "what: down, times: 3,", "times: only applies to `slow` and `lies`; remove it"),
+        ("what: down,", "what: down, regions: 3,", "regions: only applies to `split`; remove it"),
+        ("what: down,", "what: down, back: true,", "back: only applies to `clock`; remove it"),
+        ("what: down,", "what: down, from: gcp,", "from: only applies to `path`"),
+        ("what: down, of: aws", "what: clock, of: aws-1", "step: a `clock` fault needs `step` or `drift`"),
+        ("what: down,", "what: down, oneWay: true,", "oneWay: only applies to `path` and `cut`"),
+        ("falseVerdicts: 0", "grayDowns: 1", "spec.expect.grayDowns: only applies together with `falseVerdicts`"),
+        ("of: aws,", "of: awz,", "`of: awz` is not in the fleet: name a provider"),
+        (DOWN, "what: mute, of: aws", "does not fit `of: aws`"),
+        ("lasts: 40s,", "", "a duration is required"),
+        ("what: down,", "what: errs,", "share: write more than"),
+        ("{ falseVerdicts: 0, verdictWithin: 4s, movedWithin: 4s }", "{}", "at least one expectation"),
+        ("delay: 1ms..2ms", "latency: { matrix: nowhere.csv }, delay: 1ms", "nowhere.csv"),
         (
-            [("what: down, of: aws, how: refuse", "what: split, regions: 2, of: aws")],
+            DOWN,
+            "what: split, regions: 2, of: aws",
             "spec.faults, number 1 (`what: split`): does not fit `of: aws`: it applies to a region",
         ),
-        ([("at: 35s", "at: 35s..2min")], "the fault would begin after the run ends at 90"),
-        ([("what: down, of: aws", "what: split, of: server")], "regions: say how many"),
+        ("at: 35s", "at: 35s..2min", "the fault would begin after the run ends at 90"),
+        ("what: down, of: aws", "what: split, of: server", "regions: say how many"),
+        (DOWN, "what: split, regions: 9, of: server", "the other side would have no vantage"),
+        ("  lasts: 90s", "  gossipOnly: true\n  lasts: 90s", "no server means no verdicts"),
+        ("  lasts: 90s", "  fleet: 7\n  lasts: 90s", "a configuration directory, or `{ providers"),
+        ("  lasts: 90s", "  fleet: { providers: 2 }\n  lasts: 90s", "regionsEach"),
         (
-            [("what: down, of: aws, how: refuse", "what: split, regions: 9, of: server")],
-            "the other side would be empty",
-        ),
-        ([("  lasts: 90s", "  gossipOnly: true\n  lasts: 90s")], "no server means no verdicts"),
-        ([("  lasts: 90s", "  fleet: 7\n  lasts: 90s")], "a configuration directory, or `{ providers"),
-        ([("  lasts: 90s", "  fleet: { providers: 2 }\n  lasts: 90s")], "regionsEach"),
-        (
-            [("  lasts: 90s", "  fleet: { providers: 2, regionsEach: 1, vantages: 2, endpoints: 1 }\n  lasts: 90s")],
+            "  lasts: 90s",
+            "  fleet: { providers: 2, regionsEach: 1, vantages: 2, endpoints: 1 }\n  lasts: 90s",
             "2 at least",
         ),
     ] {
-        let output = refused(&changes);
-        assert!(output.contains(fragment) && output.contains("short"), "{changes:?}: {output}");
+        let output = refused((from, to));
+        assert!(output.contains(fragment) && output.contains("short"), "{to}: {output}");
     }
 }
 
@@ -300,13 +253,12 @@ fn provider_keeps_its_traffic_while_its_api_is_impaired() {
     assert!(outcome.apis.len() == 1 && reported > 10 * SECOND && verdicts > 0, "three failures in a row: {outcome:?}");
     // The API outage is what holds the traffic: with another provider's outage, or none, traffic leaves the gray
     // region.
-    for other in [("what: api, of: p1", "what: api, of: p2"), ("what: api, of: p1, how: refuse", "what: mute, of: v1")]
-    {
+    for other in [("api, of: p1", "api, of: p2"), ("api, of: p1, how: refuse", "mute, of: v1")] {
         let broken = play(&apis(&[other]).unwrap(), 5).broken;
         assert!(broken.iter().any(|b| b.contains("moves, expected at most 0")), "{other:?}: {broken:?}");
     }
     let late = play(&apis(&[("apiToldWithin: 20s", "apiToldWithin: 1s")]).unwrap(), 5).broken;
-    assert!(late.iter().any(|b| b.contains("the API outage of p1 at 35 s was detected after")), "{late:?}");
+    assert_mentions(&late, "the API outage of p1 at 35 s was detected after");
 }
 
 /// A scenario without load reports, in which a region passes health checks but fails all real requests.
@@ -314,7 +266,7 @@ fn silent(changes: &[(&str, &str)]) -> Scenario {
     let fleet = "fleet: { providers: 3, regionsEach: 2, vantages: 8, outside: 2, endpoints: 12, userPath: true }";
     let changed = [
         ("  lasts: 90s", &*format!("  {fleet}\n  loadReports: false\n  lasts: 90s")),
-        ("what: down, of: aws, how: refuse", "what: lies, of: p1/r1, share: 100 %"),
+        (DOWN, "what: lies, of: p1/r1, share: 100 %"),
         ("falseVerdicts: 0, verdictWithin: 4s, movedWithin: 4s", "falseVerdicts: 0, downs: 0, lighterWithin: 10s"),
     ];
     short(&changed.into_iter().chain(changes.iter().copied()).collect::<Vec<_>>()).unwrap()
@@ -326,23 +278,23 @@ fn user_path_detects_failure_without_health_checks_or_load_reports() {
     assert_eq!((outcome.broken, outcome.reductions.len()), (vec![], 1));
     // Only the user path detects it.
     let blind = play(&silent(&[("userPath: true", "userPath: false")]), 3).broken;
-    assert!(blind.iter().any(|b| b.contains("carried less never")), "{blind:?}");
+    assert_mentions(&blind, "carried less never");
     // `downs` counts correct verdicts too.
     let dead =
         play(&silent(&[("what: lies, of: p1/r1, share: 100 %", "what: down, of: p1/r1, how: refuse")]), 3).broken;
-    assert!(dead.iter().any(|b| b.contains("Down verdicts, expected at most 0")), "{dead:?}");
+    assert_mentions(&dead, "Down verdicts, expected at most 0");
 }
 
 #[test]
 fn healthy_api_reported_impaired_counts_as_false() {
     let scenario = apis(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
-    let provider = |name: &str| candidate.fleet.provider(&Name::new(name).unwrap()).unwrap();
+    let provider = |name: &str| provider(&candidate.fleet, name);
     let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
     for (name, at, fragment) in [("p1", 100, ""), ("p2", 100, "1 healthy APIs"), ("p1", 240, "2 healthy APIs")] {
         world.monitor.apis.observe([provider(name)].into(), at * SECOND);
         world.monitor.apis.observe([].into(), at * SECOND + 1);
-        let unmet = world.monitor.unmet(&candidate.fleet, 0).join("; ");
+        let unmet = unmet(&world);
         assert_eq!(unmet.contains("healthy APIs were reported impaired"), !fragment.is_empty(), "{name}: {unmet}");
         assert!(unmet.contains(fragment), "{name}: {unmet}");
     }
@@ -396,7 +348,7 @@ fn documented_scenarios_parse_and_the_first_passes() {
     let text = std::fs::read_to_string(page).unwrap();
     let blocks: Vec<&str> = text.split("```yaml\n").skip(1).filter_map(|b| b.split("```").next()).collect();
     let scenarios: Vec<Scenario> = blocks.iter().map(|b| Scenario::parse(b, Path::new(page)).unwrap()).collect();
-    assert_eq!(scenarios.len(), 2, "a first file, and everything");
+    assert_eq!(scenarios.len(), 2, "the introductory scenario and the one with every key");
     for seed in 0..2 {
         let outcome = play(&scenarios[0], seed);
         assert_eq!((outcome.broken, outcome.faults), (Vec::<String>::new(), 5), "seed {seed}");
@@ -410,21 +362,17 @@ fn built_in_scenario_names_match_their_files() {
     assert!(files.len() >= 10, "{files:?}");
     for file in files {
         let scenario = Scenario::read(&file).unwrap();
-        assert_eq!(
-            Some(scenario.name.as_str()),
-            file.file_stem().and_then(|s| s.to_str()),
-            "the name must match the file name"
-        );
+        assert_eq!(file.file_stem().unwrap(), scenario.name.as_str(), "the name must match the file name");
     }
 }
 
 #[test]
-fn a_dense_trace_names_faults_and_verdicts() {
+fn trace_lines_name_faults_and_verdicts() {
     let scenario = shipped("provider-down");
     let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1, true).unwrap();
     let text = outcome.lines.join("\n");
     assert!(text.contains("FAULT Down") && text.contains("REPAIRED Down") && text.contains("verdict"), "{text}");
-    assert!(outcome.lines.len() > 600, "a line a second");
+    assert!(outcome.lines.len() > 600, "one line per second");
 }
 
 #[test]

@@ -14,16 +14,16 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    pub(crate) fn new(dense: bool) -> Self {
-        Self { hash: Context::new(&SHA256), lines: dense.then(Vec::new), events: 0 }
+    pub(crate) fn new(record_lines: bool) -> Self {
+        Self { hash: Context::new(&SHA256), lines: record_lines.then(Vec::new), events: 0 }
     }
 
     /// Adds an event to the hash.
-    pub(crate) fn event(&mut self, at: Nanos, kind: &str, who: usize, bytes: &[u8]) {
+    pub(crate) fn event(&mut self, at: Nanos, kind: &str, process: usize, bytes: &[u8]) {
         self.events += 1;
         self.hash.update(&at.to_be_bytes());
         self.hash.update(kind.as_bytes());
-        self.hash.update(&(who as u64).to_be_bytes());
+        self.hash.update(&(process as u64).to_be_bytes());
         self.hash.update(&(bytes.len() as u64).to_be_bytes());
         self.hash.update(bytes);
     }

@@ -2,170 +2,138 @@
 //! reach, compared with the weights when the fault began.
 
 use crate::faults::{FaultTarget, PathSource, PlannedFault};
-use crate::monitor::Detection;
-use crate::scenario::{Expect, FaultKind};
+use crate::monitor::{Detection, after_or_never};
+use crate::scenario::Expect;
 use crate::units::{MILLI, Nanos, SECOND};
-use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Plan};
+use tidegate_domain::{ClassSplit, Fleet, GroupIx, Plan};
 
-/// A degraded location.
+/// A fault that traffic must move away from.
 #[derive(Debug)]
-struct DegradedLocation {
+struct Watched {
     target: FaultTarget,
     from: Nanos,
     to: Nanos,
-    /// The sum of its shares when the fault began.
-    carried: Option<u64>,
     reduced_at: Option<Nanos>,
+}
+
+impl Watched {
+    fn is_active(&self, now: Nanos) -> bool {
+        (self.from..=self.to).contains(&now)
+    }
+
+    fn detection(&self) -> Detection {
+        Detection::between(self.from, self.to, self.reduced_at)
+    }
 }
 
 /// A broken path from a client group.
 #[derive(Debug)]
 struct BrokenPath {
-    target: FaultTarget,
+    fault: Watched,
     group: GroupIx,
-    from: Nanos,
-    to: Nanos,
-    then: Option<Plan>,
-    left: Option<Nanos>,
-    /// Whether other groups' weights changed meanwhile.
-    others: bool,
+    /// The plan when the fault began.
+    baseline: Option<Plan>,
+    other_groups_moved: bool,
 }
 
-/// A degraded endpoint.
-#[derive(Debug)]
-struct DegradedEndpoint {
-    endpoint: EndpointIx,
-    from: Nanos,
-    to: Nanos,
-    left: Option<Nanos>,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ReductionChecker {
-    endpoints: Vec<DegradedEndpoint>,
-    locations: Vec<DegradedLocation>,
+    endpoints: Vec<Watched>,
+    /// Each degraded location, and the sum of its shares when the fault began.
+    locations: Vec<(Watched, Option<u64>)>,
     paths: Vec<BrokenPath>,
 }
 
 /// The sum of a location's shares, for one group or all.
 pub(crate) fn carried(fleet: &Fleet, plan: &Plan, target: FaultTarget, group: Option<GroupIx>) -> u64 {
     let splits = plan.splits.iter().filter(|s| group.is_none_or(|g| g == s.group));
-    let of = |s: &ClassSplit| {
+    let share = |s: &ClassSplit| {
         let service = fleet.classes[s.class.at()].service;
         let here = s.weights.iter().filter(|w| target.has_service(fleet, service, w.region));
         here.map(|w| u64::from(w.share.get())).sum::<u64>()
     };
-    splits.map(of).sum()
+    splits.map(share).sum()
 }
 
 impl ReductionChecker {
-    pub(crate) fn new(all: &[PlannedFault], end: Nanos) -> Self {
-        let is_degraded =
-            |f: &PlannedFault| matches!(f.fault.what, FaultKind::Slow | FaultKind::Errors | FaultKind::Lies);
-        let alone = |f: &PlannedFault| match f.target {
-            FaultTarget::Endpoint(endpoint) if is_degraded(f) => {
-                Some(DegradedEndpoint { endpoint, from: f.begins, to: f.ends.min(end), left: None })
+    pub(crate) fn new(faults: &[PlannedFault], end: Nanos) -> Self {
+        let mut checker = Self::default();
+        for f in faults {
+            let fault = Watched { target: f.target, from: f.begins, to: f.ends.min(end), reduced_at: None };
+            if let Some(PathSource::Group(group)) = f.side {
+                checker.paths.push(BrokenPath { fault, group, baseline: None, other_groups_moved: false });
+            } else if f.fault.what.is_degradation() && f.target.is_location() {
+                checker.locations.push((fault, None));
+            } else if f.fault.what.is_degradation() && matches!(f.target, FaultTarget::Endpoint(_)) {
+                checker.endpoints.push(fault);
             }
-            _ => None,
-        };
-        let bad = |f: &PlannedFault| {
-            (f.target.is_location() && is_degraded(f)).then(|| DegradedLocation {
-                target: f.target,
-                from: f.begins,
-                to: f.ends.min(end),
-                carried: None,
-                reduced_at: None,
-            })
-        };
-        let lost = |f: &PlannedFault| {
-            let Some(PathSource::Group(group)) = f.side else { return None };
-            let (from, to) = (f.begins, f.ends.min(end));
-            Some(BrokenPath { target: f.target, group, from, to, then: None, left: None, others: false })
-        };
-        Self {
-            endpoints: all.iter().filter_map(alone).collect(),
-            locations: all.iter().filter_map(bad).collect(),
-            paths: all.iter().filter_map(lost).collect(),
         }
+        checker
     }
 
     /// Called when a fault begins or a plan is published.
     pub(crate) fn observe(&mut self, fleet: &Fleet, plan: &Plan, now: Nanos) {
-        for bad in self.locations.iter_mut().filter(|b| b.reduced_at.is_none() && (b.from..=b.to).contains(&now)) {
-            let carries = carried(fleet, plan, bad.target, None);
-            let then = *bad.carried.get_or_insert(carries);
-            bad.reduced_at = (carries < then).then_some(now);
+        let is_pending = |fault: &Watched| fault.reduced_at.is_none() && fault.is_active(now);
+        for (fault, baseline) in self.locations.iter_mut().filter(|(fault, _)| is_pending(fault)) {
+            let carries = carried(fleet, plan, fault.target, None);
+            fault.reduced_at = (carries < *baseline.get_or_insert(carries)).then_some(now);
         }
-        for one in self.endpoints.iter_mut().filter(|a| a.left.is_none() && (a.from..=a.to).contains(&now)) {
-            one.left = plan.excluded_endpoints.contains(&one.endpoint).then_some(now);
+        for fault in self.endpoints.iter_mut().filter(|fault| is_pending(fault)) {
+            let is_ejected = plan.excluded_endpoints.iter().any(|e| FaultTarget::Endpoint(*e) == fault.target);
+            fault.reduced_at = is_ejected.then_some(now);
         }
-        for lost in self.paths.iter_mut().filter(|l| (l.from..=l.to).contains(&now)) {
-            let then = lost.then.get_or_insert_with(|| plan.clone());
-            if lost.left.is_none() && carried(fleet, plan, lost.target, Some(lost.group)) == 0 {
-                lost.left = Some(now);
+        for path in self.paths.iter_mut().filter(|path| path.fault.is_active(now)) {
+            let baseline = path.baseline.get_or_insert_with(|| plan.clone());
+            if carried(fleet, plan, path.fault.target, Some(path.group)) == 0 {
+                path.fault.reduced_at.get_or_insert(now);
             }
-            let others = plan.splits.iter().filter(|s| s.group != lost.group);
-            lost.others |=
-                others.into_iter().any(|s| then.split(s.class, s.group).is_none_or(|o| o.weights != s.weights));
+            let moved = |s: &ClassSplit| baseline.split(s.class, s.group).is_none_or(|old| old.weights != s.weights);
+            path.other_groups_moved |= plan.splits.iter().filter(|s| s.group != path.group).any(moved);
         }
     }
 
     /// Time from the start of each fault until the location carried less or the endpoint was ejected.
     pub(crate) fn times(&self) -> Vec<Nanos> {
-        let alone = self.endpoints.iter().filter_map(|a| Some(a.left? - a.from));
-        let bad = self.locations.iter().filter_map(|b| Some(b.reduced_at? - b.from)).chain(alone);
-        bad.chain(self.paths.iter().filter_map(|l| Some(l.left? - l.from).filter(|t| *t > 0))).collect()
+        let degraded = self.locations.iter().map(|(fault, _)| fault).chain(&self.endpoints);
+        let paths = self.paths.iter().filter_map(|path| path.fault.detection().found).filter(|took| *took > 0);
+        degraded.filter_map(|fault| fault.detection().found).chain(paths).collect()
+    }
+
+    /// The faults that the expectation with this key covers.
+    fn covered_by(&self, key: &str) -> Vec<&Watched> {
+        match key {
+            // A location without traffic cannot carry less.
+            "lighterWithin" => self.locations.iter().filter(|(_, before)| *before > Some(0)).map(|(f, _)| f).collect(),
+            "leftWithin" => self.endpoints.iter().collect(),
+            "pathMovedWithin" => self.paths.iter().map(|path| &path.fault).collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// For each fault that an expectation covers, its duration and the time until traffic was reduced.
-    pub(crate) fn lasted(&self, expectation: &str) -> Vec<Detection> {
-        let of = |(from, to, at): (Nanos, Nanos, Option<Nanos>)| Detection {
-            lasted: to.saturating_sub(from),
-            found: at.map(|at| at - from),
-        };
-        match expectation {
-            // A location without traffic cannot carry less.
-            "lighterWithin" => {
-                let bad = self.locations.iter().filter(|b| b.carried.is_some_and(|c| c > 0));
-                bad.map(|b| of((b.from, b.to, b.reduced_at))).collect()
-            }
-            "leftWithin" => self.endpoints.iter().map(|a| of((a.from, a.to, a.left))).collect(),
-            "pathMovedWithin" => self.paths.iter().map(|l| of((l.from, l.to, l.left))).collect(),
-            _ => Vec::new(),
-        }
+    pub(crate) fn detections(&self, key: &str) -> Vec<Detection> {
+        self.covered_by(key).into_iter().map(Watched::detection).collect()
     }
 
     /// Messages for the expectations that were not met.
     pub(crate) fn unmet(&self, fleet: &Fleet, expect: &Expect) -> Vec<String> {
         let mut out = Vec::new();
-        let mut check =
-            |target: FaultTarget, (from, to): (Nanos, Nanos), at: Option<Nanos>, limit: Nanos, what: &str| {
-                if to.saturating_sub(from) >= limit && at.is_none_or(|at| at - from > limit) {
-                    let after = at.map_or("never".to_owned(), |at| format!("after {} ms", (at - from) / MILLI));
-                    let (name, at, ms) = (target.name(fleet), from / SECOND, limit / MILLI);
-                    out.push(format!("{name}, {what} at {at} s, carried less {after}, expected within {ms} ms"));
-                }
-            };
-        if let Some(limit) = expect.reduced_within {
-            // A location without traffic cannot carry less.
-            for bad in self.locations.iter().filter(|b| b.carried.is_some_and(|c| c > 0)) {
-                check(bad.target, (bad.from, bad.to), bad.reduced_at, limit.0, "bad");
+        for (key, limit, what) in [
+            ("lighterWithin", expect.reduced_within, "degraded"),
+            ("leftWithin", expect.ejected_within, "degraded"),
+            ("pathMovedWithin", expect.path_moved_within, "unreachable for one group"),
+        ] {
+            let Some(limit) = limit else { continue };
+            for fault in self.covered_by(key).into_iter().filter(|fault| fault.detection().is_late(limit.0)) {
+                let (name, at, ms) = (fault.target.name(fleet), fault.from / SECOND, limit.0 / MILLI);
+                let after = after_or_never(fault.detection().found);
+                out.push(format!("{name}, {what} at {at} s, carried less {after}, expected within {ms} ms"));
             }
         }
-        if let Some(limit) = expect.ejected_within {
-            for one in &self.endpoints {
-                check(FaultTarget::Endpoint(one.endpoint), (one.from, one.to), one.left, limit.0, "bad");
-            }
-        }
-        if let Some(limit) = expect.path_moved_within {
-            for lost in &self.paths {
-                check(lost.target, (lost.from, lost.to), lost.left, limit.0, "lost to one group");
-            }
-            for lost in self.paths.iter().filter(|l| l.others) {
-                let (name, at) = (lost.target.name(fleet), lost.from / SECOND);
-                let group = &fleet.groups[lost.group.at()].name;
-                out.push(format!("{name}, lost to {group} at {at} s: the weights of other groups changed too"));
-            }
+        for path in self.paths.iter().filter(|path| path.other_groups_moved && expect.path_moved_within.is_some()) {
+            let (name, at) = (path.fault.target.name(fleet), path.fault.from / SECOND);
+            let group = &fleet.groups[path.group.at()].name;
+            out.push(format!("{name}, unreachable for {group} at {at} s: the weights of other groups changed too"));
         }
         out
     }

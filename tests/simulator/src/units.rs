@@ -1,14 +1,12 @@
 //! Parsing and formatting of durations, ranges and shares in scenario files. Units are required.
 
-use serde::Deserialize;
 use serde::de::Error;
+use serde::{Deserialize, Deserializer};
 use std::fmt;
 
 /// Nanoseconds of virtual time.
 pub type Nanos = u64;
-/// One second.
 pub const SECOND: Nanos = 1_000_000_000;
-/// One millisecond.
 pub const MILLI: Nanos = 1_000_000;
 
 /// A duration: `500us`, `200ms`, `3s`, `10min`, `2h`.
@@ -30,20 +28,23 @@ impl fmt::Display for Length {
     }
 }
 impl<'de> Deserialize<'de> for Length {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        Self::read(&text)
-            .ok_or_else(|| D::Error::custom(format!("`{text}` is not a duration: write 500us, 200ms, 3s, 10min or 2h")))
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        parse_with(from, Self::read, "a duration: write 500us, 200ms, 3s, 10min or 2h")
     }
 }
 
 /// A duration, or a range to draw one from: `3s`, `50ms..500ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Span {
-    /// The shortest.
     pub from: Nanos,
-    /// The longest.
     pub to: Nanos,
+}
+impl Span {
+    fn read(text: &str) -> Option<Self> {
+        let (from, to) = text.split_once("..").unwrap_or((text, text));
+        let (from, to) = (Length::read(from)?.0, Length::read(to)?.0);
+        (from <= to).then_some(Self { from, to })
+    }
 }
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,16 +55,8 @@ impl fmt::Display for Span {
     }
 }
 impl<'de> Deserialize<'de> for Span {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        let bad = || {
-            D::Error::custom(format!(
-                "`{text}` is not a duration or range: write `3s`, or `50ms..500ms`, the shorter first"
-            ))
-        };
-        let (from, to) = text.split_once("..").unwrap_or((&text, &text));
-        let (from, to) = (Length::read(from).ok_or_else(bad)?.0, Length::read(to).ok_or_else(bad)?.0);
-        if from <= to { Ok(Self { from, to }) } else { Err(bad()) }
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        parse_with(from, Self::read, "a duration or range: write `3s`, or `50ms..500ms`, the shorter first")
     }
 }
 
@@ -92,13 +85,8 @@ impl fmt::Display for Share {
     }
 }
 impl<'de> Deserialize<'de> for Share {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        Self::read(&text).ok_or_else(|| {
-            D::Error::custom(format!(
-                "`{text}` is not a share: write `5 %` or `0.5 %`, from 0 to 100 with four decimals at most"
-            ))
-        })
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        parse_with(from, Self::read, "a share: write `5 %` or `0.5 %`, from 0 to 100 with four decimals at most")
     }
 }
 
@@ -116,26 +104,29 @@ impl Drift {
     }
 }
 impl<'de> Deserialize<'de> for Drift {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        Self::read(&text).ok_or_else(|| {
-            let most = Self::MAX;
-            D::Error::custom(format!(
-                "`{text}` is not a clock drift: write `50 ppm`, from 1 to {most}; `back: true` makes the clock slow"
-            ))
-        })
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let hint = format!("write `50 ppm`, from 1 to {}; `back: true` makes the clock slow", Self::MAX);
+        parse_with(from, Self::read, &format!("a clock drift: {hint}"))
     }
 }
 
-/// Deserialises a whole number.
-pub(crate) fn whole<'de, D: serde::Deserializer<'de>, T: std::str::FromStr>(from: D) -> Result<T, D::Error> {
+/// Deserialises a string with `read`. `expected` completes the error message "`text` is not …".
+fn parse_with<'de, D: Deserializer<'de>, T>(
+    from: D,
+    read: fn(&str) -> Option<T>,
+    expected: &str,
+) -> Result<T, D::Error> {
     let text = String::deserialize(from)?;
-    let no_number = || D::Error::custom(format!("`{text}` is not a whole number: write one without a unit, such as 3"));
-    text.trim().parse().map_err(|_| no_number())
+    read(&text).ok_or_else(|| D::Error::custom(format!("`{text}` is not {expected}")))
+}
+
+/// Deserialises a whole number.
+pub(crate) fn whole<'de, D: Deserializer<'de>, T: std::str::FromStr>(from: D) -> Result<T, D::Error> {
+    parse_with(from, |text| text.trim().parse().ok(), "a whole number: write one without a unit, such as 3")
 }
 
 /// Deserialises an optional whole number.
-pub(crate) fn some_whole<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+pub(crate) fn some_whole<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     whole(from).map(Some)
 }
 

@@ -1,4 +1,4 @@
-//! A cell in virtual time: probers, servers, edges, backends and one event queue.
+//! A fleet in virtual time: probers, servers, edges, backends and one event queue.
 //!
 //! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
 //! from the seed.
@@ -22,28 +22,28 @@ use crate::units::{MILLI, Nanos, SECOND};
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, Now};
 use tidegate_detector::gossip::{
-    CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, Role, next_start,
+    CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, ReceivedReport, Role, next_start,
 };
 use tidegate_detector::probe::{Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, Prober};
-use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, VantageIx, Wall};
+use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, Vantage, VantageIx, Wall};
 
-/// 2023-11-14; every run begins then.
+/// The wall clock at which every run begins (2023-11-14), in Unix milliseconds.
 const START_MS: i64 = 1_700_000_000_000;
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 /// Datagrams that a paused process's socket can hold.
 const SOCKET_MAX: usize = 400;
-const WRITE: Nanos = 8 * MILLI;
+/// Latency of a write to a single server's disk.
+const WRITE_LATENCY: Nanos = 8 * MILLI;
 /// Interval of the membership convergence and leadership checks.
 const CHECK_INTERVAL: Nanos = 50 * MILLI;
 /// Time from a publication to the last edge's acknowledgement.
-const ACK: Nanos = 40 * MILLI;
+const ACK_LATENCY: Nanos = 40 * MILLI;
 
 /// An event for a process.
 #[derive(Debug)]
@@ -86,28 +86,6 @@ pub(crate) enum WorldEvent {
     CheckLeadership,
 }
 
-struct Entry {
-    at: Nanos,
-    order: u64,
-    due: WorldEvent,
-}
-impl PartialEq for Entry {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.order) == (other.at, other.order)
-    }
-}
-impl Eq for Entry {}
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Entry {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.order).cmp(&(other.at, other.order))
-    }
-}
-
 /// One process: a prober, or a server.
 pub(crate) struct Process {
     pub(crate) node: Option<Node>,
@@ -148,7 +126,8 @@ pub(crate) struct World {
     pub(crate) faults: Vec<PlannedFault>,
     pub(crate) trace: Trace,
     pub(crate) monitor: Monitor,
-    queue: BinaryHeap<Reverse<Entry>>,
+    /// Pending events by time, then by the order in which they were scheduled.
+    queue: BTreeMap<(Nanos, u64), WorldEvent>,
     order: u64,
     by_address: BTreeMap<SocketAddr, usize>,
     stalls: Option<Stalls>,
@@ -163,22 +142,17 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(scenario: &Scenario, candidate: Candidate, seed: u64, dense: bool) -> Result<Self> {
+    pub(crate) fn new(scenario: &Scenario, candidate: Candidate, seed: u64, trace_lines: bool) -> Result<Self> {
         let fleet = Arc::clone(&candidate.fleet);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut regions: Vec<RegionIx> = fleet.vantages.iter().map(|v| v.region).collect();
         let servers = server_regions(scenario, &fleet)?;
-        let whole = !scenario.spec.gossip_only;
-        regions.extend(servers.iter().filter(|_| whole));
-        let addresses: Result<Vec<SocketAddr>> = fleet
-            .vantages
-            .iter()
-            .map(|v| v.gossip.parse().with_context(|| format!("vantage `{}`: gossip", v.name)))
-            .collect();
-        let mut addresses = addresses?;
-        let local_health =
-            (1..).zip(&servers).filter(|_| whole).map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402)));
-        addresses.extend(local_health);
+        let has_servers = !scenario.spec.gossip_only;
+        regions.extend(servers.iter().filter(|_| has_servers));
+        let gossip_address = |v: &Vantage| v.gossip.parse().with_context(|| format!("vantage `{}`: gossip", v.name));
+        let mut addresses = fleet.vantages.iter().map(gossip_address).collect::<Result<Vec<SocketAddr>>>()?;
+        let server_numbers = (1..).zip(&servers).filter(|_| has_servers);
+        addresses.extend(server_numbers.map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402))));
         let network = Network::new(&scenario.spec.network, &fleet, regions, &scenario.folder, seed ^ 0x006e_6574)?;
         let faults = faults::plan(scenario, &fleet, &servers, &mut rng)?;
         let quorum = members(scenario, &fleet)?.map(|regions| Quorum::new(regions, &mut rng));
@@ -207,13 +181,13 @@ impl World {
             subscribers: subscribers::all(&fleet, several, &mut rng),
             quorum,
             network,
-            trace: Trace::new(dense),
-            queue: BinaryHeap::new(),
+            trace: Trace::new(trace_lines),
+            queue: BTreeMap::new(),
             order: 0,
             stalls: scenario.spec.stalls.clone(),
             stalled: 0,
             bytes: BandwidthMeter::new(addresses.len(), &faults),
-            edges: Edges::new(&fleet, whole && scenario.spec.load_reports),
+            edges: Edges::new(&fleet, has_servers && scenario.spec.load_reports),
             server_at: fleet.vantages.len(),
             faults,
             rng,
@@ -230,9 +204,8 @@ impl World {
             self.start(process)?;
             self.next_stall(process);
         }
-        for (i, (begins, ends)) in
-            self.faults.iter().map(|f| (f.begins, f.ends)).collect::<Vec<_>>().into_iter().enumerate()
-        {
+        for i in 0..self.faults.len() {
+            let PlannedFault { begins, ends, .. } = self.faults[i];
             self.push(begins, WorldEvent::Begin(i));
             if ends > begins {
                 self.push(ends, WorldEvent::End(i));
@@ -248,7 +221,7 @@ impl World {
 
     pub(crate) fn push(&mut self, at: Nanos, due: WorldEvent) {
         self.order += 1;
-        self.queue.push(Reverse(Entry { at: at.max(self.now), order: self.order, due }));
+        self.queue.insert((at.max(self.now), self.order), due);
     }
 
     pub(crate) fn send(&mut self, after: Nanos, process: usize, next: ProcessEvent) {
@@ -302,14 +275,14 @@ impl World {
             seed,
         };
         let fleet = Arc::clone(&self.fleet);
-        let (whole, several) = (self.processes.len() > self.server_at, self.is_clustered());
+        let (has_servers, several) = (self.processes.len() > self.server_at, self.is_clustered());
         if let Some(server) = server {
             self.monitor.server_started(server);
         }
-        let of = &mut self.processes[process];
-        of.node = Some(Node::new(config, now));
-        of.incarnation += 1;
-        of.wake_at = None;
+        let state = &mut self.processes[process];
+        state.node = Some(Node::new(config, now));
+        state.incarnation += 1;
+        state.wake_at = None;
         match server {
             Some(server) if several => self.start_clustered(server)?,
             Some(server) => {
@@ -317,7 +290,7 @@ impl World {
                 let loaded = self.store.load(&self.candidate)?;
                 self.feed(server, Input::Loaded(Box::new(loaded)))?;
             }
-            None if whole => of.prober = Some(prober::new_prober(&fleet, VantageIx::from(process), now)?),
+            None if has_servers => state.prober = Some(prober::new_prober(&fleet, VantageIx::from(process), now)?),
             None => {}
         }
         self.rewake(process);
@@ -325,10 +298,10 @@ impl World {
     }
 
     pub(crate) fn kill(&mut self, process: usize) {
-        let of = &mut self.processes[process];
-        (of.node, of.prober, of.wake_at) = (None, None, None);
-        of.incarnation += 1;
-        of.held.clear();
+        let state = &mut self.processes[process];
+        (state.node, state.prober, state.wake_at) = (None, None, None);
+        state.incarnation += 1;
+        state.held.clear();
         if let Some(server) = process.checked_sub(self.server_at) {
             self.servers[server].io.end();
         }
@@ -343,13 +316,10 @@ impl World {
 
     /// Processes events up to `end`.
     pub(crate) fn run_until(&mut self, end: Nanos) -> Result<()> {
-        while let Some(Reverse(Entry { at, .. })) = self.queue.peek() {
-            if *at > end {
-                break;
-            }
-            let Some(Reverse(entry)) = self.queue.pop() else { break };
-            self.now = self.now.max(entry.at);
-            self.dispatch(entry.due)?;
+        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) {
+            let ((at, _), due) = entry.remove_entry();
+            self.now = self.now.max(at);
+            self.dispatch(due)?;
         }
         self.now = end;
         Ok(())
@@ -358,22 +328,21 @@ impl World {
     fn dispatch(&mut self, due: WorldEvent) -> Result<()> {
         match due {
             WorldEvent::To { process, incarnation, next } => {
-                if self.processes[process].incarnation != incarnation || self.processes[process].node.is_none() {
+                let state = &mut self.processes[process];
+                if state.incarnation != incarnation || state.node.is_none() {
                     return Ok(());
                 }
-                if self.processes[process].paused > 0 {
-                    let of = &mut self.processes[process];
-                    // Internal events are never lost, but the socket buffer is bounded.
-                    let fits = !matches!(next, ProcessEvent::Datagram { .. }) || of.held.len() < SOCKET_MAX;
-                    if fits && !matches!(next, ProcessEvent::Wake) {
-                        of.held.push(next);
-                    }
-                    return Ok(());
+                if state.paused == 0 {
+                    return self.deliver(process, next);
                 }
-                self.deliver(process, next)
+                // Internal events are never lost, but the socket buffer is bounded.
+                let fits = !matches!(next, ProcessEvent::Datagram { .. }) || state.held.len() < SOCKET_MAX;
+                if fits && !matches!(next, ProcessEvent::Wake) {
+                    state.held.push(next);
+                }
             }
-            WorldEvent::Begin(i) => self.toggle_fault(i, true),
-            WorldEvent::End(i) => self.toggle_fault(i, false),
+            WorldEvent::Begin(i) => self.toggle_fault(i, true)?,
+            WorldEvent::End(i) => self.toggle_fault(i, false)?,
             WorldEvent::Stall(process) => {
                 self.next_stall(process);
                 let Some(span) = self.stalls.as_ref().map(|s| s.lasts) else { return Ok(()) };
@@ -381,9 +350,8 @@ impl World {
                 self.stalled += u64::from(self.processes[process].node.is_some());
                 self.processes[process].paused += 1;
                 self.push(self.now + lasts, WorldEvent::Resume(process));
-                Ok(())
             }
-            WorldEvent::Resume(process) => self.resume(process),
+            WorldEvent::Resume(process) => self.resume(process)?,
             WorldEvent::Second => {
                 self.push(self.now + SECOND, WorldEvent::Second);
                 self.bytes.end_second(self.now);
@@ -391,36 +359,26 @@ impl World {
                 self.feed_members()?;
                 (0..self.servers.len()).for_each(|server| self.findings(server));
                 self.second();
-                Ok(())
             }
-            WorldEvent::CheckConvergence => {
-                self.check_convergence();
-                Ok(())
-            }
-            WorldEvent::Store(request) => {
-                self.at_store(request);
-                Ok(())
-            }
-            WorldEvent::Edge(event) => {
-                self.handle_edge_event(event);
-                Ok(())
-            }
+            WorldEvent::CheckConvergence => self.check_convergence(),
+            WorldEvent::Store(request) => self.at_store(request),
+            WorldEvent::Edge(event) => self.handle_edge_event(event),
             WorldEvent::CheckLeadership => {
                 self.observe_leadership();
                 self.compare();
                 self.push(self.now + CHECK_INTERVAL, WorldEvent::CheckLeadership);
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// Checks whether membership has converged since the last partition healed.
     fn check_convergence(&mut self) {
-        let Some((_, met @ None)) = self.monitor.heals.last_mut() else { return };
+        let Some((_, converged @ None)) = self.monitor.heals.last_mut() else { return };
         let running: Vec<&Process> = self.processes.iter().filter(|p| p.node.is_some()).collect();
         let all = running.iter().filter_map(|p| p.node.as_ref()).all(|n| n.members().len() + 1 == running.len());
         if all {
-            *met = Some(self.now);
+            *converged = Some(self.now);
         } else {
             self.push(self.now + CHECK_INTERVAL, WorldEvent::CheckConvergence);
         }
@@ -428,17 +386,14 @@ impl World {
 
     /// Resumes a process: its timers fire first, then its queued events are delivered.
     pub(crate) fn resume(&mut self, process: usize) -> Result<()> {
-        let of = &mut self.processes[process];
-        of.paused = of.paused.saturating_sub(1);
-        if of.paused > 0 || of.node.is_none() {
+        let state = &mut self.processes[process];
+        state.paused = state.paused.saturating_sub(1);
+        if state.paused > 0 || state.node.is_none() {
             return Ok(());
         }
-        let held = std::mem::take(&mut of.held);
+        let held = std::mem::take(&mut state.held);
         self.deliver(process, ProcessEvent::Wake)?;
-        for next in held {
-            self.deliver(process, next)?;
-        }
-        Ok(())
+        held.into_iter().try_for_each(|next| self.deliver(process, next))
     }
 
     fn deliver(&mut self, process: usize, next: ProcessEvent) -> Result<()> {
@@ -460,12 +415,12 @@ impl World {
             ProcessEvent::Confirmed { number, reached } => {
                 self.gossip(process, Event::Confirmed { number, reached })?
             }
-            ProcessEvent::ProberEvent(seen) => {
-                if let ProberEvent::Probed { target, kind, ended, .. } = &*seen {
-                    let what = 2 * target + usize::from(*kind == ProbeKind::UserPath);
-                    self.trace.event(self.now, ended.as_str(), process, &what.to_be_bytes());
+            ProcessEvent::ProberEvent(event) => {
+                if let ProberEvent::Probed { target, kind, ended, .. } = &*event {
+                    let probe = 2 * target + usize::from(*kind == ProbeKind::UserPath);
+                    self.trace.event(self.now, ended.as_str(), process, &probe.to_be_bytes());
                 }
-                self.feed_prober(process, *seen)?;
+                self.feed_prober(process, *event)?;
                 // The prober only reports on a tick.
                 self.feed_prober(process, ProberEvent::Tick)?;
             }
@@ -478,16 +433,16 @@ impl World {
 
     /// Schedules a wakeup for the process's next deadline.
     fn rewake(&mut self, process: usize) {
-        let of = &self.processes[process];
-        let Some(node) = &of.node else { return };
-        let local_health = match (&of.prober, process.checked_sub(self.server_at)) {
+        let state = &self.processes[process];
+        let Some(node) = &state.node else { return };
+        let role_deadline = match (&state.prober, process.checked_sub(self.server_at)) {
             (Some(prober), _) => prober.next_deadline(),
             (None, Some(server)) => self.servers[server].controller.next_deadline(),
             (None, None) => None,
         };
-        let Some(next) = node.next_deadline().into_iter().chain(local_health).min() else { return };
-        let at = of.clock.when(next.0).max(self.now + 1);
-        if of.wake_at.is_none_or(|w| w > at || w <= self.now) {
+        let Some(next) = node.next_deadline().into_iter().chain(role_deadline).min() else { return };
+        let at = state.clock.when(next.0).max(self.now + 1);
+        if state.wake_at.is_none_or(|w| w > at || w <= self.now) {
             self.processes[process].wake_at = Some(at);
             self.send(at - self.now, process, ProcessEvent::Wake);
         }
@@ -550,19 +505,8 @@ impl World {
                     let limit = timeout.0 * MILLI;
                     let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), kind), limit);
                     let took = Duration::from_nanos(after);
-                    self.send(
-                        after,
-                        process,
-                        ProcessEvent::ProberEvent(Box::new(ProberEvent::Probed {
-                            list,
-                            target,
-                            kind,
-                            started,
-                            ended,
-                            took,
-                            opened,
-                        })),
-                    );
+                    let event = ProberEvent::Probed { list, target, kind, started, ended, took, opened };
+                    self.send(after, process, ProcessEvent::ProberEvent(Box::new(event)));
                 }
                 ProberEffect::Reference { list, index, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
@@ -572,11 +516,8 @@ impl World {
                 }
                 // Simulated fleets use addresses, so names never resolve.
                 ProberEffect::Resolve { host } => {
-                    self.send(
-                        MILLI,
-                        process,
-                        ProcessEvent::ProberEvent(Box::new(ProberEvent::Resolved { host, addresses: Vec::new() })),
-                    );
+                    let event = ProberEvent::Resolved { host, addresses: Vec::new() };
+                    self.send(MILLI, process, ProcessEvent::ProberEvent(Box::new(event)));
                 }
                 ProberEffect::Counted { .. } | ProberEffect::Skipped(..) | ProberEffect::Paused => {}
             }
@@ -659,7 +600,7 @@ impl World {
                 }
                 let acked = u32::try_from(fleet.groups.len()).unwrap_or(u32::MAX);
                 let progress = Input::Progress { generation, acked, outstanding: Vec::new() };
-                self.send(ACK, process, ProcessEvent::Fed(Box::new(progress)));
+                self.send(ACK_LATENCY, process, ProcessEvent::Fed(Box::new(progress)));
                 self.published(&plan, generation, decision);
             }
             Effect::Notify(notice) => {
@@ -689,13 +630,12 @@ impl World {
     /// Write latency of a single server's disk.
     fn write_latency(&self) -> Nanos {
         let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == FaultKind::StoreStall);
-        stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE
+        stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE_LATENCY
     }
 }
 
-fn region_named(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
-    let found = fleet.regions.iter().position(|r| r.name.to_string() == *name);
-    found.map(RegionIx::from).with_context(|| format!("spec.{of}: the fleet has no region `{name}`"))
+fn region_named(fleet: &Fleet, name: &str, key: &str) -> Result<RegionIx> {
+    faults::region_named(fleet, name).with_context(|| format!("spec.{key}: the fleet has no region `{name}`"))
 }
 
 /// The region of each server.
@@ -717,26 +657,8 @@ fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> 
     regions.map(|regions| Some(regions).filter(|p| !p.is_empty()))
 }
 
-fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
-    let tidegate_detector::gossip::ReceivedReport {
-        vantage,
-        incarnation,
-        sequence,
-        revision_short,
-        own: local_health,
-        states,
-        rtt,
-        causes,
-    } = report;
-    let vantage = vantage.to_string();
-    IncomingReport {
-        vantage,
-        incarnation,
-        sequence,
-        revision: revision_short,
-        local_health,
-        targets: states,
-        rtt,
-        causes,
-    }
+fn to_controller_report(report: ReceivedReport) -> IncomingReport {
+    let ReceivedReport { vantage, incarnation, sequence, revision_short, own, states, rtt, causes } = report;
+    let (vantage, revision) = (vantage.to_string(), revision_short);
+    IncomingReport { vantage, incarnation, sequence, revision, local_health: own, targets: states, rtt, causes }
 }

@@ -14,11 +14,11 @@ fn load(fleet: &Fleet, split: &ClassSplit, region: RegionIx) -> u64 {
 
 /// Load and limit per region, over all splits.
 fn loads(fleet: &Fleet, plan: &Plan) -> Vec<(u64, u64)> {
-    let one = |(r, region): (usize, &tidegate_domain::Region)| {
+    let load_and_limit = |(r, region): (usize, &tidegate_domain::Region)| {
         let carried = plan.splits.iter().map(|s| load(fleet, s, r.into())).sum();
         (carried, region.safe_utilisation.of(region.capacity.0))
     };
-    fleet.regions.iter().enumerate().map(one).collect()
+    fleet.regions.iter().enumerate().map(load_and_limit).collect()
 }
 
 /// I8: at declared demand our weights put no region above its safe utilisation, unless it carries a class that has lost
@@ -63,12 +63,12 @@ pub fn within_shares(
             let headroom = limit.saturating_sub(load).min(demand * max.saturating_sub(share(new, provider)) / 10_000);
             provider != over && headroom * 10_000 > demand * ROUNDING && open(new.class, new.group, *r)
         };
-        if let Some(beside) = regions().find(has_headroom) {
+        if let Some(spare) = regions().find(has_headroom) {
             let (class, group) = (fleet.class_name(new.class), &fleet.groups[new.group.at()].name);
-            let (name, beside) = (&fleet.providers[over.at()].name, &fleet.regions[beside.at()].name);
-            let (has, max) = (share(new, over), max);
+            let (name, spare) = (&fleet.providers[over.at()].name, &fleet.regions[spare.at()].name);
+            let gets = share(new, over);
             return Err(format!(
-                "I8: {class} at {group}: {name} gets {has} of 10,000, {max} are allowed, and {beside} has room left"
+                "I8: {class} at {group}: {name} gets {gets} of 10,000, the limit is {max}, and {spare} has headroom"
             ));
         }
     }

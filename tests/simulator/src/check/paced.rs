@@ -8,7 +8,7 @@ use tidegate_domain::{
     PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 
-/// Tolerance above the cap for rounding when part of the demand is shed.
+/// Rounding tolerance above the cap, in basis points, when part of the demand is shed.
 const ROUNDING: u64 = 40;
 /// Steps of one economic move follow each other within this many settle times.
 const ONE_RAMP: u64 = 6;
@@ -129,7 +129,7 @@ impl PacingChecker {
         let (fleet, class) = (&*input.fleet, change.new.class);
         let name = change.name(fleet);
         let mut report = |invariant: &str, what: &str| violations.push(format!("{invariant}: {name}: {what}"));
-        let Some(kind) = change.kind else { return report("I9", "moves, and no move of it is on record") };
+        let Some(kind) = change.kind else { return report("I9", "changes, but the decision records no move") };
         if kind == MoveKind::Safety {
             return;
         }
@@ -141,9 +141,9 @@ impl PacingChecker {
         if moved.is_some_and(|at| at + rules.settle > now) {
             report("I9", &format!("a {} step before the last move has settled", kind.as_str()));
         }
-        let on = change.new.weights.len();
-        if on < change.old.weights.len() && on < usize::from(rules.min_serving_regions) {
-            report("I9", &format!("{on} regions stay on, the rules keep {}", rules.min_serving_regions));
+        let serving = change.new.weights.len();
+        if serving < change.old.weights.len() && serving < usize::from(rules.min_serving_regions) {
+            report("I9", &format!("{serving} regions keep traffic, the minimum is {}", rules.min_serving_regions));
         }
         let frozen = rules.freeze.iter().any(|f| f.from <= wall && wall < f.until);
         if frozen {
@@ -178,8 +178,7 @@ impl PacingChecker {
         if !same_ramp && moved.is_some_and(|at| at + fleet.rules.min_dwell > now) {
             report("I10", "an economic move within the dwell time of the class's last move");
         }
-        let failing = BTreeSet::new();
-        let evidence = Evidence { reports: &input.view.reports, now, failing: &failing, cut_off: &[] };
+        let evidence = Evidence { reports: &input.view.reports, now, failing: &BTreeSet::new(), cut_off: &[] };
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
             let gains = load_share(change.new, region) > load_share(change.old, region);
             if gains && !evidence.seen_serving(fleet, region) {
@@ -221,17 +220,16 @@ impl Evidence<'_> {
     /// Whether half of the voters are eligible and two thirds of those see some endpoint of the region answer.
     fn seen_serving(&self, fleet: &Fleet, region: RegionIx) -> bool {
         let outside = |v: &Vantage| v.region != region;
-        let assigned = super::assigned(fleet, region);
         let (mut voters, mut eligible, mut answers) = (0, 0, 0);
-        for v in assigned.into_iter().filter(|v| outside(&fleet.vantages[*v])) {
+        for v in super::assigned(fleet, region).into_iter().filter(|v| outside(&fleet.vantages[*v])) {
             voters += 1;
             let Some(report) = self.voter(fleet, v) else { continue };
             eligible += 1;
-            let ends = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
+            let endpoints = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
             let seen = |e: usize| {
                 matches!(report.targets.get(e), Some(TargetState::Ok | TargetState::Slow | TargetState::UserPath))
             };
-            answers += usize::from(ends.into_iter().any(seen));
+            answers += usize::from(endpoints.into_iter().any(seen));
         }
         eligible * 2 >= voters && answers * 3 >= eligible * 2 && answers > 0
     }

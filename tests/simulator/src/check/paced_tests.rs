@@ -1,37 +1,27 @@
 //! Each of I9, I10, I13 and I16 trips on a mutation of a decision that passes.
 
 use super::*;
+use crate::fixtures::{example_fleet, path_failure, reports};
 use std::sync::Arc;
 use tidegate_domain::{
-    Automation, AutomationSwitch, EndpointHealth, FreezeWindow, Intents, Millis, Observations, PathFailure, Permitted,
-    PolicyMask, Principal, VantageHealth, VantageIx, VantageReport, Wall, Weight,
+    AutomationSwitch, EndpointHealth, FreezeWindow, Millis, Observations, Permitted, PolicyMask, Principal,
+    VantageReport, Wall, Weight,
 };
 
 const NOW: Mono = Mono(10_000_000_000_000);
+const NONE: [&str; 0] = [];
 const WALL: Wall = Wall(1_700_000_000_000);
 
 /// The example fleet with a class permitted anywhere, since a forbidden region would force a move.
 fn fleet() -> Fleet {
-    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    let mut fleet = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
+    let mut fleet = example_fleet();
     fleet.classes[CLASS.at()].permitted = Permitted::Anywhere;
     fleet
 }
 
 /// An input in which every vantage is eligible and sees everything healthy.
 fn input(fleet: &Fleet, now: Mono) -> CycleInput {
-    let report = |v: usize| VantageReport {
-        vantage: VantageIx::from(v),
-        incarnation: 1,
-        sequence: 1,
-        revision: fleet.revision,
-        arrived: now,
-        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
-        targets: vec![TargetState::Ok; fleet.endpoints.len()],
-        rtt: Vec::new(),
-        causes: Vec::new(),
-    };
-    let reports = (0..fleet.vantages.len()).map(|v| Some(report(v))).collect();
+    let reports = reports(fleet, now, &vec![TargetState::Ok; fleet.endpoints.len()]);
     let view = Observations { reports, wall: WALL, ..Observations::default() };
     let fleet = Arc::new(fleet.clone());
     CycleInput { fleet, mask: Arc::new(PolicyMask::default()), state: PlannerState::default(), view, now }
@@ -61,21 +51,26 @@ fn after(ms: u64) -> Mono {
 /// A state in which the class's endpoints in the first region are down.
 fn outage(fleet: &Fleet) -> PlannerState {
     let service = fleet.classes[CLASS.at()].service;
-    let health = |e: &tidegate_domain::Endpoint| match (e.service, e.region) == (service, RegionIx(0)) {
-        true => Health::Down,
-        false => Health::Healthy,
+    let health = |e: &tidegate_domain::Endpoint| {
+        let health = if (e.service, e.region) == (service, RegionIx(0)) { Health::Down } else { Health::Healthy };
+        EndpointHealth { health, since: NOW, healthy_since: None }
     };
-    let one = |e| EndpointHealth { health: health(e), since: NOW, healthy_since: None };
-    PlannerState { endpoints: fleet.endpoints.iter().map(one).collect(), ..PlannerState::default() }
+    PlannerState { endpoints: fleet.endpoints.iter().map(health).collect(), ..PlannerState::default() }
 }
 
 /// The violations for a 20 % step on `input`, during an outage that justifies a safety move.
 fn step_violations(paced: &mut PacingChecker, input: &CycleInput, kind: MoveKind) -> Vec<String> {
-    violations(paced, input, (&plan(0), &plan(2_000)), &kinds(kind))
+    paced.decided(input, &outage(&input.fleet), (&plan(0), &plan(2_000)), &kinds(kind)).err().unwrap_or_default()
 }
 
-fn violations(paced: &mut PacingChecker, input: &CycleInput, plans: (&Plan, &Plan), kinds: &MoveKinds) -> Vec<String> {
-    paced.decided(input, &outage(&input.fleet), plans, kinds).err().unwrap_or_default()
+/// The same for a class that has never moved.
+fn first_step(input: &CycleInput, kind: MoveKind) -> Vec<String> {
+    step_violations(&mut PacingChecker::default(), input, kind)
+}
+
+/// The violations for any change of plans by a class that has never moved.
+fn first_decision(input: &CycleInput, plans: (&Plan, &Plan), kinds: &MoveKinds) -> Vec<String> {
+    PacingChecker::default().decided(input, &outage(&input.fleet), plans, kinds).err().unwrap_or_default()
 }
 
 fn assert_one(messages: &[String], invariant: &str, fragment: &str) {
@@ -87,17 +82,13 @@ fn assert_one(messages: &[String], invariant: &str, fragment: &str) {
 fn a_good_step_of_any_kind_passes() {
     let fleet = fleet();
     for kind in MoveKind::ALL {
-        assert_eq!(
-            step_violations(&mut PacingChecker::default(), &input(&fleet, NOW), kind),
-            Vec::<String>::new(),
-            "{kind:?}"
-        );
+        assert_eq!(first_step(&input(&fleet, NOW), kind), NONE, "{kind:?}");
     }
     // Steps of one economic move do not wait for the dwell time.
     let mut ramp = PacingChecker::default();
     for step in 0..4 {
         let at = input(&fleet, after(step * fleet.rules.settle.0));
-        assert_eq!(step_violations(&mut ramp, &at, MoveKind::Economic), Vec::<String>::new());
+        assert_eq!(step_violations(&mut ramp, &at, MoveKind::Economic), NONE);
     }
 }
 
@@ -106,18 +97,18 @@ fn i9_a_step_above_the_cap_or_too_soon_or_without_a_record_trips() {
     let fleet = fleet();
     let good = input(&fleet, NOW);
     let (from, to, voluntary) = (plan(0), plan(3_401), kinds(MoveKind::Voluntary));
-    let cap = violations(&mut PacingChecker::default(), &good, (&from, &to), &voluntary);
+    let cap = first_decision(&good, (&from, &to), &voluntary);
     assert_one(&cap, "I9", "share cap");
-    let safety = violations(&mut PacingChecker::default(), &good, (&from, &to), &kinds(MoveKind::Safety));
+    let safety = first_decision(&good, (&from, &to), &kinds(MoveKind::Safety));
     assert!(safety.is_empty(), "safety moves are not paced: {safety:?}");
-    let none = violations(&mut PacingChecker::default(), &good, (&from, &plan(1)), &MoveKinds::new());
-    assert_one(&none, "I9", "on record");
+    let none = first_decision(&good, (&from, &plan(1)), &MoveKinds::new());
+    assert_one(&none, "I9", "records no move");
     let mut paced = PacingChecker::default();
     assert!(step_violations(&mut paced, &good, MoveKind::Safety).is_empty());
     let soon = input(&fleet, after(fleet.rules.settle.0 - 1));
     assert_one(&step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary), "I9", "settled");
     let settled = input(&fleet, after(fleet.rules.settle.0));
-    assert_eq!(step_violations(&mut paced, &settled, MoveKind::Voluntary), Vec::<String>::new());
+    assert_eq!(step_violations(&mut paced, &settled, MoveKind::Voluntary), NONE);
 }
 
 #[test]
@@ -130,24 +121,13 @@ fn i9_a_safety_move_that_nothing_forces_trips() {
     let mut healthy = outage(&fleet);
     healthy.endpoints.iter_mut().for_each(|e| e.health = Health::Healthy);
     assert_one(&check(&good, &healthy, &plans), "I9", "a safety move that nothing forces");
-    let slow = |e: &mut EndpointHealth| e.health = Health::Degraded;
     let mut gray = healthy.clone();
-    gray.endpoints.iter_mut().for_each(slow);
+    gray.endpoints.iter_mut().for_each(|e| e.health = Health::Degraded);
     assert_one(&check(&good, &gray, &plans), "I9", "a safety move that nothing forces");
     assert!(check(&good, &outage(&fleet), &plans).is_empty(), "an endpoint is down there");
-    let path = |from| PathFailure {
-        from,
-        to: RegionIx(0),
-        since: NOW,
-        healthy_since: None,
-        failing: 2,
-        near: 2,
-        healthy: 4,
-        elsewhere: 4,
-    };
-    let lost = |from| PlannerState { paths: vec![path(from)], ..healthy.clone() };
-    assert!(check(&good, &lost(PathFrom::Group(GROUP)), &plans).is_empty(), "it is not reached from there");
-    assert!(!check(&good, &lost(PathFrom::Group(GroupIx(1))), &plans).is_empty(), "others do not reach it");
+    let lost = |from| PlannerState { paths: vec![path_failure(from, RegionIx(0), NOW)], ..healthy.clone() };
+    assert!(check(&good, &lost(PathFrom::Group(GROUP)), &plans).is_empty(), "this group cannot reach it");
+    assert!(!check(&good, &lost(PathFrom::Group(GroupIx(1))), &plans).is_empty(), "only another group is cut off");
     let mut shed = plans.clone();
     shed.0.splits[0].serving = Serving::Routed { shed: Bps::clamped(100) };
     assert!(check(&good, &healthy, &shed).is_empty(), "it was shed");
@@ -178,27 +158,20 @@ fn move_times_survive_a_leader_change() {
             step_violations(&mut paced, &input(&fleet, clock + Millis(ms)), MoveKind::Voluntary)
         };
         assert_one(&check_at(fleet.rules.settle.0 - 2), "I9", "settled");
-        assert_eq!(check_at(fleet.rules.settle.0 - 1), Vec::<String>::new());
+        assert_eq!(check_at(fleet.rules.settle.0 - 1), NONE);
     }
     // A move from before the new clock started is forgotten.
     paced.rebase_clock(after(5_000), Mono(1_000_000_000));
-    assert_eq!(
-        step_violations(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary),
-        Vec::<String>::new()
-    );
+    assert_eq!(step_violations(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary), NONE);
 }
 
 #[test]
 fn i9_too_few_regions_trip() {
     let mut fleet = fleet();
     let (from, to, voluntary) = (plan(2_000), plan(0), kinds(MoveKind::Voluntary));
-    assert!(violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary).is_empty());
+    assert!(first_decision(&input(&fleet, NOW), (&from, &to), &voluntary).is_empty());
     fleet.rules.min_serving_regions = 2;
-    assert_one(
-        &violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary),
-        "I9",
-        "1 regions stay on",
-    );
+    assert_one(&first_decision(&input(&fleet, NOW), (&from, &to), &voluntary), "I9", "1 regions keep traffic");
 }
 
 #[test]
@@ -206,17 +179,17 @@ fn i9_automation_that_is_off_and_i16_a_freeze_trip() {
     let mut fleet = fleet();
     let mut off = input(&fleet, NOW);
     let economic = AutomationSwitch::Paused { reason: String::new(), by: Principal::default(), until: None };
-    off.view.intents = Intents { automation: Automation { economic, ..Automation::default() }, ..Intents::default() };
-    assert_one(&step_violations(&mut PacingChecker::default(), &off, MoveKind::Economic), "I9", "automation is off");
-    assert!(step_violations(&mut PacingChecker::default(), &off, MoveKind::Voluntary).is_empty());
+    off.view.intents.automation.economic = economic;
+    assert_one(&first_step(&off, MoveKind::Economic), "I9", "automation is off");
+    assert!(first_step(&off, MoveKind::Voluntary).is_empty());
     let until = WALL + Millis(1);
     fleet.rules.freeze.push(FreezeWindow { from: WALL, until, reason: "close".to_owned() });
     let mut frozen = input(&fleet, NOW);
-    assert_one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic), "I16", "freeze");
-    assert_one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Voluntary), "I9", "freeze");
-    assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Safety).is_empty());
+    assert_one(&first_step(&frozen, MoveKind::Economic), "I16", "freeze");
+    assert_one(&first_step(&frozen, MoveKind::Voluntary), "I9", "freeze");
+    assert!(first_step(&frozen, MoveKind::Safety).is_empty());
     frozen.view.wall = until;
-    assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic).is_empty(), "it is over");
+    assert!(first_step(&frozen, MoveKind::Economic).is_empty(), "the freeze has ended");
 }
 
 #[test]
@@ -239,35 +212,26 @@ fn i9_step_at_provider_with_impaired_api_trips() {
         input
     };
     for kind in [MoveKind::Voluntary, MoveKind::Economic] {
-        assert_eq!(step_violations(&mut PacingChecker::default(), &seen_by(3), kind), Vec::<String>::new(), "{kind:?}");
+        assert_eq!(first_step(&seen_by(3), kind), NONE, "{kind:?}");
         // Both regions count if they belong to the provider.
-        let messages = step_violations(&mut PacingChecker::default(), &seen_by(4), kind);
+        let messages = first_step(&seen_by(4), kind);
         let touched = [RegionIx(0), RegionIx(1)].iter().filter(|r| fleet.provider_of(**r) == provider).count();
         assert_eq!(messages.len(), touched, "{messages:?}");
         assert!(messages.iter().all(|f| f.starts_with("I9") && f.contains("API is impaired")), "{messages:?}");
     }
-    assert!(
-        step_violations(&mut PacingChecker::default(), &seen_by(6), MoveKind::Safety).is_empty(),
-        "safety moves are not paced"
-    );
+    assert!(first_step(&seen_by(6), MoveKind::Safety).is_empty(), "safety moves are not paced");
     let api_override = |impaired: bool| {
         let (until, by, reason) = (WALL + Millis(1), Principal::default(), String::new());
         tidegate_domain::ApiOverride { provider, impaired, reason, by, until }
     };
     let mut overridden = seen_by(6);
     overridden.view.intents.api_overrides.push(api_override(false));
-    assert!(
-        step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty(),
-        "an operator override wins"
-    );
+    assert!(first_step(&overridden, MoveKind::Voluntary).is_empty(), "an operator override wins");
     let mut overridden = seen_by(0);
     overridden.view.intents.api_overrides.push(api_override(true));
-    assert!(!step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty());
+    assert!(!first_step(&overridden, MoveKind::Voluntary).is_empty());
     overridden.view.wall = WALL + Millis(1);
-    assert!(
-        step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty(),
-        "the override has expired"
-    );
+    assert!(first_step(&overridden, MoveKind::Voluntary).is_empty(), "the override has expired");
 }
 
 #[test]
@@ -291,7 +255,7 @@ fn i13_economic_move_on_stale_or_bad_reports_trips() {
     let mutations: [(&str, Mutation); 4] = [
         ("stale", |r| r.arrived = Mono(0)),
         ("cut off", |r| r.local_health.references_reached = 0),
-        ("self-doubt", |r| r.local_health.unreliable = true),
+        ("unreliable", |r| r.local_health.unreliable = true),
         ("sees it fail", |r| r.targets.fill(TargetState::Failing)),
     ];
     for (what, mutate) in mutations {
@@ -300,11 +264,7 @@ fn i13_economic_move_on_stale_or_bad_reports_trips() {
         let others = fleet.vantages.iter().map(|v| v.region != RegionIx(1)).collect::<Vec<_>>();
         let reports = bad.view.reports.iter_mut().zip(others).filter(|(_, other)| *other).take(5);
         reports.filter_map(|(r, _)| r.as_mut()).for_each(mutate);
-        assert_one(
-            &step_violations(&mut PacingChecker::default(), &bad, MoveKind::Economic),
-            "I13",
-            "recently seen serving",
-        );
-        assert!(step_violations(&mut PacingChecker::default(), &bad, MoveKind::Safety).is_empty(), "{what}");
+        assert_one(&first_step(&bad, MoveKind::Economic), "I13", "recently seen serving");
+        assert!(first_step(&bad, MoveKind::Safety).is_empty(), "{what}");
     }
 }

@@ -3,7 +3,6 @@
 /// A server's write that the store accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreWrite {
-    /// The writer's term.
     pub term: u64,
     /// Whether this write acquires the term.
     pub acquires: bool,
@@ -14,14 +13,13 @@ pub struct StoreWrite {
 pub fn only_newest_term_writes(newest: u64, write: StoreWrite) -> Result<(), String> {
     let StoreWrite { term, acquires } = write;
     let fits = if acquires { term > newest } else { term == newest };
-    let what = if acquires { "was taken" } else { "had a write accepted" };
-    if fits { Ok(()) } else { Err(format!("I2: term {term} {what}, after term {newest} had been taken")) }
+    let what = if acquires { "was acquired" } else { "had a write accepted" };
+    if fits { Ok(()) } else { Err(format!("I2: term {term} {what}, after term {newest} was acquired")) }
 }
 
 /// The version of a plan that an edge uses or is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlanVersion {
-    /// The plan's generation.
     pub generation: u64,
     /// The term in which it was decided.
     pub term: u64,
@@ -49,8 +47,8 @@ mod tests {
         assert_eq!((write(5, false), write(6, true), write(8, true)), (Ok(()), Ok(()), Ok(())));
         for (term, acquires, what) in [
             (4, false, "a late write"),
-            (6, false, "nobody has taken it"),
-            (5, true, "two have one term"),
+            (6, false, "nobody has acquired the term"),
+            (5, true, "two servers acquire one term"),
             (4, true, "a term comes back"),
         ] {
             assert!(write(term, acquires).unwrap_err().starts_with("I2"), "{what}");

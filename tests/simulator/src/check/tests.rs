@@ -2,29 +2,24 @@
 
 use super::limits::{within_limits, within_shares};
 use super::*;
-use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, GroupIx, VantageHealth, Weight};
-
-fn fleet() -> Fleet {
-    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    loaded.unwrap_or_else(|f| panic!("{f}")).fleet
-}
+use crate::fixtures::{self, example_fleet, one_fault, provider, region, verdict, world_at};
+use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, GroupIx, Name, Weight};
 
 fn class(fleet: &Fleet, name: &str) -> ClassIx {
     (0..fleet.classes.len()).map(ClassIx::from).find(|c| fleet.class_name(*c) == name).expect(name)
 }
 
-fn region(fleet: &Fleet, name: &str) -> RegionIx {
-    fleet.regions.iter().position(|r| r.name.to_string() == name).map(RegionIx::from).expect(name)
+/// Checks a Down verdict on `subject` against reports that arrived 100 ms ago. No edge sees errors.
+fn check_down(fleet: &Fleet, subject: Subject, reports: &[Option<VantageReport>]) -> Result<(), String> {
+    let evidence = Evidence { reports, now: Mono(5_100_000_000), failing: &BTreeSet::new(), cut_off: &[] };
+    meets_quorum(fleet, &verdict(subject, Health::Down), evidence)
 }
 
 /// All of `payroll/eu` in Frankfurt.
 fn plan(fleet: &Fleet) -> Plan {
     let split = ClassSplit {
         class: class(fleet, "payroll/eu"),
-        group: (0..fleet.groups.len())
-            .map(GroupIx::from)
-            .find(|g| fleet.groups[g.at()].name.as_str() == "edge-de")
-            .unwrap(),
+        group: fleet.group(&Name::new("edge-de").unwrap()).unwrap(),
         serving: Serving::Routed { shed: Bps::ZERO },
         weights: vec![Weight { region: region(fleet, "aws/eu-central-1"), share: Bps::FULL }],
         spill: vec![vec![region(fleet, "gcp/europe-west4")]],
@@ -39,9 +34,9 @@ fn i2_a_generation_or_a_term_that_falls_trips() {
     assert_eq!(monotonic(None, stamp(1, 1, 1, 1)), Ok(()));
     for (good, what) in [
         (last, "published again"),
-        (stamp(4, 5, 5, 2), "the next"),
+        (stamp(4, 5, 5, 2), "the next generation"),
         (stamp(3, 5, 6, 3), "another server takes over the stored plan"),
-        (stamp(4, 6, 6, 3), "and decides"),
+        (stamp(4, 6, 6, 3), "that server decides a new plan"),
     ] {
         assert_eq!(monotonic(Some(last), good), Ok(()), "{what}");
     }
@@ -60,7 +55,7 @@ fn i2_a_generation_or_a_term_that_falls_trips() {
 
 #[test]
 fn i6_forbidden_region_trips_as_weight_and_as_spill() {
-    let fleet = fleet();
+    let fleet = example_fleet();
     let good = plan(&fleet);
     assert_eq!(permitted(&fleet, &good), Ok(()));
     let belgium = region(&fleet, "gcp/europe-west1");
@@ -75,7 +70,7 @@ fn i6_forbidden_region_trips_as_weight_and_as_spill() {
 
 #[test]
 fn i8_region_over_limit_trips_unless_all_are_down() {
-    let mut fleet = fleet();
+    let mut fleet = example_fleet();
     let good = plan(&fleet);
     assert_eq!(within_limits(&fleet, &good, &[]), Ok(()));
     let frankfurt = region(&fleet, "aws/eu-central-1").at();
@@ -88,7 +83,7 @@ fn i8_region_over_limit_trips_unless_all_are_down() {
 
 #[test]
 fn i8_provider_share_above_max_trips_when_headroom_exists() {
-    let mut fleet = fleet();
+    let mut fleet = example_fleet();
     let after = plan(&fleet);
     let (eu, frankfurt) = (after.splits[0].class, region(&fleet, "aws/eu-central-1"));
     let west = region(&fleet, "gcp/europe-west4");
@@ -101,10 +96,8 @@ fn i8_provider_share_above_max_trips_when_headroom_exists() {
     let has_headroom = |_: ClassIx, _: GroupIx, r: RegionIx| r == west;
     assert_eq!(within_shares(&fleet, &after, &before, has_headroom), Ok(()));
     let violation = within_shares(&fleet, &before, &after, has_headroom).unwrap_err();
-    assert!(
-        violation.starts_with("I8: payroll/eu at edge-de: aws gets 10000") && violation.contains("europe-west4"),
-        "{violation}"
-    );
+    assert!(violation.starts_with("I8: payroll/eu at edge-de: aws gets 10000"), "{violation}");
+    assert!(violation.contains("europe-west4"), "{violation}");
     assert_eq!(within_shares(&fleet, &before, &after, |_, _, _| false), Ok(()), "there is no other region");
     assert_eq!(within_shares(&fleet, &after, &after, has_headroom), Ok(()), "the share did not grow");
     fleet.regions[west.at()].capacity.0 = 0;
@@ -113,7 +106,7 @@ fn i8_provider_share_above_max_trips_when_headroom_exists() {
 
 #[test]
 fn a_lost_route_trips() {
-    let fleet = fleet();
+    let fleet = example_fleet();
     let good = plan(&fleet);
     assert_eq!(routes_stay(&fleet, &good, &good), Ok(()));
     let mut none = good.clone();
@@ -130,41 +123,16 @@ fn reports(fleet: &Fleet, aws: ProviderIx) -> Vec<Option<VantageReport>> {
     let state = |e: &tidegate_domain::Endpoint| {
         if fleet.provider_of(e.region) == aws { TargetState::Failing } else { TargetState::Ok }
     };
-    let report = |v: usize| VantageReport {
-        vantage: v.into(),
-        incarnation: 1,
-        sequence: 1,
-        revision: fleet.revision,
-        arrived: Mono(5_000_000_000),
-        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
-        targets: fleet.endpoints.iter().map(state).collect(),
-        rtt: Vec::new(),
-        causes: Vec::new(),
-    };
-    (0..fleet.vantages.len()).map(|v| Some(report(v))).collect()
+    fixtures::reports(fleet, Mono(5_000_000_000), &fleet.endpoints.iter().map(state).collect::<Vec<_>>())
 }
 
 #[test]
 fn i15_unsupported_verdict_trips() {
-    let fleet = fleet();
-    let aws = fleet.providers.iter().position(|p| p.name.as_str() == "aws").map(ProviderIx::from).unwrap();
+    let fleet = example_fleet();
+    let aws = provider(&fleet, "aws");
     let virginia = region(&fleet, "aws/us-east-1");
-    let down = |subject| Verdict {
-        subject,
-        health: Health::Down,
-        since: Mono(0),
-        voters: 6,
-        eligible: 6,
-        agreeing: 6,
-        agreeing_providers: 3,
-        votes: Vec::new(),
-    };
     let endpoint = fleet.endpoints.iter().position(|e| e.region == virginia).unwrap();
-    let all = [Subject::Provider(aws), Subject::Region(virginia), Subject::Endpoint(endpoint.into())].map(down);
-    let failing = BTreeSet::new();
-    let check = |verdict: &Verdict, reports: &[Option<VantageReport>]| {
-        meets_quorum(&fleet, verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
-    };
+    let subjects = [Subject::Provider(aws), Subject::Region(virginia), Subject::Endpoint(endpoint.into())];
     let good = reports(&fleet, aws);
     let inside = |v: usize| fleet.provider_of(fleet.vantages[v].region) == aws;
     type Mutation = fn(&mut VantageReport);
@@ -172,12 +140,12 @@ fn i15_unsupported_verdict_trips() {
     let mutations: [(&str, Mutation); 5] = [
         ("stale", |r| r.arrived = Mono(0)),
         ("cut off", |r| r.local_health.reference_networks = 1),
-        ("self-doubt", |r| r.local_health.unreliable = true),
-        ("of another list", |r| r.revision = tidegate_domain::Revision([9; 32])),
+        ("unreliable", |r| r.local_health.unreliable = true),
+        ("on another revision", |r| r.revision = tidegate_domain::Revision([9; 32])),
         ("sees it healthy", blind),
     ];
-    for verdict in &all {
-        assert_eq!(check(verdict, &good), Ok(()));
+    for subject in subjects {
+        assert_eq!(check_down(&fleet, subject, &good), Ok(()));
         // Mutate four of the six vantages outside AWS; those inside see nothing wrong.
         for (what, mutate) in mutations {
             let mut bad = good.clone();
@@ -190,21 +158,21 @@ fn i15_unsupported_verdict_trips() {
                     mutate(report);
                 }
             }
-            assert!(check(verdict, &bad).is_err(), "{what}: {:?}", verdict.subject);
+            assert!(check_down(&fleet, subject, &bad).is_err(), "{what}: {subject:?}");
         }
         // Votes from only one provider.
-        let mut one = good.clone();
+        let mut one_provider = good.clone();
         let first = fleet.provider_of(fleet.vantages[(0..good.len()).find(|v| !inside(*v)).unwrap()].region);
-        for v in (0..one.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != first) {
-            one[v] = None;
+        for v in (0..one_provider.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != first) {
+            one_provider[v] = None;
         }
-        assert!(check(verdict, &one).unwrap_err().starts_with("I15"));
+        assert!(check_down(&fleet, subject, &one_provider).unwrap_err().starts_with("I15"));
     }
 }
 
 #[test]
 fn i11_uncommitted_publication_trips() {
-    let fleet = fleet();
+    let fleet = example_fleet();
     let plan = plan(&fleet);
     let mut committed = CommittedPlan {
         generation: 4,
@@ -224,24 +192,10 @@ fn i11_uncommitted_publication_trips() {
     assert!(is_committed(Some(&committed), 4, &plan).unwrap_err().starts_with("I11"));
 }
 
-/// A one-minute scenario in which a provider goes down.
-const MINUTE: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: minute
-spec:
-  about: for tests
-  lasts: 60s
-  network: { delay: 1ms..2ms }
-  faults: [ { at: 35s, lasts: 20s, what: down, of: aws, how: refuse } ]
-  expect: { falseVerdicts: 0 }
-";
-
 #[test]
 fn i12_tampered_journal_and_diverging_planner_trip() {
-    let scenario = crate::scenario::Scenario::parse(MINUTE, std::path::Path::new("minute.yaml")).unwrap();
-    let candidate = crate::run::fleet(&scenario).unwrap();
-    let mut world = crate::world::World::new(&scenario, candidate, 1, false).unwrap();
-    world.run_until(scenario.spec.lasts.0).unwrap();
+    let scenario = one_fault("60s", "at: 35s, lasts: 20s, what: down, of: aws, how: refuse", "falseVerdicts: 0");
+    let world = world_at(&scenario, 1, scenario.spec.lasts.0);
     let (entries, end) = (world.store.entries().unwrap(), world.store.end().unwrap());
     let check = |entries: &[Entry], end: ChainLink, run: fn(&CycleInput) -> CycleOutput| {
         replays(entries, end, |hash| world.store.blob(hash), run)
@@ -250,9 +204,9 @@ fn i12_tampered_journal_and_diverging_planner_trip() {
     assert!(count >= 2, "{count} decisions");
     // An entry missing at the end, and one in the middle.
     assert!(check(&entries[..entries.len() - 1], end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
-    let mut less = entries.clone();
-    less.remove(entries.len() / 2);
-    assert!(check(&less, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
+    let mut with_gap = entries.clone();
+    with_gap.remove(entries.len() / 2);
+    assert!(check(&with_gap, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     // A decision modified after it was chained.
     let mut other = entries.clone();
     let decision = other.iter_mut().rev().find_map(|e| match &mut e.body {
@@ -262,17 +216,17 @@ fn i12_tampered_journal_and_diverging_planner_trip() {
     decision.unwrap().summary.push('!');
     assert!(check(&other, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     // A planner whose output differs from the record.
-    fn otherwise(input: &CycleInput) -> CycleOutput {
+    fn diverging_planner(input: &CycleInput) -> CycleOutput {
         let mut output = tidegate_planner::cycle(input);
         output.report.alarms.push(Alarm::NoRegion { class: ClassIx(0) });
         output
     }
-    assert!(check(&entries, end, otherwise).unwrap_err().contains("replays to other bytes"));
+    assert!(check(&entries, end, diverging_planner).unwrap_err().contains("replays to other bytes"));
 }
 
 #[test]
 fn edge_errors_support_endpoint_verdicts_only() {
-    let fleet = fleet();
+    let fleet = example_fleet();
     let virginia = region(&fleet, "aws/us-east-1");
     let endpoint = fleet.endpoints.iter().position(|e| e.region == virginia).unwrap();
     let service = fleet.endpoints[endpoint].service;
@@ -280,11 +234,7 @@ fn edge_errors_support_endpoint_verdicts_only() {
     let other = fleet.endpoints.iter().position(|e| e.region != virginia).unwrap();
     let sibling = fleet.endpoints.iter().rposition(|e| e.region == virginia).unwrap();
     let check_with = |failing, subject| {
-        let failing = BTreeSet::from([failing]);
-        let votes = Vec::new();
-        let (health, since) = (Health::Down, Mono(0));
-        let (voters, eligible, agreeing, agreeing_providers) = (6, 6, 0, 0);
-        let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
+        let (verdict, failing) = (verdict(subject, Health::Down), BTreeSet::from([failing]));
         meets_quorum(&fleet, &verdict, Evidence { reports: &[], now: Mono(1), failing: &failing, cut_off: &[] })
     };
     let check = |subject| check_with(whole, subject);
@@ -300,12 +250,9 @@ fn edge_errors_support_endpoint_verdicts_only() {
 /// A cut-off prober neither supports nor blocks a verdict.
 #[test]
 fn cut_off_probers_do_not_vote() {
-    let fleet = fleet();
-    let aws = fleet.providers.iter().position(|p| p.name.as_str() == "aws").map(ProviderIx::from).unwrap();
-    let (votes, failing) = (Vec::new(), BTreeSet::new());
-    let (subject, health, since) = (Subject::Provider(aws), Health::Down, Mono(0));
-    let (voters, eligible, agreeing, agreeing_providers) = (6, 5, 4, 2);
-    let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
+    let fleet = example_fleet();
+    let aws = provider(&fleet, "aws");
+    let (verdict, failing) = (verdict(Subject::Provider(aws), Health::Down), BTreeSet::new());
     let mut reports = reports(&fleet, aws);
     let outside: Vec<usize> =
         (0..reports.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != aws).collect();
@@ -321,11 +268,8 @@ fn cut_off_probers_do_not_vote() {
     };
     let all: Vec<CutOffProber> = outside[..2].iter().map(cut).collect();
     let check = |cut_off: &[CutOffProber]| {
-        meets_quorum(
-            &fleet,
-            &verdict,
-            Evidence { reports: &reports, now: Mono(5_100_000_000), failing: &failing, cut_off },
-        )
+        let evidence = Evidence { reports: &reports, now: Mono(5_100_000_000), failing: &failing, cut_off };
+        meets_quorum(&fleet, &verdict, evidence)
     };
     assert!(check(&[]).unwrap_err().starts_with("I15"));
     assert_eq!(check(&all), Ok(()));
@@ -334,11 +278,11 @@ fn cut_off_probers_do_not_vote() {
 /// In a large fleet the region's probers decide, but only while half of all vantages report.
 #[test]
 fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
-    let mut fleet = fleet();
+    let mut fleet = example_fleet();
     for copy in 1..4 {
         for v in 0..8 {
             let mut vantage = fleet.vantages[v].clone();
-            vantage.name = tidegate_domain::Name::new(&format!("{}-{copy}", vantage.name)).unwrap();
+            vantage.name = Name::new(&format!("{}-{copy}", vantage.name)).unwrap();
             fleet.vantages.push(vantage);
         }
     }
@@ -346,13 +290,7 @@ fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
     let aws = fleet.provider_of(virginia);
     let probers = assigned(&fleet, virginia);
     let outside: Vec<usize> = (0..fleet.vantages.len()).filter(|v| fleet.vantages[*v].region != virginia).collect();
-    let (votes, failing) = (Vec::new(), BTreeSet::new());
-    let (subject, health, since) = (Subject::Region(virginia), Health::Down, Mono(0));
-    let (voters, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
-    let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
-    let check = |reports: &[Option<VantageReport>]| {
-        meets_quorum(&fleet, &verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
-    };
+    let check = |reports: &[Option<VantageReport>]| check_down(&fleet, Subject::Region(virginia), reports);
     // Only one region fails, so no provider verdict supports it.
     let failing_there = || {
         let mut all = reports(&fleet, aws);

@@ -12,10 +12,9 @@ use tidegate_domain::{
 use tidegate_failover::core::agent::{AgentEffect, GateSession};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 
-/// A checked invariant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// Two gates open, two primaries of one epoch, or a write acknowledged under an old one.
+    /// Two gates open, two primaries of one epoch, or a write acknowledged under an old epoch.
     I1,
     /// An effect or a record below the highest epoch seen.
     I2,
@@ -23,7 +22,7 @@ pub(super) enum Rule {
     I3,
     /// A promotion beyond the lag limit.
     I4,
-    /// A write route to a member that takes no writes yet.
+    /// A write route to a member that is not writable yet.
     I5,
     /// A promotion in a forbidden location.
     I6,
@@ -31,11 +30,10 @@ pub(super) enum Rule {
     Watchdog,
     /// An acknowledged write was lost where no loss is allowed.
     Lost,
-    /// More was lost than the record says.
+    /// More writes were lost than the promotion's record states.
     Bound,
     /// The database did not recover after the faults ended.
     Recovery,
-    /// Something panicked.
     Panic,
 }
 
@@ -68,7 +66,7 @@ pub(super) struct Checks {
     chosen: BTreeMap<Epoch, DatabaseRecord>,
     /// The highest stamp each member has acted on, across agent restarts.
     highest: BTreeMap<usize, EpochStamp>,
-    /// Excludes writes that were lost.
+    /// The acknowledged writes that have not been lost.
     acknowledged: Vec<Acknowledged>,
     pub(super) writable: BTreeSet<(EpochStamp, MemberId)>,
     pub(super) watchdog_woke: Nanos,
@@ -187,10 +185,8 @@ impl World {
             _ => return,
         };
         if let Some(highest) = self.checks.highest.insert(host, stamp).filter(|highest| !stamp.follows(*highest)) {
-            self.violate(
-                Rule::I2,
-                &format!("member {host} acts under epoch {} after epoch {}", stamp.epoch, highest.epoch),
-            );
+            let (epoch, highest) = (stamp.epoch, highest.epoch);
+            self.violate(Rule::I2, &format!("member {host} acts under epoch {epoch} after epoch {highest}"));
         }
     }
 
@@ -212,7 +208,7 @@ impl World {
         }
     }
 
-    /// Checked when the controller decides, because a location may become forbidden while the write is in flight.
+    /// Checks I6 when the controller decides, because a location may become forbidden while the write is in flight.
     pub(super) fn check_residency(&mut self, next: &DatabaseRecord) {
         if let FailoverPhase::Promoting(candidate) = next.phase
             && self.has(usize::from(candidate.0), DbFaultKind::Forbid)
@@ -222,11 +218,9 @@ impl World {
     }
 
     pub(super) fn check_route(&mut self, stamp: EpochStamp, member: MemberId) {
-        if stamp.epoch > Epoch(1) && !self.checks.writable.contains(&(stamp, member)) {
-            self.violate(
-                Rule::I5,
-                &format!("writes are routed to {member} before it is promoted under epoch {}", stamp.epoch),
-            );
+        let epoch = stamp.epoch;
+        if epoch > Epoch(1) && !self.checks.writable.contains(&(stamp, member)) {
+            self.violate(Rule::I5, &format!("writes are routed to {member} before it is promoted under epoch {epoch}"));
         }
     }
 

@@ -35,11 +35,9 @@ pub(super) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(times: LeaseTimes, now: Mono) -> Self {
-        let (coordinator, proxies) = (
-            Coordinator::new(times, FailoverLimits::DEFAULT, now),
-            ProxyConfirmations { all: 1, ..ProxyConfirmations::default() },
-        );
+    pub(super) fn new(times: LeaseTimes, limits: FailoverLimits, now: Mono) -> Self {
+        let coordinator = Coordinator::new(times, limits, now);
+        let proxies = ProxyConfirmations { all: 1, ..ProxyConfirmations::default() };
         Self { coordinator, calling: None, storing: None, polled: BTreeMap::new(), proxies }
     }
 }
@@ -93,17 +91,14 @@ impl World {
     }
 
     pub(super) fn start_controller(&mut self, host: usize) {
-        let short = self.mutation == Some(Mutation::ShortWait);
-        let times = if short {
-            LeaseTimes { lease: Millis(1), watchdog: Millis(0), ..LeaseTimes::DEFAULT }
-        } else {
-            LeaseTimes::DEFAULT
-        };
-        *self.controller(host) = Controller::new(times, self.mono(host));
-        if self.mutation == Some(Mutation::NoLagLimit) {
-            let limits = FailoverLimits { lag: Millis(3_600_000), ..FailoverLimits::DEFAULT };
-            self.controller(host).coordinator = Coordinator::new(times, limits, self.mono(host));
+        let (mut times, mut limits) = (LeaseTimes::DEFAULT, FailoverLimits::DEFAULT);
+        if self.mutation == Some(Mutation::ShortWait) {
+            (times.lease, times.watchdog) = (Millis(1), Millis(0));
         }
+        if self.mutation == Some(Mutation::NoLagLimit) {
+            limits.lag = Millis(3_600_000);
+        }
+        *self.controller(host) = Controller::new(times, limits, self.mono(host));
         let first = self.millis(1..200);
         self.post(first, host, Event::Controller(Input::Poll));
     }
@@ -130,7 +125,7 @@ impl World {
             }
             Input::Send(action, to, message) => {
                 if self.reach_crash_point(host, CrashPoint::Before(action)) {
-                    return self.decide(host, action, to, *message);
+                    return self.queue_send(host, action, to, *message);
                 }
                 self.send(host, to, *message);
                 if !matches!(action, ControllerAction::Store(_)) {
@@ -167,7 +162,7 @@ impl World {
     }
 
     fn coordinator_input(&mut self, host: usize) -> CoordinatorInput {
-        let seen = |member: usize| {
+        let info = |member: usize| {
             let forbidden = self.has(member, DbFaultKind::Forbid);
             Some(MemberInfo {
                 id: id(member),
@@ -177,21 +172,17 @@ impl World {
                 capacity: Some(MilliRps(0)),
             })
         };
-        let members = (0..self.members.len()).filter(|member| self.is_configured(*member)).filter_map(seen).collect();
-        CoordinatorInput {
-            members,
-            load: Some(MilliRps(0)),
-            proxies: self.controller(host).proxies,
-            ..CoordinatorInput::default()
-        }
+        let members = (0..self.members.len()).filter(|member| self.is_configured(*member)).filter_map(info).collect();
+        let proxies = self.controller(host).proxies;
+        CoordinatorInput { members, load: Some(MilliRps(0)), proxies, ..CoordinatorInput::default() }
     }
 
     fn step(&mut self, host: usize, mut stored: Box<StoredRecord>) {
-        let (known, call, now) = (self.coordinator_input(host), self.now, self.mono(host));
+        let (input, call, now) = (self.coordinator_input(host), self.now, self.mono(host));
         let (requests, controller) = (self.operator_requests(), self.controller(host));
         controller.calling = None;
         controller.coordinator.read(&stored.record, stored.incarnation, now);
-        let step = controller.coordinator.with_query(&stored.record, stored.incarnation, &known, now, |query| {
+        let step = controller.coordinator.with_query(&stored.record, stored.incarnation, &input, now, |query| {
             requests.iter().find_map(|request| query.grant(*request).ok()).unwrap_or_else(|| query.step())
         });
         let (Some(row), Some(mut next)) = (step.transition, step.record) else {
@@ -206,22 +197,17 @@ impl World {
         }
         stored.record = next;
         let write = Event::Store(store::Input::Write(self.caller(host), call, stored));
-        self.decide(host, ControllerAction::Store(row.trigger), self.store_host(), write);
+        self.queue_send(host, ControllerAction::Store(row.trigger), self.store_host(), write);
     }
 
     fn act(&mut self, host: usize, effects: &[FailoverEffect]) {
         let mut commands = BTreeMap::new();
         for FailoverEffect { stamp, action } in effects.iter().copied() {
+            let mut command_all = |members: MemberSet, command| commands.extend(members.iter().map(|to| (to, command)));
             match action {
-                FailoverAction::QueryEpochs(members) => {
-                    commands.extend(members.iter().map(|member| (member, AgentCommand::Status)))
-                }
-                FailoverAction::Seal(members) => {
-                    commands.extend(members.iter().map(|member| (member, AgentCommand::Seal(stamp))))
-                }
-                FailoverAction::HandOver(members) => {
-                    commands.extend(members.iter().map(|member| (member, AgentCommand::HandOver(stamp))))
-                }
+                FailoverAction::QueryEpochs(members) => command_all(members, AgentCommand::Status),
+                FailoverAction::Seal(members) => command_all(members, AgentCommand::Seal(stamp)),
+                FailoverAction::HandOver(members) => command_all(members, AgentCommand::HandOver(stamp)),
                 FailoverAction::Promote(member) => {
                     commands.insert(member, AgentCommand::Promote(stamp));
                     if self.mutation == Some(Mutation::RoutesEarly) {
@@ -240,30 +226,22 @@ impl World {
                 |(at, awaited): &(Mono, bool)| !awaited && (command.is_some() || *at + IDLE_POLL_INTERVAL <= now);
             if self.is_configured(member) && self.controller(host).polled.get(&id(member)).is_none_or(is_due) {
                 self.controller(host).polled.insert(id(member), (now, true));
-                let query = Event::Agent(member::Input::Request(
-                    self.caller(host),
-                    now,
-                    command.unwrap_or(AgentCommand::Status),
-                ));
-                self.decide(
-                    host,
-                    ControllerAction::Request(id(member), command.unwrap_or(AgentCommand::Status)),
-                    member,
-                    query,
-                );
+                let command = command.unwrap_or(AgentCommand::Status);
+                let query = Event::Agent(member::Input::Request(self.caller(host), now, command));
+                self.queue_send(host, ControllerAction::Request(id(member), command), member, query);
             }
         }
     }
 
-    /// The proxy always applies and confirms. No writer depends on it.
+    /// Has the proxy confirm an action. It always does, and simulated writers bypass it.
     fn notify_proxy(&mut self, host: usize, action: ControllerAction) {
         if let ControllerAction::Route(stamp, member) = action {
             self.check_route(stamp, member);
         }
-        self.decide(host, action, host, Event::Controller(Input::Confirmed(action)));
+        self.queue_send(host, action, host, Event::Controller(Input::Confirmed(action)));
     }
 
-    fn decide(&mut self, host: usize, action: ControllerAction, to: usize, message: Event) {
+    fn queue_send(&mut self, host: usize, action: ControllerAction, to: usize, message: Event) {
         self.post(0, host, Event::Controller(Input::Send(action, to, Box::new(message))));
     }
 

@@ -57,7 +57,7 @@ impl World {
 
     /// Schedules the faults that were waiting for this phase.
     pub(super) fn release_faults(&mut self, phase: &FailoverPhase) {
-        let now = match phase {
+        let reached = match phase {
             FailoverPhase::Fencing => TriggerPhase::Fencing,
             FailoverPhase::Promoting(_) => TriggerPhase::Promoting,
             FailoverPhase::Routing => TriggerPhase::Routing,
@@ -65,7 +65,7 @@ impl World {
             FailoverPhase::Steady | FailoverPhase::Rebuilding => return,
         };
         for (same, fault) in take(&mut self.faults.waiting) {
-            self.plan(same, Fault { when: fault.when.filter(|when| *when != now), ..fault });
+            self.plan(same, Fault { when: fault.when.filter(|when| *when != reached), ..fault });
         }
     }
 
@@ -104,8 +104,8 @@ impl World {
             DbFaultTarget::Controller | DbFaultTarget::Controllers => self.controller_hosts().collect(),
             DbFaultTarget::Store => vec![self.store_host()],
         };
-        let one = matches!(target, DbFaultTarget::Standby | DbFaultTarget::Controller);
-        if one { all.choose(&mut self.rng).copied().into_iter().collect() } else { all }
+        let picks_one = matches!(target, DbFaultTarget::Standby | DbFaultTarget::Controller);
+        if picks_one { all.choose(&mut self.rng).copied().into_iter().collect() } else { all }
     }
 
     pub(super) fn at_fault(&mut self, host: usize, input: Input) {
@@ -123,10 +123,8 @@ impl World {
 
     pub(super) fn inject(&mut self, host: usize, what: DbFaultKind, only: Vec<MemberProcess>, lasts: Option<Nanos>) {
         self.trace.event(self.now, "fault", host, &[what as u8]);
-        self.note(
-            host,
-            || if only.is_empty() { format!("FAULT {what:?}") } else { format!("FAULT {what:?} {only:?}") },
-        );
+        let processes = if only.is_empty() { String::new() } else { format!(" {only:?}") };
+        self.note(host, || format!("FAULT {what:?}{processes}"));
         self.outcome.injected.push(what);
         self.hosts[host].active_faults.push(what);
         let parts = match only {
@@ -194,10 +192,8 @@ impl World {
 
     /// PostgreSQL wakes first, the worst case: it commits before its watchdog can stop it.
     fn wake(&mut self, host: usize, parts: &[MemberProcess]) {
-        for part in [MemberProcess::Postgres, MemberProcess::Agent, MemberProcess::Watchdog]
-            .into_iter()
-            .filter(|part| parts.contains(part))
-        {
+        let order = [MemberProcess::Postgres, MemberProcess::Agent, MemberProcess::Watchdog];
+        for part in order.into_iter().filter(|part| parts.contains(part)) {
             self.process(host, part).paused -= 1;
             take(&mut self.process(host, part).held).into_iter().for_each(|event| self.post(0, host, event));
             if part == MemberProcess::Watchdog {
@@ -228,7 +224,7 @@ impl World {
         }
     }
 
-    /// Replaces a standby's data with foreign data that appears further ahead. Healing restores its own.
+    /// Replaces a standby's data with foreign data that appears further ahead. Healing restores the original.
     fn swap_in_foreign_data(&mut self, host: usize, what: DbFaultKind) {
         let member = &mut self.members[host];
         let Some(own) = member.data_dir.tip.filter(|_| member.set_aside.is_none()) else { return };

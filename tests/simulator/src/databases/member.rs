@@ -16,7 +16,7 @@ use std::mem::{replace, take};
 use tidegate_domain::{EpochStamp, MemberSet, Mono, SyncMode};
 use tidegate_failover::core::LeaseTimes;
 use tidegate_failover::core::agent::{
-    self, Agent, AgentEffect, AgentSettings, ConfirmationRequest, GateAccess, GateSession, HeartbeatClock,
+    Agent, AgentEffect, AgentEvent, AgentSettings, ConfirmationRequest, GateAccess, GateSession, HeartbeatClock,
     PostgresRole, PrimaryStatus, Watchdog,
 };
 
@@ -53,6 +53,7 @@ pub(super) struct AgentProcess {
     is_stopping: bool,
     is_preparing: bool,
     promotion: Option<EpochStamp>,
+    /// The latest deadline given to the watchdog.
     until: Mono,
     sync: SyncMode,
 }
@@ -79,7 +80,7 @@ pub(super) enum Input {
 impl World {
     pub(super) fn at_agent(&mut self, host: usize, input: Input) {
         let (now, member) = (self.mono(host), &mut self.members[host]);
-        let (Some(state_machine), process) = (&member.agent, &mut member.process) else {
+        let (Some(agent), process) = (&member.agent, &mut member.process) else {
             if let Input::WatchdogReady { runs } = input {
                 self.start_agent(host, runs);
             }
@@ -90,38 +91,38 @@ impl World {
             Input::WatchdogReady { runs: false } | Input::Stopped => {
                 (process.is_stopping, process.promotion) = (false, None);
                 if !process.is_preparing {
-                    self.handle(host, agent::AgentEvent::Stopped);
+                    self.handle(host, AgentEvent::Stopped);
                 }
             }
             Input::Tick => self.tick(host),
-            Input::Heartbeat(observed) => self.handle(host, agent::AgentEvent::Heartbeat(observed)),
+            Input::Heartbeat(observed) => self.handle(host, AgentEvent::Heartbeat(observed)),
             Input::Request(by, sent_at, command) => {
                 process.requesters.push((by, sent_at));
                 match command {
                     AgentCommand::Status => self.work(host),
-                    AgentCommand::Seal(stamp) => self.handle(host, agent::AgentEvent::Seal(stamp)),
-                    AgentCommand::HandOver(stamp) => self.handle(host, agent::AgentEvent::HandOver(stamp)),
-                    AgentCommand::Promote(stamp) => self.handle(host, agent::AgentEvent::Promote(stamp)),
+                    AgentCommand::Seal(stamp) => self.handle(host, AgentEvent::Seal(stamp)),
+                    AgentCommand::HandOver(stamp) => self.handle(host, AgentEvent::HandOver(stamp)),
+                    AgentCommand::Promote(stamp) => self.handle(host, AgentEvent::Promote(stamp)),
                 }
             }
             Input::Called(by, call) => {
                 process.callers.push((by, call));
-                self.handle(host, agent::AgentEvent::ConfirmationRequested(call));
+                self.handle(host, AgentEvent::ConfirmationRequested(call));
             }
             Input::Confirmed(by, ConfirmationRequest { stamp, sent, .. }) => {
-                self.handle(host, agent::AgentEvent::Confirmed { from: id(by), stamp, sent });
+                self.handle(host, AgentEvent::Confirmed { from: id(by), stamp, sent });
             }
             Input::Read(call, _) if call != process.read_at => {}
             Input::Read(_, stored) => self.learn(host, stored),
             Input::Claimed(_, None) => self.read(host),
             Input::Claimed(sent, Some(stored)) => {
                 if let Some(current) = process.record.insert(stored).summary() {
-                    self.handle(host, agent::AgentEvent::Renewed { sent, summary: current });
+                    self.handle(host, AgentEvent::Renewed { sent, summary: current });
                 }
             }
             Input::Prepared(leader) => self.prepared(host, leader),
             Input::Committed(session, record) => {
-                if state_machine.passes(&session, now) || self.mutation == Some(Mutation::RelaysBlindly) {
+                if agent.passes(&session, now) || self.mutation == Some(Mutation::RelaysBlindly) {
                     self.check_acknowledged(host, session, record);
                 }
             }
@@ -137,24 +138,21 @@ impl World {
             (true, true) => PostgresRole::Standby,
             (true, false) => PostgresRole::Primary(member.seal),
         };
-        let (state_machine, effects) = Agent::start(settings, member.seal, postgres, now);
-        member.agent = Some(state_machine);
-        member.process = AgentProcess {
-            todo: effects.into(),
-            sync: SyncMode { standbys: MemberSet::NONE, ..sync },
-            ..AgentProcess::default()
-        };
+        let (agent, effects) = Agent::start(settings, member.seal, postgres, now);
+        member.agent = Some(agent);
+        let sync = SyncMode { standbys: MemberSet::NONE, ..sync };
+        member.process = AgentProcess { todo: effects.into(), sync, ..AgentProcess::default() };
         self.work(host);
         let first = self.rng.random_range(0..TICK);
         self.post(first, host, Event::Agent(Input::Tick));
     }
 
-    fn handle(&mut self, host: usize, event: agent::AgentEvent) {
+    fn handle(&mut self, host: usize, event: AgentEvent) {
         let (now, member) = (self.mono(host), &mut self.members[host]);
-        let Some(state_machine) = &mut member.agent else { return };
-        let before = state_machine.lease;
-        member.process.todo.extend(state_machine.handle(event, now));
-        if state_machine.lease != before {
+        let Some(agent) = &mut member.agent else { return };
+        let before = agent.lease;
+        member.process.todo.extend(agent.handle(event, now));
+        if agent.lease != before {
             self.check_gate(host);
         }
         self.work(host);
@@ -162,16 +160,15 @@ impl World {
 
     fn tick(&mut self, host: usize) {
         self.post(TICK, host, Event::Agent(Input::Tick));
-        self.handle(host, agent::AgentEvent::Tick);
-        let Member { agent: Some(state_machine), process, .. } = &self.members[host] else { return };
-        let primary = matches!(state_machine.postgres, PostgresRole::Primary(_));
-        let starting = primary && state_machine.lease.is_none() && !process.is_stopping;
+        self.handle(host, AgentEvent::Tick);
+        let Member { agent: Some(agent), process, .. } = &self.members[host] else { return };
+        let primary = matches!(agent.postgres, PostgresRole::Primary(_));
+        let starting = primary && agent.lease.is_none() && !process.is_stopping;
         let alone = process.sync.standbys.len() < u32::from(process.sync.quorum);
         let heartbeat_due = primary && (starting || alone || self.now >= process.heartbeat_at + HEARTBEAT_INTERVAL);
-        let settled = process
-            .record
-            .as_ref()
-            .is_some_and(|k| k.summary().is_some_and(|s| s.primary.is_some()) && k.record.stamp == state_machine.seen);
+        let has_primary = |stored: &StoredRecord| stored.summary().is_some_and(|summary| summary.primary.is_some());
+        let settled =
+            process.record.as_deref().is_some_and(|stored| has_primary(stored) && stored.record.stamp == agent.seen);
         if !settled || self.now >= process.read_at + SECOND {
             self.read(host);
         }
@@ -188,7 +185,7 @@ impl World {
         self.write(host);
     }
 
-    /// Writers ignore routes: every open gate gets statements, and some outlast a lease.
+    /// Sends a client write. Clients ignore routes: every open gate gets statements, and some outlast a lease.
     fn write(&mut self, host: usize) {
         if let Some(session) = self.open_gate(host).filter(|_| !self.has(host, DbFaultKind::Idle)) {
             let takes = if self.rng.random_ratio(1, 10) { self.millis(100..12_000) } else { self.millis(1..100) };
@@ -197,11 +194,11 @@ impl World {
     }
 
     pub(super) fn open_gate(&self, host: usize) -> Option<GateSession> {
-        let state_machine = self.members[host].agent.as_ref().filter(|state_machine| state_machine.lease.is_some())?;
-        state_machine.admit(GateAccess::Writer, self.mono(host)).ok()
+        let agent = self.members[host].agent.as_ref().filter(|agent| agent.lease.is_some())?;
+        agent.admit(GateAccess::Writer, self.mono(host)).ok()
     }
 
-    /// Retried until PostgreSQL accepts the command.
+    /// Tries the pending promotion. Every tick retries until PostgreSQL accepts the command.
     fn promote(&mut self, host: usize) {
         if let Some(stamp) = self.members[host].process.promotion
             && self.replica(host).is_some_and(|replica| u64::from(replica.timeline) < stamp.epoch.0)
@@ -225,13 +222,9 @@ impl World {
         let process = &mut self.members[host].process;
         process.is_reading = false;
         let Some(current) = process.record.insert(stored).summary() else { return };
-        self.handle(host, agent::AgentEvent::Recorded(current));
-        let Member { agent: Some(state_machine), process, .. } = &self.members[host] else { return };
-        if state_machine.postgres != PostgresRole::Standby
-            || process.is_preparing
-            || process.is_stopping
-            || current.handover
-        {
+        self.handle(host, AgentEvent::Recorded(current));
+        let Member { agent: Some(agent), process, .. } = &self.members[host] else { return };
+        if agent.postgres != PostgresRole::Standby || process.is_preparing || process.is_stopping || current.handover {
             return;
         }
         if self.leader(host).is_some_and(|leader| self.is_ahead(host, leader)) {
@@ -291,10 +284,9 @@ impl World {
         }
         self.members[host].process.callers.clear();
         for (requester, sent_at) in take(&mut self.members[host].process.requesters) {
-            let Some(status) = self.members[host].agent.as_ref().map(|agent| agent.status(self.mono(host))) else {
-                return;
-            };
-            let response = controller::Input::Response(id(host), sent_at, status, self.replica(host));
+            let Some(agent) = &self.members[host].agent else { return };
+            let response =
+                controller::Input::Response(id(host), sent_at, agent.status(self.mono(host)), self.replica(host));
             self.reply(host, requester, Event::Controller(response));
         }
     }
@@ -339,7 +331,7 @@ impl World {
                 members.iter().for_each(|to| self.send(host, usize::from(to.0), Event::Agent(Input::Called(me, call))));
             }
             AgentEffect::Confirm(call) => {
-                if let Some((by, _)) = member.process.callers.iter().find(|(_, sent_at)| *sent_at == call).copied() {
+                if let Some((by, _)) = member.process.callers.iter().find(|(_, request)| *request == call).copied() {
                     self.reply(host, by, Event::Agent(Input::Confirmed(host, call)));
                 }
             }
@@ -349,7 +341,7 @@ impl World {
     fn prepared(&mut self, host: usize, leader: Option<usize>) {
         self.members[host].process.is_preparing = false;
         if self.make_standby(host, leader).is_none() {
-            return self.handle(host, agent::AgentEvent::Stopped);
+            return self.handle(host, AgentEvent::Stopped);
         }
         self.send_local(host, Event::Watchdog(watchdog::Input::Start(None)));
     }
@@ -369,13 +361,8 @@ impl World {
             (Some(own), _) => own,
         };
         let sync = SyncMode { quorum: self.shape.writes_wait_for, standbys: MemberSet::NONE };
-        self.members[host].data_dir = DataDir {
-            tip: Some(tip),
-            standby: true,
-            was_primary: was_primary && leader.is_none(),
-            follows: leader,
-            sync,
-        };
+        let was_primary = was_primary && leader.is_none();
+        self.members[host].data_dir = DataDir { tip: Some(tip), standby: true, was_primary, follows: leader, sync };
         Some(())
     }
 }

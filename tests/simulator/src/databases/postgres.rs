@@ -66,8 +66,9 @@ pub(super) enum Input {
 impl World {
     pub(super) fn start_postgres(&mut self, host: usize) {
         let after = self.millis(50..400);
-        let can = self.process(host, MemberProcess::Postgres).killed == 0 && !self.has(host, DbFaultKind::DiskFull);
-        let Some(replayed) = self.members[host].data_dir.tip.filter(|_| can) else {
+        let can_start =
+            self.process(host, MemberProcess::Postgres).killed == 0 && !self.has(host, DbFaultKind::DiskFull);
+        let Some(replayed) = self.members[host].data_dir.tip.filter(|_| can_start) else {
             return self.post(after, host, Event::Watchdog(watchdog::Input::Stop));
         };
         // Drop statements queued while the server was down.
@@ -102,10 +103,8 @@ impl World {
 
     /// The member's PostgreSQL, if it would answer a query now.
     fn answering(&self, host: usize) -> Option<&Postgres> {
-        self.members[host]
-            .postgres
-            .as_ref()
-            .filter(|postgres| postgres.ready && self.runs(host, MemberProcess::Postgres))
+        let runs = self.runs(host, MemberProcess::Postgres);
+        self.members[host].postgres.as_ref().filter(|postgres| postgres.ready && runs)
     }
 
     /// A standby's reported status.

@@ -11,23 +11,22 @@ const DETAILED_FAILURES: usize = 5;
 /// Totals over many seeds, with the command to reproduce each failure.
 #[derive(Debug, Clone, Copy)]
 pub struct Report<'a> {
-    /// The scenario that ran.
     pub scenario: &'a Scenario,
-    /// Its name on the command line.
+    /// The scenario's name on the command line.
     pub named: &'a str,
     /// One for each seed.
     pub outcomes: &'a [Outcome],
 }
 
 impl Report<'_> {
-    /// No seed broke a rule, and enough of them attempted a promotion.
+    /// Whether no seed violated a rule and enough seeds attempted a promotion.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.outcomes.iter().all(|o| o.broken.is_empty()) && self.missed_share().is_none()
     }
 
-    fn sum<T: Into<u64>>(&self, of: impl Fn(&Outcome) -> T) -> u64 {
-        self.outcomes.iter().map(|o| of(o).into()).sum()
+    fn sum<T: Into<u64>>(&self, count: impl Fn(&Outcome) -> T) -> u64 {
+        self.outcomes.iter().map(|o| count(o).into()).sum()
     }
 
     fn never_attempted(&self) -> u64 {
@@ -57,7 +56,8 @@ impl Report<'_> {
             writeln!(f, "  {count:>7} {reason}")?;
         }
         for (mode, synchronous) in [("synchronous", true), ("asynchronous", false)] {
-            let sum = |of: fn(&Outcome) -> u64| self.sum(|o| if o.synchronous == synchronous { of(o) } else { 0 });
+            let sum =
+                |count: fn(&Outcome) -> u64| self.sum(|o| if o.synchronous == synchronous { count(o) } else { 0 });
             let (all, lost, accepted) = (sum(|o| o.acknowledged), sum(|o| o.lost), sum(|o| o.lost_by_consent));
             writeln!(f, "  {mode}: {all} writes acknowledged, {lost} lost, {accepted} given up by a break-glass")?;
         }
@@ -73,12 +73,7 @@ impl fmt::Display for Report<'_> {
             for (rule, what) in broken {
                 writeln!(f, "  seed {seed} breaks {rule:?} at {what}")?;
             }
-            writeln!(
-                f,
-                "    again: cargo xtask simulate --scenario {} --seeds {seed}..{} --trace",
-                self.named,
-                seed + 1
-            )?;
+            writeln!(f, "    {}", crate::run::rerun_hint(self.named, *seed))?;
         }
         let rest: Vec<String> = broken.map(|o| o.seed.to_string()).collect();
         if !rest.is_empty() {

@@ -54,7 +54,7 @@ pub(super) struct Draw {
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Expect {
-    /// From the end of the last fault.
+    /// Deadline for recovery, counted from the end of the last fault.
     #[serde(rename = "wholeWithin")]
     pub(super) recovered_within: Length,
     pub(super) never_attempted_below: Option<Share>,
@@ -77,7 +77,7 @@ pub(super) struct Fault {
     pub(super) then: Vec<Fault>,
 }
 
-/// The next time that the record is written in this phase.
+/// A fault with `when` waits until the database's record next enters this phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum TriggerPhase {
@@ -161,62 +161,48 @@ impl Scenario {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let read: Self = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
-        ensure!(read.api_version == "tidegate/v1", "apiVersion: write `tidegate/v1`");
-        ensure!(read.kind == KIND, "kind: write `{KIND}`");
-        ensure!(!read.spec.shapes.is_empty(), "spec.shapes: name at least one");
-        for (i, shape) in read.spec.shapes.iter().enumerate() {
+        let scenario: Self = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
+        ensure!(scenario.api_version == "tidegate/v1", "apiVersion: write `tidegate/v1`");
+        ensure!(scenario.kind == KIND, "kind: write `{KIND}`");
+        ensure!(!scenario.spec.shapes.is_empty(), "spec.shapes: name at least one");
+        for (i, shape) in scenario.spec.shapes.iter().enumerate() {
             ensure!((2..=9).contains(&shape.members), "spec.shapes[{i}].members: write 2 to 9");
             ensure!(shape.controllers > 0, "spec.shapes[{i}].controllers: write 1 or more");
             ensure!(shape.writes_wait_for < shape.members, "spec.shapes[{i}].writesWaitFor: write less than `members`");
         }
-        check(&read.spec.faults, "spec.faults", None)?;
-        for (i, draw) in read.spec.random.iter().enumerate() {
+        check(&scenario.spec.faults, "spec.faults", None)?;
+        for (i, draw) in scenario.spec.random.iter().enumerate() {
             ensure!(!draw.choices.is_empty(), "spec.random[{i}].among: name at least one fault");
             check(&draw.choices, &format!("spec.random[{i}].among"), None)?;
         }
-        Ok(read)
+        Ok(scenario)
     }
 }
 
 /// Rejects faults that do not apply to their target.
-fn check(faults: &[Fault], key: &str, before: Option<DbFaultTarget>) -> Result<()> {
+fn check(faults: &[Fault], key: &str, parent: Option<DbFaultTarget>) -> Result<()> {
+    use DbFaultKind::{
+        Add, Attest, Backup, Behind, BreakGlass, ClockBack, ClockForward, CutFromMembers, CutFromStore, CutOff,
+        DiskFull, Forbid, Idle, Kill, Pause, Remove, ReplayPaused, Restore, SlowNetwork, Switchover, WalsenderStopped,
+        WrongSystem, WrongTimeline,
+    };
     for (i, fault) in faults.iter().enumerate() {
-        let of = if fault.of == DbFaultTarget::Same { before } else { Some(fault.of) };
-        let of = of.with_context(|| format!("{key}[{i}].of: `same` is only valid under `then`; name a target"))?;
-        let member = !matches!(of, DbFaultTarget::Controller | DbFaultTarget::Controllers | DbFaultTarget::Store);
+        let target = if fault.of == DbFaultTarget::Same { parent } else { Some(fault.of) };
+        let target =
+            target.with_context(|| format!("{key}[{i}].of: `same` is only valid under `then`; name a target"))?;
+        let member = !matches!(target, DbFaultTarget::Controller | DbFaultTarget::Controllers | DbFaultTarget::Store);
         let (fits, fix) = match fault.what {
-            DbFaultKind::Kill
-            | DbFaultKind::Pause
-            | DbFaultKind::CutOff
-            | DbFaultKind::CutFromMembers
-            | DbFaultKind::SlowNetwork => (true, ""),
-            DbFaultKind::CutFromStore => (of != DbFaultTarget::Store, "a member or a controller"),
-            DbFaultKind::Backup | DbFaultKind::Restore | DbFaultKind::BreakGlass => {
-                (of == DbFaultTarget::Store, "`store`")
-            }
-            DbFaultKind::Add => (of == DbFaultTarget::Spare, "`spare`"),
-            DbFaultKind::ClockForward
-            | DbFaultKind::ClockBack
-            | DbFaultKind::Behind
-            | DbFaultKind::ReplayPaused
-            | DbFaultKind::WalsenderStopped
-            | DbFaultKind::WrongTimeline
-            | DbFaultKind::WrongSystem
-            | DbFaultKind::DiskFull
-            | DbFaultKind::Idle
-            | DbFaultKind::Attest
-            | DbFaultKind::Remove
-            | DbFaultKind::Forbid
-            | DbFaultKind::Switchover => (member, "a member, such as `standby`"),
+            Kill | Pause | CutOff | CutFromMembers | SlowNetwork => (true, ""),
+            CutFromStore => (target != DbFaultTarget::Store, "a member or a controller"),
+            Backup | Restore | BreakGlass => (target == DbFaultTarget::Store, "`store`"),
+            Add => (target == DbFaultTarget::Spare, "`spare`"),
+            ClockForward | ClockBack | Behind | ReplayPaused | WalsenderStopped | WrongTimeline | WrongSystem
+            | DiskFull | Idle | Attest | Remove | Forbid | Switchover => (member, "a member, such as `standby`"),
         };
         ensure!(fits, "{key}[{i}].of: this fault needs {fix}");
-        let has_parts = member && matches!(fault.what, DbFaultKind::Kill | DbFaultKind::Pause);
-        ensure!(
-            has_parts || fault.only.is_empty(),
-            "{key}[{i}].only: is for `kill` and `pause` of a member; remove it"
-        );
-        check(&fault.then, &format!("{key}[{i}].then"), Some(of))?;
+        let valid = fault.only.is_empty() || (member && matches!(fault.what, Kill | Pause));
+        ensure!(valid, "{key}[{i}].only: only applies to `kill` and `pause` of a member; remove it");
+        check(&fault.then, &format!("{key}[{i}].then"), Some(target))?;
     }
     Ok(())
 }

@@ -61,12 +61,9 @@ impl Store {
 
     /// Restores the backup under a new incarnation.
     pub(super) fn restore(&mut self) {
-        let StoredRecord { incarnation, revision, .. } = self.current;
-        self.current = StoredRecord {
-            record: self.backup.clone(),
-            incarnation: Incarnation(incarnation.0 + 1),
-            revision: revision + 1,
-        };
+        self.current.record = self.backup.clone();
+        self.current.incarnation.0 += 1;
+        self.current.revision += 1;
     }
 }
 

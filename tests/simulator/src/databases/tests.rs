@@ -8,7 +8,7 @@ use super::{Outcome, Report, Scenario, run, run_all};
 use crate::units::SECOND;
 use std::collections::BTreeSet;
 use tidegate_domain::{DatabaseRecord, Epoch, MemberSet};
-use tidegate_failover::core::FailoverTrigger;
+use tidegate_failover::core::{FailoverTrigger, TRANSITIONS};
 
 const SHIPPED: &str = include_str!("../../scenarios/databases/promotion.yaml");
 const SYNC: &str = "{ members: 3, writesWaitFor: 1, controllers: 1 }";
@@ -22,8 +22,8 @@ fn scenario_with(shape: &str, faults: &[&str]) -> Scenario {
     let faults = faults.join(", ");
     let spec =
         format!("about: a, shapes: [{shape}], delay: 1ms..5ms, faults: [{faults}], expect: {{ wholeWithin: 30s }}");
-    Scenario::parse(&format!("{{ apiVersion: tidegate/v1, kind: DatabaseScenario, name: a, spec: {{ {spec} }} }}"))
-        .unwrap()
+    let text = format!("{{ apiVersion: tidegate/v1, kind: DatabaseScenario, name: a, spec: {{ {spec} }} }}");
+    Scenario::parse(&text).unwrap()
 }
 
 /// Runs a scenario and asserts that no rule is violated.
@@ -137,14 +137,9 @@ fn at_every_point(shape: &str, what: DbFaultKind, seconds: u64) {
         }
     }
     println!("{what:?} at {count} points");
-    // The agent stores the first lease.
-    for trigger in tidegate_failover::core::TRANSITIONS
-        .iter()
-        .map(|row| row.trigger)
-        .filter(|trigger| *trigger != FailoverTrigger::Leased)
-    {
-        let around =
-            [CrashPoint::Before(ControllerAction::Store(trigger)), CrashPoint::After(ControllerAction::Store(trigger))];
+    // `Leased` is written by the agent, so no controller can crash there.
+    for trigger in TRANSITIONS.iter().map(|row| row.trigger).filter(|trigger| *trigger != FailoverTrigger::Leased) {
+        let around = [CrashPoint::Before, CrashPoint::After].map(|point| point(ControllerAction::Store(trigger)));
         assert!(around.iter().all(|point| tried.contains(point)), "no scenario has the step {trigger:?}");
     }
 }
@@ -169,21 +164,16 @@ fn a_primary_that_was_idle_for_an_hour_has_no_lag() {
 
 #[test]
 fn primary_survives_store_outage_with_a_long_dead_agent() {
-    let store_goes_after = |time: &str| {
+    let store_fails_after = |time: &str| {
         let then = format!("then: [{{ at: {time}, lasts: 30s, what: kill, of: store }}]");
-        run_clean(
-            &scenario_with(SYNC, &[&format!("{{ at: 20s, what: kill, of: standby, only: [agent], {then} }}")]),
-            0,
-            None,
-        )
+        let fault = format!("{{ at: 20s, what: kill, of: standby, only: [agent], {then} }}");
+        run_clean(&scenario_with(SYNC, &[&fault]), 0, None)
     };
-    let (outcome, record) = store_goes_after("48h");
+    let (outcome, record) = store_fails_after("48h");
     assert_eq!((record.stamp.epoch, record.membership.acknowledged.len()), (Epoch(1), 2));
     assert!(!outcome.lines.iter().any(|line| line.contains("the gate closes")) && outcome.longest_pause < 2 * SECOND);
-    assert!(
-        store_goes_after("1s").0.longest_pause > 25 * SECOND,
-        "before the standby is removed from the quorum, it does"
-    );
+    let (early, _) = store_fails_after("1s");
+    assert!(early.longest_pause > 25 * SECOND, "writes pause while the dead standby still counts for the quorum");
 }
 
 #[test]
@@ -204,11 +194,8 @@ fn a_standby_removed_during_a_failover_is_missed_only_if_it_may_hold_acknowledge
 
 #[test]
 fn a_switchover_to_a_standby_that_is_behind_loses_nothing() {
-    for_some_seeds(
-        &[SYNC, ASYNC],
-        &[SWITCHOVER, "{ at: 28s, lasts: 6s, what: behind, of: standbys }"],
-        |outcome, _| outcome.switchovers > 0 && outcome.lost == 0,
-    );
+    let faults = [SWITCHOVER, "{ at: 28s, lasts: 6s, what: behind, of: standbys }"];
+    for_some_seeds(&[SYNC, ASYNC], &faults, |outcome, _| outcome.switchovers > 0 && outcome.lost == 0);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::Range;
 use tidegate_domain::{Lsn, MemberId, Mono, WalPosition, Wall};
-use tidegate_failover::core::LeaseTimes;
+use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 
 /// Latency between two processes on one host.
 const LOCAL: Nanos = MILLI / 10;
@@ -75,7 +75,6 @@ impl Process {
 pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) processes: [Process; 3],
-    /// The active faults.
     pub(super) active_faults: Vec<DbFaultKind>,
 }
 
@@ -122,7 +121,7 @@ pub(super) fn id(host: usize) -> MemberId {
 
 impl World {
     /// A database just initialised on its first member. Nothing runs yet.
-    pub(super) fn new(spec: &Spec, seed: u64, dense: bool) -> Self {
+    pub(super) fn new(spec: &Spec, seed: u64, trace_lines: bool) -> Self {
         let shape = spec.shapes[(seed % spec.shapes.len() as u64) as usize];
         let (mut rng, mut wal) = (StdRng::seed_from_u64(seed), Wal::default());
         let drift = LeaseTimes::DEFAULT.drift_ppm as i32;
@@ -137,11 +136,13 @@ impl World {
         Self {
             now: 0,
             rng,
-            trace: Trace::new(dense),
+            trace: Trace::new(trace_lines),
             shape,
             hosts,
             members,
-            controllers: (0..shape.controllers).map(|_| Controller::new(LeaseTimes::DEFAULT, Mono(0))).collect(),
+            controllers: (0..shape.controllers)
+                .map(|_| Controller::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0)))
+                .collect(),
             store: Store::bootstrap(shape),
             wal,
             faults: Faults::default(),

@@ -69,9 +69,11 @@ impl World {
                 self.violate(&format!("I6: {} is routed to a forbidden country", fleet.class_name(split.class)));
             }
         }
-        let Some((_, before)) = self.published.clone().filter(|(of, _)| of.revision == fleet.revision) else { return };
+        let Some((_, before)) = self.published.clone().filter(|(old, _)| old.revision == fleet.revision) else {
+            return;
+        };
         let state = self.model().state;
-        for (pool, of) in fleet.pools() {
+        for (pool, spec) in fleet.pools() {
             let (placement, cluster, name) = (fleet.placement_of(pool), fleet.cluster_of(pool), fleet.pool_name(pool));
             let (reported_at, reports) = &self.clusters[&cluster.name].reported;
             let (silent, ready) =
@@ -80,12 +82,12 @@ impl World {
             if lowered && silent && permitted(fleet, &placement.classes, cluster.region) {
                 self.violate(&format!("I17: {name} is scaled down while its agent is silent"));
             }
-            let alone = fleet.endpoints.iter().filter(|e| e.region == cluster.region && !e.is_discovered()).count()
-                == 0
-                && fleet.kubernetes.clusters.iter().filter(|c| c.region == cluster.region).count() == 1;
+            let has_listed = fleet.endpoints.iter().any(|e| e.region == cluster.region && !e.is_discovered());
+            let alone =
+                !has_listed && fleet.kubernetes.clusters.iter().filter(|c| c.region == cluster.region).count() == 1;
             let (old, new) = (self.load_on(fleet, &before, pool), self.load_on(fleet, plan, pool));
             // When everything is down, the weights fail open to where they were before.
-            let verdict = of.endpoint.and_then(|e| state.endpoints.get(e.at()));
+            let verdict = spec.endpoint.and_then(|e| state.endpoints.get(e.at()));
             let exempt = verdict.is_some_and(|v| v.health == Health::Down) || self.demand_percent > 100;
             let capacity = placement.per_pod().filter(|_| alone && !exempt).map(|each| u64::from(ready) * each.0);
             if capacity.is_some_and(|capacity| new > old.max(capacity) * 101 / 100) {

@@ -63,7 +63,7 @@ impl FakeDeployment {
 #[derive(Debug, Clone, Default)]
 pub(super) struct FakeCluster {
     pub(super) deployments: BTreeMap<DeploymentName, FakeDeployment>,
-    /// Nothing in it answers.
+    /// Neither its pods nor its agent answer.
     pub(super) down: bool,
     /// Its pods serve, but its agent neither reports nor writes.
     pub(super) agent_down: bool,

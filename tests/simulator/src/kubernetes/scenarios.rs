@@ -10,9 +10,9 @@ use tidegate_domain::{Bps, Millis, Serving, Subject};
 /// A scenario that is written as code.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// For `--scenario`.
+    /// The name that `--scenario` takes.
     pub name: &'static str,
-    /// For `--list`.
+    /// The description that `--list` prints.
     pub about: &'static str,
     /// Whether the result depends on the seed.
     pub seeded: bool,
@@ -23,7 +23,7 @@ pub struct Scenario {
 pub const SCENARIOS: [Scenario; 2] = [
     Scenario {
         name: "workloads",
-        about: "Outages, silent agents, drains, broken images, restarts and a narrowing hit Kubernetes workloads",
+        about: "Outages, silent agents, drains, broken images, restarts and a stricter policy hit Kubernetes workloads",
         seeded: true,
         play: random_faults,
     },
@@ -58,11 +58,9 @@ impl Scenario {
                 let replayed = world.replay()?;
                 Ok(Outcome { seed, violations: world.violations, events: world.events, summary, replayed })
             });
-            played.unwrap_or_else(|error| Outcome {
-                seed,
-                violations: vec![format!("{error:#}")],
-                ..Outcome::default()
-            })
+            let failed =
+                |error: anyhow::Error| Outcome { seed, violations: vec![format!("{error:#}")], ..Outcome::default() };
+            played.unwrap_or_else(failed)
         })
     }
 }
@@ -90,6 +88,18 @@ const SPREAD: (&str, &str) = ("priority: 0", "priority: 0\n      providerShareMa
 const TIGHT: (&str, &str) = ("podsMax: 200", "podsMax: 50");
 const NARROWED: (&str, &str) = ("permitted: [anywhere]", "permitted: [DE, NL]");
 
+const FAULT_KINDS: [&str; 9] = [
+    "silent agent",
+    "broken image",
+    "readiness lost",
+    "outage",
+    "drain",
+    "restart",
+    "silent proxies",
+    "demand",
+    "narrowing",
+];
+
 fn random_faults(seed: u64) -> Result<(World, String)> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut edits: Vec<_> = [STANDBY, MINIMUM, TWICE, SPREAD, TIGHT].into_iter().filter(|_| rng.random()).collect();
@@ -102,35 +112,25 @@ fn random_faults(seed: u64) -> Result<(World, String)> {
         let (nth, fault) = (rng.random_range(0..world.clusters.len()), rng.random_range(0..9));
         let (name, cluster) = world.clusters.iter_mut().nth(nth).context("the fleet has no cluster")?;
         let name = name.clone();
-        match fault {
-            0 => cluster.agent_down = on,
-            1 => cluster.deployments.values_mut().for_each(|deployment| deployment.broken_image = on),
-            2 => cluster.deployments.values_mut().for_each(|deployment| deployment.readiness_lost = on),
-            3 => providers.iter().for_each(|each| world.set_provider_down(each, on && *each == provider)),
+        let kind = FAULT_KINDS[fault];
+        match kind {
+            "silent agent" => cluster.agent_down = on,
+            "broken image" => cluster.deployments.values_mut().for_each(|deployment| deployment.broken_image = on),
+            "readiness lost" => cluster.deployments.values_mut().for_each(|deployment| deployment.readiness_lost = on),
+            "outage" => providers.iter().for_each(|each| world.set_provider_down(each, on && *each == provider)),
             // The request may be denied, which is fine here.
-            4 if on => _ = world.drain(provider),
-            4 => _ = world.restore(provider),
-            5 => world.restart_server()?,
-            6 => world.proxies_report = !on,
-            7 if world.proxies_report => world.demand_percent = rng.random_range(50..=world.demand_percent),
-            8 if !edits.contains(&NARROWED) => {
+            "drain" if on => _ = world.drain(provider),
+            "drain" => _ = world.restore(provider),
+            "restart" => world.restart_server()?,
+            "silent proxies" => world.proxies_report = !on,
+            "demand" if world.proxies_report => world.demand_percent = rng.random_range(50..=world.demand_percent),
+            "narrowing" if !edits.contains(&NARROWED) => {
                 edits.push(NARROWED);
                 world.reconfigure(&edits)?;
             }
             _ => {}
         }
-        let kinds = [
-            "silent agent",
-            "broken image",
-            "readiness lost",
-            "outage",
-            "drain",
-            "restart",
-            "silent proxies",
-            "demand",
-            "narrowing",
-        ];
-        world.record(&format!("FAULT {} {on} ({name} or {provider})", kinds[fault]));
+        world.record(&format!("FAULT {kind} {on} ({name} or {provider})"));
         world.run(rng.random_range(1..45));
     }
     world.record("FAULT all repaired");
@@ -150,9 +150,8 @@ fn random_faults(seed: u64) -> Result<(World, String)> {
     };
     if world.run_until(900, settled).is_none() {
         let model = world.model();
-        world
-            .violations
-            .push(format!("not settled 15 min after the last fault: {:?} {:?}", model.report.pools, model.alarms));
+        let (pools, alarms) = (&model.report.pools, &model.alarms);
+        world.violations.push(format!("not settled 15 min after the last fault: {pools:?} {alarms:?}"));
     }
     Ok((world, String::new()))
 }
@@ -171,17 +170,12 @@ fn cold_start(_: u64) -> Result<(World, String)> {
         let start = loss.iter().flat_map(|loss| &loss.starts).max_by_key(|start| start.pods).context("no estimate")?;
         world.set_provider_down("aws", true);
         let took = world.run_until(900, World::serves_everything).context("the pods did not start elsewhere")?;
-        ensure!(
-            took.abs_diff(start.duration.0) * 10 <= took,
-            "the estimate of {} is more than 10 % off {}",
-            start.duration,
-            Millis(took)
-        );
+        let (estimate, actual) = (start.duration, Millis(took));
+        ensure!(took.abs_diff(estimate.0) * 10 <= took, "the estimate of {estimate} is more than 10 % off {actual}");
         ensure!(world.violations.is_empty(), "{:?}", world.violations);
-        let (pods, estimate) = (start.pods, start.duration.0 / 1_000);
+        let (pods, estimate, took) = (start.pods, estimate.0 / 1_000, took / 1_000);
         lines.push(format!(
-            "simulated: {pods} pods at {rate}/s serve {} s after the outage; estimated {estimate} s",
-            took / 1_000
+            "simulated: {pods} pods at {rate}/s serve {took} s after the outage; estimated {estimate} s"
         ));
         last = Some(world);
     }

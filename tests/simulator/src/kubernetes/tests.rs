@@ -1,17 +1,28 @@
 //! Workload behaviour, one rule per test. Every test also checks I6 and I17.
 
-use super::SCENARIOS;
 use super::cluster::FakeDeployment;
 use super::world::World;
+use super::{Outcome, SCENARIOS};
+use tidegate_controller::history;
 use tidegate_domain::*;
+use tidegate_store::Store as _;
+use tidegate_store::record::read_input;
 
 const EU: &str = "scaledBy: tidegate # eu";
 
+/// Prints the journal when a test fails, and fails the test if an invariant was violated.
+struct Checked(World);
+
+/// A world in which nothing has run yet.
+fn fresh(edits: &[(&str, &str)]) -> Checked {
+    Checked(World::new(edits).unwrap())
+}
+
 /// A world in which the first pods have started and have all the traffic.
-fn settled(edits: &[(&str, &str)]) -> World {
-    let mut world = World::new(edits).unwrap();
-    world.run(30);
-    world
+fn settled(edits: &[(&str, &str)]) -> Checked {
+    let mut checked = fresh(edits);
+    checked.0.run(30);
+    checked
 }
 
 impl Drop for Checked {
@@ -23,17 +34,14 @@ impl Drop for Checked {
     }
 }
 
-/// Prints the journal when a test fails, and fails it when an invariant broke.
-struct Checked(World);
-
 impl World {
-    fn of(&mut self, deployment: &str, cluster: &str) -> &mut FakeDeployment {
+    fn deployment(&mut self, deployment: &str, cluster: &str) -> &mut FakeDeployment {
         let name = DeploymentName { namespace: "shop".to_owned(), name: deployment.to_owned() };
         self.clusters.get_mut(&Name::new(cluster).unwrap()).unwrap().deployments.entry(name).or_default()
     }
     /// Replicas in aws-de, azure-nl, gcp-nl and gcp-be.
     fn replicas(&mut self, deployment: &str) -> [u32; 4] {
-        ["aws-de", "azure-nl", "gcp-nl", "gcp-be"].map(|cluster| self.of(deployment, cluster).replicas)
+        ["aws-de", "azure-nl", "gcp-nl", "gcp-be"].map(|cluster| self.deployment(deployment, cluster).replicas)
     }
     /// Requests per second that a class sends to a region.
     fn rps(&self, class: usize, region: &str) -> u64 {
@@ -45,8 +53,7 @@ impl World {
     }
     fn status(&self, pool: &str) -> PoolStatus {
         let model = self.model();
-        let (index, _) = model.fleet.pools().find(|(index, _)| model.fleet.pool_name(*index) == pool).unwrap();
-        model.report.pools[index.at()].status
+        model.report.pools[pool_named(&model.fleet, pool).at()].status
     }
     fn agent_down(&mut self, cluster: &str, down: bool) {
         self.clusters.get_mut(&Name::new(cluster).unwrap()).unwrap().agent_down = down;
@@ -56,11 +63,8 @@ impl World {
     }
 }
 
-macro_rules! world {
-    ($world:ident, $edits:expr) => {
-        let mut checked = Checked(settled($edits));
-        let $world = &mut checked.0;
-    };
+fn pool_named(fleet: &Fleet, name: &str) -> PoolIx {
+    fleet.pools().find(|(pool, _)| fleet.pool_name(*pool) == name).expect(name).0
 }
 
 const AWS: &str = "aws/eu-central-1";
@@ -69,7 +73,7 @@ const AZURE: &str = "azure/westeurope";
 
 #[test]
 fn first_pods_start_in_the_cheapest_permitted_cluster() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     assert_eq!(world.replicas("eu"), [40, 0, 0, 0]);
     assert_eq!(world.replicas("open"), [0, 0, 0, 10]);
     assert_eq!(world.replicas("mailer"), [6, 0, 0, 0]);
@@ -80,7 +84,7 @@ fn first_pods_start_in_the_cheapest_permitted_cluster() {
 
 #[test]
 fn outage_shifts_to_standby_at_once_and_admits_the_rest_as_pods_start() {
-    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 50 %")]);
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  standby: 50 %")]).0;
     assert_eq!(world.replicas("eu"), [40, 0, 20, 0]);
     world.set_provider_down("aws", true);
     assert!(world.run_until(3, |w| w.rps(0, AWS) == 0).is_some());
@@ -92,7 +96,7 @@ fn outage_shifts_to_standby_at_once_and_admits_the_rest_as_pods_start() {
 
 #[test]
 fn outage_without_standby_starts_cold_and_traffic_returns_after_the_dwell_time() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     world.set_provider_down("aws", true);
     assert!(world.run_until(13, World::serves_everything).is_some());
     assert_eq!(world.replicas("eu"), [40, 0, 40, 0]);
@@ -105,14 +109,8 @@ fn outage_without_standby_starts_cold_and_traffic_returns_after_the_dwell_time()
 
 #[test]
 fn outage_with_too_few_pods_sheds_the_lowest_priority() {
-    world!(
-        world,
-        &[
-            ("permitted: [anywhere]", "permitted: [DE, NL]"),
-            ("podsMax: 200", "podsMax: 22"),
-            ("eu-central-1, podsMax: 22", "eu-central-1, podsMax: 200")
-        ]
-    );
+    let small = [("podsMax: 200", "podsMax: 22"), ("eu-central-1, podsMax: 22", "eu-central-1, podsMax: 200")];
+    let world = &mut settled(&[("permitted: [anywhere]", "permitted: [DE, NL]"), small[0], small[1]]).0;
     world.set_provider_down("aws", true);
     world.run(40);
     assert_eq!(world.rps(0, GCP) + world.rps(0, AZURE), 400);
@@ -124,7 +122,7 @@ fn outage_with_too_few_pods_sheds_the_lowest_priority() {
 fn outage_takes_unused_replicas_from_a_lower_priority() {
     let standby = ("scaledBy: tidegate # open", "scaledBy: tidegate\n  standby: 100 %\n  clusters: [gcp-be, azure-nl]");
     let only_azure = (EU, "scaledBy: tidegate\n  clusters: [aws-de, azure-nl]");
-    world!(world, &[standby, only_azure, ("westeurope, podsMax: 200", "westeurope, podsMax: 44")]);
+    let world = &mut settled(&[standby, only_azure, ("westeurope, podsMax: 200", "westeurope, podsMax: 44")]).0;
     assert_eq!(world.replicas("open"), [0, 10, 0, 10]);
     world.set_provider_down("aws", true);
     assert!(world.run_until(15, World::serves_everything).is_some());
@@ -134,7 +132,7 @@ fn outage_takes_unused_replicas_from_a_lower_priority() {
 
 #[test]
 fn drain_scales_up_then_shifts_then_scales_down_in_steps() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     world.drain("aws").unwrap();
     world.run(2);
     assert_eq!((world.replicas("eu"), world.rps(0, AWS)), ([40, 0, 40, 0], 400));
@@ -156,13 +154,12 @@ fn drain_scales_up_then_shifts_then_scales_down_in_steps() {
 
 #[test]
 fn cheaper_region_gets_pods_before_traffic() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     world.reconfigure(&[("$0.38", "$0.10")]).unwrap();
     world.run(60);
     assert_eq!(world.replicas("eu"), [40, 0, 0, 0], "no pod starts within the dwell time");
-    assert!(
-        world.run_until(300, |w| w.replicas("eu") == [0, 40, 0, 0] && w.replicas("mailer") == [0, 6, 0, 0]).is_some()
-    );
+    let moved = |w: &mut World| w.replicas("eu") == [0, 40, 0, 0] && w.replicas("mailer") == [0, 6, 0, 0];
+    assert!(world.run_until(300, moved).is_some());
     assert_eq!(world.rps(0, AZURE), 400);
 }
 
@@ -174,10 +171,10 @@ fn priced(edit: (&str, &str)) -> Checked {
     let pools = [AWS, AZURE, GCP].map(|region| document("Pool", region, "listPrice: $5, spotShare: 100 %")).concat();
     let economics =
         document("Economics", "economics", "tariffs: 2026-12") + &document("Workload", "shop/eu", "perMachine: 10 rps");
-    let mut world = settled(&[edit, ("kind: Rules", &format!("{pools}{economics}kind: Rules"))]);
-    [(AWS, 100), (AZURE, 200), (GCP, 200)].into_iter().for_each(|(region, cents)| world.quote(region, cents));
-    world.run(120);
-    Checked(world)
+    let mut checked = settled(&[edit, ("kind: Rules", &format!("{pools}{economics}kind: Rules"))]);
+    [(AWS, 100), (AZURE, 200), (GCP, 200)].into_iter().for_each(|(region, cents)| checked.0.quote(region, cents));
+    checked.0.run(120);
+    checked
 }
 
 #[test]
@@ -208,8 +205,8 @@ fn standby_pods_are_booked_as_cost() {
 
 #[test]
 fn move_is_abandoned_when_no_pod_becomes_ready() {
-    world!(world, &[]);
-    world.of("eu", "azure-nl").broken_image = true;
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "azure-nl").broken_image = true;
     world.reconfigure(&[("$0.38", "$0.10")]).unwrap();
     assert!(world.run_until(200, |w| w.replicas("eu")[1] == 40).is_some());
     assert!(world.run_until(45, |w| w.replicas("eu") == [40, 0, 0, 0]).is_some());
@@ -218,22 +215,21 @@ fn move_is_abandoned_when_no_pod_becomes_ready() {
 }
 
 #[test]
-fn outage_passes_over_a_cluster_whose_image_is_broken() {
-    world!(world, &[]);
-    let broken = world.of("eu", "gcp-nl");
-    broken.broken_image = true;
+fn outage_skips_a_cluster_whose_image_is_broken() {
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "gcp-nl").broken_image = true;
     world.set_provider_down("aws", true);
     world.run(6);
     let problem = PoolProblem { kind: ProblemKind::NotStarting, message: "cannot pull".to_owned() };
-    world.of("eu", "gcp-nl").problems.push(problem);
+    world.deployment("eu", "gcp-nl").problems.push(problem);
     assert!(world.run_until(15, World::serves_everything).is_some());
     assert_eq!(world.rps(0, AZURE), 400);
 }
 
 #[test]
 fn quota_sends_the_rest_to_the_next_cluster() {
-    world!(world, &[]);
-    world.of("eu", "gcp-nl").quota = Some(15);
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "gcp-nl").quota = Some(15);
     world.set_provider_down("aws", true);
     assert!(world.run_until(15, World::serves_everything).is_some());
     let [_, azure, gcp, _] = world.replicas("eu");
@@ -245,10 +241,10 @@ fn silent_agent_and_lost_readiness_move_and_delete_nothing() {
     type Fault = fn(&mut World);
     let faults: [(Fault, &str); 2] = [
         (|w| w.agent_down("aws-de", true), "cluster aws-de is unreachable"),
-        (|w| w.of("eu", "aws-de").readiness_lost = true, "no ready pod of Deployment shop/eu"),
+        (|w| w.deployment("eu", "aws-de").readiness_lost = true, "no ready pod of Deployment shop/eu"),
     ];
     for (fault, alarm) in faults {
-        world!(world, &[(EU, "scaledBy: tidegate\n  standby: 100 %")]);
+        let world = &mut settled(&[(EU, "scaledBy: tidegate\n  standby: 100 %")]).0;
         let before = world.applied.clone().unwrap().1;
         fault(world);
         world.run(150);
@@ -261,21 +257,20 @@ fn silent_agent_and_lost_readiness_move_and_delete_nothing() {
 }
 
 #[test]
-fn crashed_pods_lose_their_traffic_by_the_probes() {
-    world!(world, &[]);
-    let crashed = world.of("eu", "aws-de");
-    crashed.pods.fill(u64::MAX);
+fn probes_move_traffic_off_crashed_pods() {
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "aws-de").pods.fill(u64::MAX);
     assert!(world.run_until(15, |w| w.rps(0, GCP) == 400).is_some());
 }
 
 #[test]
 fn pod_churn_writes_nothing() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     let (events, cycles) = (world.events.len(), world.model().cycles);
     world.run(20);
     let quiet = world.model().cycles - cycles;
     for _ in 0..20 {
-        world.of("eu", "aws-de").pods.drain(..5);
+        world.deployment("eu", "aws-de").pods.drain(..5);
         world.run(1);
     }
     assert_eq!(world.events[events..], [] as [String; 0]);
@@ -284,7 +279,7 @@ fn pod_churn_writes_nothing() {
 
 #[test]
 fn pods_follow_demand_but_not_missing_figures() {
-    world!(world, &[]);
+    let world = &mut settled(&[]).0;
     world.demand_percent = 200;
     world.run(30);
     let grown = world.replicas("eu")[0];
@@ -298,21 +293,21 @@ fn pods_follow_demand_but_not_missing_figures() {
 
 #[test]
 fn scale_down_stops_at_the_minimum_and_the_disruption_budget() {
-    world!(world, &[(EU, "scaledBy: tidegate\n  minReplicas: 3")]);
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  minReplicas: 3")]).0;
 
-    world.of("eu", "aws-de").min_available = Some(12);
+    world.deployment("eu", "aws-de").min_available = Some(12);
     world.drain("aws").unwrap();
     world.run(150);
     assert_eq!((world.replicas("eu"), world.status("shop/eu in aws-de")), ([12, 3, 37, 0], PoolStatus::AwaitingBudget));
-    world.of("eu", "aws-de").min_available = None;
+    world.deployment("eu", "aws-de").min_available = None;
     world.run(60);
     assert_eq!(world.replicas("eu")[0], 3);
 }
 
 #[test]
 fn stray_pods_in_a_forbidden_cluster_raise_an_alarm_and_get_no_traffic() {
-    world!(world, &[]);
-    world.of("eu", "gcp-be").scale(5);
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "gcp-be").scale(5);
     world.set_provider_down("aws", true);
     world.run(60);
     assert_eq!((world.replicas("eu")[3], world.rps(0, "gcp/europe-west1")), (5, 0));
@@ -321,13 +316,9 @@ fn stray_pods_in_a_forbidden_cluster_raise_an_alarm_and_get_no_traffic() {
 
 #[test]
 fn narrowing_moves_traffic_at_once_and_scales_to_zero() {
-    world!(world, &[]);
-    world
-        .reconfigure(&[
-            ("permitted: [DE, NL]", "permitted: [NL, FR]"),
-            ("area: europe, jurisdiction: DE", "area: europe, jurisdiction: NL"),
-        ])
-        .unwrap();
+    let world = &mut settled(&[]).0;
+    let clients_in_nl = ("area: europe, jurisdiction: DE", "area: europe, jurisdiction: NL");
+    world.reconfigure(&[("permitted: [DE, NL]", "permitted: [NL, FR]"), clients_in_nl]).unwrap();
     world.run(1);
     assert_eq!(world.rps(0, AWS), 0);
     world.run(30);
@@ -338,18 +329,15 @@ fn narrowing_moves_traffic_at_once_and_scales_to_zero() {
 
 #[test]
 fn observed_and_pinned_workloads_are_never_written() {
-    let mut checked = Checked(World::new(&[(EU, "")]).unwrap());
-    let world = &mut checked.0;
+    let world = &mut fresh(&[(EU, "")]).0;
     for (cluster, replicas) in [("aws-de", 30), ("azure-nl", 30)] {
-        world.of("eu", cluster).scale(replicas);
-        world.of("open", cluster).scale(replicas);
-        world.of("open", cluster).has_volume_claims = true;
+        world.deployment("eu", cluster).scale(replicas);
+        world.deployment("open", cluster).scale(replicas);
+        world.deployment("open", cluster).has_volume_claims = true;
     }
     world.run(200);
-    assert_eq!(
-        (world.rps(0, AWS) + world.rps(0, AZURE), world.status("shop/open in gcp-be")),
-        (400, PoolStatus::Pinned)
-    );
+    assert_eq!(world.rps(0, AWS) + world.rps(0, AZURE), 400);
+    assert_eq!(world.status("shop/open in gcp-be"), PoolStatus::Pinned);
     assert!(world.rps(0, AWS) <= 300);
     world.set_provider_down("aws", true);
     world.run(60);
@@ -360,7 +348,7 @@ fn observed_and_pinned_workloads_are_never_written() {
 #[test]
 fn worker_is_replaced_in_an_outage_only_if_safe_to_run_twice() {
     for (edit, expected) in [("replicas: 6,", [6, 0, 0, 0]), ("replicas: 6, safeToRunTwice: true,", [6, 0, 6, 0])] {
-        world!(world, &[("replicas: 6,", edit)]);
+        let world = &mut settled(&[("replicas: 6,", edit)]).0;
         world.set_provider_down("aws", true);
         world.run(60);
         assert_eq!(world.replicas("mailer"), expected);
@@ -375,7 +363,7 @@ fn worker_is_replaced_in_an_outage_only_if_safe_to_run_twice() {
 #[test]
 fn listed_endpoints_serve_beside_pods() {
     let listed = "  domains: [shop.example]\n  endpoints: [{ region: azure/westeurope, host: 192.0.2.50, port: 80 }]";
-    world!(world, &[("  domains: [shop.example]", listed)]);
+    let world = &mut settled(&[("  domains: [shop.example]", listed)]).0;
     assert!(!world.logged("Alarm"), "the listed endpoint serves while the first pods start");
     assert!(world.run_until(400, |w| w.rps(0, AWS) == 400 && w.replicas("eu") == [40, 0, 0, 0]).is_some());
     world.set_provider_down("aws", true);
@@ -385,7 +373,7 @@ fn listed_endpoints_serve_beside_pods() {
 #[test]
 fn two_clusters_of_one_region_share_its_pods() {
     let second = "name: gcp-be\nspec: { region: gcp/europe-west4";
-    world!(world, &[("name: gcp-be\nspec: { region: gcp/europe-west1", second)]);
+    let world = &mut settled(&[("name: gcp-be\nspec: { region: gcp/europe-west1", second)]).0;
     world.drain("aws").unwrap();
     assert!(world.run_until(150, |w| w.replicas("eu") == [0, 0, 20, 20]).is_some());
     assert_eq!(world.rps(0, GCP), 400);
@@ -393,24 +381,24 @@ fn two_clusters_of_one_region_share_its_pods() {
 
 #[test]
 fn serving_cluster_gives_up_pods_only_for_ready_ones_in_its_region() {
-    world!(world, &[]);
-    world.of("eu", "gcp-nl").broken_image = true;
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "gcp-nl").broken_image = true;
     let sibling = ("name: gcp-nl\nspec: { region: gcp/europe-west4", "name: gcp-nl\nspec: { region: aws/eu-central-1");
     world.reconfigure(&[sibling]).unwrap();
     assert!(world.run_until(300, |w| w.replicas("eu")[0] != 40).is_none());
-    world.of("eu", "gcp-nl").broken_image = false;
+    world.deployment("eu", "gcp-nl").broken_image = false;
     assert!(world.run_until(300, |w| w.replicas("eu") == [20, 0, 20, 0]).is_some());
 }
 
 #[test]
 fn lost_readiness_removes_no_standby_and_no_pod_above_the_declared_demand() {
-    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 100 %")]);
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  standby: 100 %")]).0;
     world.demand_percent = 200;
     world.run(90);
     let before = world.replicas("eu");
     assert!(before[0] >= 80 && before[2] >= 80, "{before:?}");
     world.proxies_report = false;
-    ["aws-de", "gcp-nl"].into_iter().for_each(|cluster| world.of("eu", cluster).readiness_lost = true);
+    ["aws-de", "gcp-nl"].into_iter().for_each(|cluster| world.deployment("eu", cluster).readiness_lost = true);
     for _ in 0..2 {
         assert!(world.run_until(200, |w| w.replicas("eu")[0] < before[0] || w.replicas("eu")[2] < before[2]).is_none());
         world.restart_server().unwrap();
@@ -419,9 +407,8 @@ fn lost_readiness_removes_no_standby_and_no_pod_above_the_declared_demand() {
 
 #[test]
 fn worker_is_not_started_before_every_cluster_has_reported() {
-    let mut checked = Checked(World::new(&[]).unwrap());
-    let world = &mut checked.0;
-    world.of("mailer", "azure-nl").scale(6);
+    let world = &mut fresh(&[]).0;
+    world.deployment("mailer", "azure-nl").scale(6);
     world.agent_down("azure-nl", true);
     world.run(60);
     assert_eq!(world.replicas("mailer"), [0, 6, 0, 0]);
@@ -431,9 +418,9 @@ fn worker_is_not_started_before_every_cluster_has_reported() {
 
 #[test]
 fn refused_scale_down_does_not_block_the_next_scale_up() {
-    world!(world, &[]);
-    world.of("eu", "gcp-nl").refuses_below = 2;
-    world.of("eu", "gcp-nl").replicas = 2;
+    let world = &mut settled(&[]).0;
+    world.deployment("eu", "gcp-nl").refuses_below = 2;
+    world.deployment("eu", "gcp-nl").replicas = 2;
     world.run(10);
     assert!(world.alarms().contains("refused"), "{}", world.alarms());
     world.set_provider_down("aws", true);
@@ -443,19 +430,17 @@ fn refused_scale_down_does_not_block_the_next_scale_up() {
 #[test]
 fn narrowing_keeps_keda_paused_in_an_empty_cluster() {
     let keda = (EU, "scaledBy: keda");
-    world!(world, &[keda]);
+    let world = &mut settled(&[keda]).0;
     world.reconfigure(&[keda, ("[DE, NL]", "[DE]")]).unwrap();
     world.run(60);
     let (fleet, plan) = world.applied.as_ref().unwrap();
-    let (pool, _) = fleet.pools().find(|(pool, _)| fleet.pool_name(*pool) == "shop/eu in gcp-nl").unwrap();
-    assert_eq!(plan.replicas_of(pool), Some(0));
+    assert_eq!(plan.replicas_of(pool_named(fleet, "shop/eu in gcp-nl")), Some(0));
 }
 
 #[test]
 fn loss_is_planned_while_no_other_cluster_can_start_a_pod() {
     for from_the_start in [true, false] {
-        let mut checked = Checked(World::new(&[]).unwrap());
-        let world = &mut checked.0;
+        let world = &mut fresh(&[]).0;
         world.run(if from_the_start { 0 } else { 30 });
         ["aws-de", "azure-nl", "gcp-nl", "gcp-be"].into_iter().for_each(|cluster| world.agent_down(cluster, true));
         world.run(30);
@@ -473,28 +458,27 @@ fn loss_is_planned_while_no_other_cluster_can_start_a_pod() {
 
 #[test]
 fn rounding_sheds_nothing_where_pods_fit_the_demand_exactly() {
-    let mut checked = Checked(World::new(&[("edge: 400 rps", "edge: 30 rps")]).unwrap());
-    let world = &mut checked.0;
+    let world = &mut fresh(&[("edge: 400 rps", "edge: 30 rps")]).0;
     for (cluster, quota) in [("aws-de", 2), ("gcp-nl", 1), ("azure-nl", 0)] {
-        world.of("eu", cluster).quota = Some(quota);
+        world.deployment("eu", cluster).quota = Some(quota);
     }
     world.run(20);
-    world.of("eu", "aws-de").quota = None;
+    world.deployment("eu", "aws-de").quota = None;
     world.run(20);
     assert!(world.serves_everything(), "{}", world.alarms());
 }
 
 #[test]
 fn standby_that_does_not_fit_and_a_worker_that_is_not_replaced_raise_alarms() {
-    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 30 %")]);
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  standby: 30 %")]).0;
     assert_eq!(world.alarms(), "");
-    ["gcp-nl", "azure-nl"].into_iter().for_each(|cluster| world.of("eu", cluster).quota = Some(12));
+    ["gcp-nl", "azure-nl"].into_iter().for_each(|cluster| world.deployment("eu", cluster).quota = Some(12));
     world.run(5);
     assert!(world.alarms().contains("shop/eu in gcp-nl: Deployment shop/eu cannot grow enough"), "{}", world.alarms());
     world.set_provider_down("aws", true);
     world.run(10);
     assert!(world.alarms().contains("mailer in aws-de: the replicas of Deployment shop/mailer may still run"));
-    world.of("mailer", "aws-de").scale(0);
+    world.deployment("mailer", "aws-de").scale(0);
     world.reconfigure(&[("replicas: 6", "replicas: 6, clusters: [gcp-nl]")]).unwrap();
     world.run(10);
     assert_eq!(world.replicas("mailer")[2], 6);
@@ -503,7 +487,7 @@ fn standby_that_does_not_fit_and_a_worker_that_is_not_replaced_raise_alarms() {
 #[test]
 fn move_finishes_after_a_restart_at_any_step() {
     for after in [1, 5, 9, 14, 30, 45] {
-        world!(world, &[]);
+        let world = &mut settled(&[]).0;
         world.drain("aws").unwrap();
         world.run(after);
         world.restart_server().unwrap();
@@ -514,7 +498,7 @@ fn move_finishes_after_a_restart_at_any_step() {
 
 #[test]
 fn what_if_names_the_pods_that_must_start_and_a_missed_move_within() {
-    world!(world, &[(EU, "scaledBy: tidegate\n  standby: 25 %\n  moveWithin: 7s")]);
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  standby: 25 %\n  moveWithin: 7s")]).0;
     let (model, now) = (world.model(), world.model().cycled);
     let live =
         model.what_if(&["aws".to_owned()], tidegate_controller::Now { mono: now, wall: model.cycled_at }).unwrap();
@@ -522,19 +506,18 @@ fn what_if_names_the_pods_that_must_start_and_a_missed_move_within() {
         tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Subject::Provider(0.into())]]).remove(0);
     for (starts, gaps) in [(live.starts, live.gaps), (offline.starts, offline.gaps)] {
         let [start] = starts[..] else { panic!("{starts:?}") };
-        assert_eq!(
-            (model.fleet.pool_name(start.pool).as_str(), start.ready, start.pods),
-            ("shop/eu in gcp-nl", 10, 30)
-        );
+        assert_eq!(model.fleet.pool_name(start.pool), "shop/eu in gcp-nl");
+        assert_eq!((start.ready, start.pods), (10, 30));
         assert!(matches!(&gaps[..], [gap] if gap.contains("longer than moveWithin")), "{gaps:?}");
     }
 }
 
 #[test]
 fn checker_detects_pods_removed_under_load_and_pods_in_a_forbidden_cluster() {
-    let mut world = settled(&[]);
+    let mut world = World::new(&[]).unwrap();
+    world.run(30);
     let fleet = world.model().fleet;
-    let pool = |name: &str| fleet.pools().find(|(pool, _)| fleet.pool_name(*pool) == name).unwrap().0;
+    let pool = |name: &str| pool_named(&fleet, name);
     world.check_write(&fleet, pool("shop/eu in aws-de"), 10);
     world.check_write(&fleet, pool("shop/eu in gcp-be"), 1);
     assert!(matches!(&world.violations[..], [a, b] if a.contains("I17") && b.contains("I6")), "{:?}", world.violations);
@@ -543,14 +526,10 @@ fn checker_detects_pods_removed_under_load_and_pods_in_a_forbidden_cluster() {
 #[test]
 fn linter_refuses_replicas_and_weights_that_break_a_rule() {
     use tidegate_planner::lint::{LintRule, check};
-    let world = settled(&[]);
-    let decision =
-        tidegate_controller::history::decision(&world.store, world.model().decision.unwrap().id).unwrap().unwrap();
-    let input = tidegate_store::record::read_input(decision.input, |hash| {
-        tidegate_store::Store::get_blob(&world.store, hash).unwrap()
-    })
-    .unwrap();
-    let pool = |name: &str| input.fleet.pools().find(|(pool, _)| input.fleet.pool_name(*pool) == name).unwrap().0;
+    let world = &settled(&[]).0;
+    let decision = history::decision(&world.store, world.model().decision.unwrap().id).unwrap().unwrap();
+    let input = read_input(decision.input, |hash| world.store.get_blob(hash).unwrap()).unwrap();
+    let pool = |name: &str| pool_named(&input.fleet, name);
     let rules = |input: &CycleInput, name: &str, count: u32| {
         let mut output = tidegate_planner::cycle(input);
         let replicas = &mut output.state.plan.as_mut().unwrap().replicas;
@@ -576,14 +555,8 @@ fn linter_refuses_replicas_and_weights_that_break_a_rule() {
 fn shipped_scenarios_hold() {
     for scenario in SCENARIOS {
         let seeds: Vec<u64> = (0..if scenario.seeded { 12 } else { 1 }).collect();
-        for outcome in scenario.run(&seeds) {
-            assert!(
-                outcome.violations.is_empty() && outcome.replayed > 0,
-                "{} {}: {:?}",
-                scenario.name,
-                outcome.seed,
-                outcome.violations
-            );
+        for Outcome { seed, violations, replayed, .. } in scenario.run(&seeds) {
+            assert!(violations.is_empty() && replayed > 0, "{} {seed}: {violations:?}", scenario.name);
         }
     }
 }

@@ -9,7 +9,8 @@ use tidegate_controller::{
     Input, LoadEvent, Model, Now, OperatorCommand, RegionLoad, RolloutMode, Ticket, persist,
 };
 use tidegate_domain::{
-    ClassSplit, Fleet, Millis, Mono, Name, Plan, PoolIx, RegionIx, RttClass, Serving, TargetState, VantageHealth, Wall,
+    ClassSplit, Fleet, Millis, Mono, Name, Plan, PoolIx, PoolObservation, RegionIx, RttClass, Serving, TargetState,
+    VantageHealth, Wall,
 };
 use tidegate_store::Memory;
 use tidegate_store::conformance::ManualClock;
@@ -35,7 +36,7 @@ pub(super) struct World {
     pub(super) clusters: BTreeMap<Name, FakeCluster>,
     /// The real demand, in per cent of the declared one.
     pub(super) demand_percent: u64,
-    /// Proxies report their load.
+    /// Whether proxies report their load.
     pub(super) proxies_report: bool,
     /// The last published plan, and the one that proxies and agents currently follow.
     pub(super) published: Option<(Arc<Fleet>, Arc<Plan>)>,
@@ -54,16 +55,11 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(edits: &[(&str, &str)]) -> Result<Self> {
         let candidate = candidate(edits)?;
+        let clusters = &candidate.fleet.kubernetes.clusters;
         let mut world = Self {
             now: 0,
             store: Memory::new(ManualClock::default().clock(), 64),
-            clusters: candidate
-                .fleet
-                .kubernetes
-                .clusters
-                .iter()
-                .map(|c| (c.name.clone(), FakeCluster::default()))
-                .collect(),
+            clusters: clusters.iter().map(|cluster| (cluster.name.clone(), FakeCluster::default())).collect(),
             demand_percent: 100,
             proxies_report: true,
             published: None,
@@ -84,11 +80,9 @@ impl World {
         let loaded = persist::load(&self.store, self.candidate.clone(), "simulated")?;
         self.controller = Controller::new();
         let saved = self.clusters.iter().map(|(name, cluster)| {
-            let pools = cluster
-                .reported
-                .1
-                .iter()
-                .map(|(d, o)| (d.clone(), tidegate_domain::PoolObservation { fresh: false, ..o.clone() }));
+            let reports = cluster.reported.1.iter();
+            let pools =
+                reports.map(|(name, report)| (name.clone(), PoolObservation { fresh: false, ..report.clone() }));
             let (cluster, api_error) = (name.clone(), String::new());
             Input::Cluster(ClusterUpdate { cluster, first: false, api_age: None, api_error, pools: pools.collect() })
         });
@@ -102,13 +96,9 @@ impl World {
     }
 
     /// Sends an operator's request and waits for its answer.
-    pub(super) fn request(&mut self, request: OperatorCommand) -> Result<CommandReply, Denial> {
-        self.feed(vec![Input::Command {
-            ticket: Ticket(self.now),
-            by: "sre".to_owned(),
-            reason: "test".to_owned(),
-            command: request,
-        }]);
+    pub(super) fn request(&mut self, command: OperatorCommand) -> Result<CommandReply, Denial> {
+        let (by, reason) = ("sre".to_owned(), "test".to_owned());
+        self.feed(vec![Input::Command { ticket: Ticket(self.now), by, reason, command }]);
         loop {
             match self.answer.take() {
                 Some(answer) => return answer,
@@ -121,23 +111,16 @@ impl World {
     #[cfg(test)]
     pub(super) fn quote(&mut self, region: &str, cents: u64) {
         use tidegate_domain::{FeedFact, FeedReading, FeedValue, PicoDollars, RegionName};
-        let fact = FeedFact::Region(
-            RegionName::new(region).unwrap(),
-            FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents, 100)),
-        );
+        let price = FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents, 100));
+        let fact = FeedFact::Region(RegionName::new(region).unwrap(), price);
         let at = self.model().cycled_at;
         let reading = FeedReading { fact, at, available_at: at, fresh_until: at + Millis(86_400_000) };
         self.feed(vec![Input::Readings(vec![reading.arrive(at).unwrap()])]);
     }
 
     pub(super) fn drain(&mut self, location: &str) -> Result<CommandReply, Denial> {
-        self.request(OperatorCommand::Drain {
-            location: location.to_owned(),
-            service: None,
-            duration: None,
-            grace: Millis(0),
-            dry_run: false,
-        })
+        let (location, grace) = (location.to_owned(), Millis(0));
+        self.request(OperatorCommand::Drain { location, service: None, duration: None, grace, dry_run: false })
     }
 
     pub(super) fn restore(&mut self, location: &str) -> Result<CommandReply, Denial> {
@@ -148,16 +131,15 @@ impl World {
     pub(super) fn reconfigure(&mut self, edits: &[(&str, &str)]) -> Result<()> {
         let (next, from) = (candidate(edits)?, self.candidate.fleet.revision);
         let (candidate, removals, changes) = (Box::new(next.clone()), Vec::new(), Vec::new());
-        let (yes_remove, accept_gap, first, dry_run) = (true, true, RolloutMode::All, false);
         let reload = OperatorCommand::Reload {
             candidate,
             from,
             removals,
-            yes_remove,
-            accept_gap,
+            yes_remove: true,
+            accept_gap: true,
             changes,
-            mode: first,
-            dry_run,
+            mode: RolloutMode::All,
+            dry_run: false,
         };
         self.request(reload).map_err(|denial| anyhow!("the configuration was refused: {}", denial.why))?;
         self.candidate = next;
@@ -201,8 +183,7 @@ impl World {
         self.now += STEP_MS;
         self.applied.clone_from(&self.published);
         let model = self.model();
-        let acked = Input::Progress { generation: model.generation, acked: 1, outstanding: Vec::new() };
-        let mut inputs = vec![acked];
+        let mut inputs = vec![Input::Progress { generation: model.generation, acked: 1, outstanding: Vec::new() }];
         inputs.extend(self.run_agents(&model.fleet));
         if self.now.is_multiple_of(500) {
             inputs.extend(self.probe(&model));
@@ -217,7 +198,7 @@ impl World {
         let reachable = |world: &Self, name: &Name| world.clusters.get(name).is_some_and(|c| !c.down && !c.agent_down);
         for (pool, _) in fleet.pools() {
             self.pods(fleet, pool);
-            let plan = self.applied.as_ref().filter(|(of, _)| of.revision == fleet.revision).map(|(_, plan)| plan);
+            let plan = self.applied.as_ref().filter(|(old, _)| old.revision == fleet.revision).map(|(_, plan)| plan);
             let wanted = plan.and_then(|plan| plan.replicas_of(pool));
             if let Some(wanted) = wanted.filter(|_| reachable(self, &fleet.cluster_of(pool).name)) {
                 self.check_write(fleet, pool, wanted);
@@ -294,8 +275,8 @@ impl World {
         let Some((fleet, plan)) = &self.applied else { return Vec::new() };
         let class = |split: &ClassSplit| {
             let location = |region: RegionIx| {
-                let pools = fleet.pools().filter(|(pool, of)| {
-                    of.endpoint.is_some() && fleet.placement_of(*pool).classes.contains(&split.class)
+                let pools = fleet.pools().filter(|(pool, spec)| {
+                    spec.endpoint.is_some() && fleet.placement_of(*pool).classes.contains(&split.class)
                 });
                 let mut here = pools.map(|(pool, _)| pool).filter(|pool| fleet.cluster_of(*pool).region == region);
                 let listed = fleet.endpoints.iter().any(|e| e.region == region && !e.is_discovered());

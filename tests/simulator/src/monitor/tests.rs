@@ -1,28 +1,17 @@
 //! Checks that every checker is wired in: forged decisions are stored and published like a server's own, and the run
 //! must report each violation.
 
+use crate::fixtures::{assert_mentions, region, scenario_with, world_at};
 use crate::run;
-use crate::scenario::Scenario;
 use crate::world::World;
-use std::path::Path;
 use std::sync::Arc;
 use tidegate_controller::{Effect, keys};
-use tidegate_domain::{Bps, CycleInput, Fleet, FreezeWindow, Millis, MoveKind, Plan, RegionIx, Weight};
+use tidegate_domain::{Bps, CycleInput, FreezeWindow, Millis, MoveKind, Plan, Weight};
 use tidegate_store::record::{
     CommittedPlan, Entry, EntryBody, MoveSummary, chunk, chunk_input, encode_committed_plan, encode_entry, output_hash,
 };
 use tidegate_store::{Op, Store, Txn, Urgency};
 
-const TEXT: &str = "apiVersion: tidegate/v1
-kind: Scenario
-name: doors
-spec:
-  about: for tests
-  lasts: 40s
-  SERVERS
-  network: { delay: 1ms..2ms }
-  expect: { falseVerdicts: 0 }
-";
 const ALONE: &str = "server: aws/eu-central-1";
 const SEVERAL: &str = "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]";
 
@@ -46,10 +35,6 @@ impl Forged {
         weights.sort_by_key(|w| w.region);
         self.plan.splits[0].weights = weights;
     }
-}
-
-fn region(fleet: &Fleet, name: &str) -> RegionIx {
-    fleet.regions.iter().position(|r| r.name.to_string() == name).unwrap().into()
 }
 
 /// Forges a decision `after` the last cycle, stores it as the controller does, and publishes it.
@@ -104,9 +89,8 @@ fn publish(world: &mut World, plan: Plan, generation: u64, decision: u64) {
 
 /// The violations of a run after it has been tampered with.
 fn violations(servers: &str, tamper: impl FnOnce(&mut World)) -> Vec<String> {
-    let scenario = Scenario::parse(&TEXT.replace("SERVERS", servers), Path::new("doors.yaml")).unwrap();
-    let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
-    world.run_until(scenario.spec.lasts.0).unwrap();
+    let scenario = scenario_with(&format!("lasts: 40s, {servers}, expect: {{ falseVerdicts: 0 }}"));
+    let mut world = world_at(&scenario, 1, scenario.spec.lasts.0);
     tamper(&mut world);
     run::outcome(&scenario, &mut world, 1).broken
 }
@@ -132,7 +116,7 @@ fn violations_are_reported_with_one_or_several_servers() {
         ("I8: payroll/eu at edge-de: gcp gets 7000 of 10,000", |f| {
             f.set_weights(&[("aws/eu-central-1", 3_000), ("gcp/europe-west4", 7_000)]);
         }),
-        ("I9: payroll/eu at edge-de: moves, and no move of it is on record", |f| {
+        ("I9: payroll/eu at edge-de: changes, but the decision records no move", |f| {
             good(f);
             f.recorded = false;
         }),
@@ -202,6 +186,6 @@ fn uncommitted_or_regressing_plans_are_reported() {
         publish(world, plan, generation + 1, decision + 1);
     });
     for fragment in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not stored"] {
-        assert!(found.iter().any(|s| s.contains(fragment)), "{fragment}: {found:?}");
+        assert_mentions(&found, fragment);
     }
 }

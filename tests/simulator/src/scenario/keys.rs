@@ -1,6 +1,7 @@
 //! A fault as written in the file. A key that does not apply to the fault's kind is rejected with its line number,
 //! since its author expected it to have an effect.
 
+use super::FaultKind::{Api, Clock, Cut, Down, Errors, Follows, Lies, Lossy, Path, Slow, Split, StoreAway};
 use super::{FailureMode, Fault, FaultKind};
 use crate::units::{Drift, Length, Share, Span, whole};
 use serde::Deserialize;
@@ -9,13 +10,9 @@ use serde_saphyr::Spanned;
 /// A key that may be left out.
 type Key<T> = Option<Spanned<T>>;
 
-#[derive(Debug, Default)]
-struct Count(u32);
-impl<'de> Deserialize<'de> for Count {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        whole(from).map(Self)
-    }
-}
+#[derive(Debug, Default, Deserialize)]
+#[serde(transparent)]
+struct Count(#[serde(deserialize_with = "whole")] u32);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -38,23 +35,15 @@ pub(super) struct RawFault {
 
 /// The kinds each key applies to, and the message when it is used with another.
 const KEY_KINDS: &[(&str, &[FaultKind], &str)] = &[
-    ("how", &[FaultKind::Down, FaultKind::Api, FaultKind::StoreAway], "only applies to `down`, `api` and `store-away`"),
-    (
-        "share",
-        &[FaultKind::Errors, FaultKind::Lies, FaultKind::Follows, FaultKind::Lossy],
-        "only applies to `errs`, `lies`, `follows` and `lossy`",
-    ),
-    ("times", &[FaultKind::Slow, FaultKind::Lies], "only applies to `slow` and `lies`"),
-    ("step", &[FaultKind::Clock], "only applies to `clock`"),
-    ("drift", &[FaultKind::Clock], "only applies to `clock`"),
-    ("back", &[FaultKind::Clock], "only applies to `clock`"),
-    ("from", &[FaultKind::Path], "only applies to `path` (`of` names the target)"),
-    (
-        "oneWay",
-        &[FaultKind::Path, FaultKind::Cut],
-        "only applies to `path` and `cut` (for one process, use `mute` or `deaf`)",
-    ),
-    ("regions", &[FaultKind::Split], "only applies to `split`"),
+    ("how", &[Down, Api, StoreAway], "only applies to `down`, `api` and `store-away`"),
+    ("share", &[Errors, Lies, Follows, Lossy], "only applies to `errs`, `lies`, `follows` and `lossy`"),
+    ("times", &[Slow, Lies], "only applies to `slow` and `lies`"),
+    ("step", &[Clock], "only applies to `clock`"),
+    ("drift", &[Clock], "only applies to `clock`"),
+    ("back", &[Clock], "only applies to `clock`"),
+    ("from", &[Path], "only applies to `path` (`of` names the target)"),
+    ("oneWay", &[Path, Cut], "only applies to `path` and `cut` (for one process, use `mute` or `deaf`)"),
+    ("regions", &[Split], "only applies to `split`"),
 ];
 
 impl From<RawFault> for Fault {
@@ -88,9 +77,8 @@ impl From<RawFault> for Fault {
 impl Fault {
     /// The first key that does not apply to this kind: its line and an error message.
     pub(super) fn inapplicable_key(&self) -> Option<(u64, String)> {
-        let own = |name: &str| KEY_KINDS.iter().find(|(key, ..)| *key == name);
         self.keys.iter().find_map(|(name, line)| {
-            let (_, kinds, why) = own(name)?;
+            let (_, kinds, why) = KEY_KINDS.iter().find(|(key, ..)| key == name)?;
             (!kinds.contains(&self.what)).then(|| (*line, format!("{name}: {why}; remove it")))
         })
     }

@@ -12,7 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Edits that shrink the expensive scenarios to a few seconds per seed. Expectations are unchanged.
 const SMALLER: &[(&str, &[(&str, &str)])] = &[
-    // One of its three splits.
+    // Keep one of the three splits.
     ("split", &[("lasts: 10min", "lasts: 2min"), ("    - { at: 240s", "    # "), ("    - { at: 420s", "    # ")]),
     // Thirty vantages and a tenth of the endpoints in the same regions. It ends before full recovery.
     ("scale", &[("lasts: 2min", "lasts: 90s"), ("200, outside: 8, endpoints: 2000", "30, outside: 3, endpoints: 200")]),
@@ -25,23 +25,23 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-fn holds(scenario: &Scenario, outcomes: &[Outcome]) {
-    println!("{}", run::line(&scenario.name, outcomes));
-    assert_eq!(run::aggregate_failures(scenario, outcomes), Vec::<AggregateFailure>::new(), "`{}`", scenario.name);
-    for outcome in outcomes {
-        assert_eq!(outcome.broken, Vec::<String>::new(), "`{}`, seed {}", scenario.name, outcome.seed);
-    }
+fn play(scenario: &Scenario, seed: u64) -> Outcome {
+    run::run(scenario, &run::fleet(scenario).unwrap(), seed, false).unwrap()
 }
 
-fn check_outcomes(scenario: &Scenario, outcomes: &[Outcome]) {
-    holds(scenario, outcomes);
-    for outcome in outcomes {
-        let (name, seed, injected) = (&scenario.name, outcome.seed, outcome.injected());
-        assert!(injected >= 3, "`{name}`, seed {seed}: {injected} faults");
-        // Short scenarios are meant for many seeds, so each must be dense with faults.
-        let lasts = scenario.spec.lasts.0;
-        assert!(lasts >= 600 * SECOND || injected * 15 * SECOND >= lasts, "`{name}`, seed {seed}: {injected} faults");
-    }
+fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
+    let (name, outcomes) = (&scenario.name, std::slice::from_ref(outcome));
+    println!("{}", run::line(name, outcomes));
+    assert_eq!(run::aggregate_failures(scenario, outcomes), Vec::<AggregateFailure>::new(), "`{name}`");
+    assert_eq!(outcome.broken, Vec::<String>::new(), "`{name}`, seed {}", outcome.seed);
+}
+
+fn assert_enough_faults(scenario: &Scenario, outcome: &Outcome) {
+    let (name, seed, injected) = (&scenario.name, outcome.seed, outcome.injected());
+    assert!(injected >= 3, "`{name}`, seed {seed}: {injected} faults");
+    // Short scenarios are meant for many seeds, so each must be dense with faults.
+    let lasts = scenario.spec.lasts.0;
+    assert!(lasts >= 600 * SECOND || injected * 15 * SECOND >= lasts, "`{name}`, seed {seed}: {injected} faults");
 }
 
 #[test]
@@ -54,10 +54,10 @@ fn every_scenario_holds_for_one_seed() {
         for _ in 0..cores {
             scope.spawn(|| {
                 while let Some((i, scenario)) = scenarios.iter().enumerate().nth(next.fetch_add(1, Ordering::Relaxed)) {
-                    let candidate = run::fleet(scenario).unwrap();
                     // Seeds that no other test uses.
-                    let outcomes = [run::run(scenario, &candidate, 1_000 + i as u64, false).unwrap()];
-                    check_outcomes(scenario, &outcomes);
+                    let outcome = play(scenario, 1_000 + i as u64);
+                    assert_passed(scenario, &outcome);
+                    assert_enough_faults(scenario, &outcome);
                 }
             });
         }
@@ -80,8 +80,7 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
 fn regression_seeds_pass() {
     for (name, seed) in REGRESSION_SEEDS {
         let scenario = Scenario::read(&Path::new(tidegate_simulator::SHIPPED).join(format!("{name}.yaml"))).unwrap();
-        let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), *seed, false).unwrap();
-        holds(&scenario, &[outcome]);
+        assert_passed(&scenario, &play(&scenario, *seed));
     }
 }
 
@@ -97,19 +96,19 @@ fn shrunk(file: &Path, changes: &[(&str, &str)]) -> Scenario {
 #[test]
 fn expensive_scenarios_pass_in_a_smaller_form() {
     for file in files() {
-        let whole = Scenario::read(&file).unwrap();
-        let name = whole.name.as_str();
-        if !whole.spec.alone {
+        let full = Scenario::read(&file).unwrap();
+        let name = full.name.as_str();
+        if !full.spec.alone {
             continue;
         }
-        let changes = SMALLER.iter().find(|(of, _)| *of == name);
+        let changes = SMALLER.iter().find(|(listed, _)| *listed == name);
         let (_, changes) = changes.unwrap_or_else(|| panic!("no test runs `{name}`: add a smaller variant for it"));
         let scenario = shrunk(&file, changes);
-        let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1_000, false).unwrap();
+        let outcome = play(&scenario, 1_000);
         // The scenario's event happened: an outage was detected, or a partition healed.
         let found =
             outcome.losses.iter().filter(|l| l.found.is_some()).count() + outcome.convergences.iter().flatten().count();
         assert_eq!((outcome.faults, found), (1, 1), "`{name}`");
-        holds(&scenario, &[outcome]);
+        assert_passed(&scenario, &outcome);
     }
 }
