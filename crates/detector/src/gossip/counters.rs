@@ -66,7 +66,6 @@ impl Counters {
 pub struct CounterFamily {
     /// Name without the prefix `tidegate_`.
     pub name: &'static str,
-    /// Help text.
     pub help: &'static str,
     /// The label that distinguishes the series, if there are several.
     pub label: Option<&'static str>,

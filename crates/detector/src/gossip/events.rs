@@ -13,15 +13,13 @@ pub struct Config {
     pub name: Name,
     /// This start's number, from [`crate::gossip::next_start`]. Otherwise peers may treat its datagrams as replays.
     pub incarnation: u64,
-    /// The wall clock now, milliseconds since 1970; later by [`Event::Clock`].
+    /// The wall clock now, in milliseconds since 1970. [`Event::Clock`] updates it.
     pub wall_ms: u64,
     /// Where others reach this node.
     pub advertise: SocketAddr,
     /// Addresses to announce to while they are not members; at most 256 are used.
     pub seeds: Vec<SocketAddr>,
-    /// Shared keys.
     pub keyring: Keyring,
-    /// Prober or observer.
     pub role: Role,
     /// 32 bytes from the system's random source. Seeds the identity's salt and the choice of peers.
     pub seed: [u8; 32],
@@ -36,7 +34,6 @@ pub enum Event<'a> {
     Datagram {
         /// The source address, which can be spoofed.
         from: SocketAddr,
-        /// The datagram.
         bytes: &'a [u8],
     },
     /// The prober's latest report. Use [`crate::gossip::Node::publish_report`] to see errors.
@@ -64,7 +61,6 @@ pub enum Event<'a> {
 pub enum Effect {
     /// Send a datagram; losing it is allowed.
     Send {
-        /// The destination.
         to: SocketAddr,
         /// The sealed bytes, at most [`crate::gossip::MAX_DATAGRAM`].
         bytes: Vec<u8>,
@@ -86,9 +82,9 @@ pub enum Effect {
 pub enum GossipOutput {
     /// A vantage's newest report, digests resolved. Stamp it with the time of arrival.
     Report(ReceivedReport),
-    /// This member is reachable. Describes the path only.
+    /// This member is reachable over gossip. It says nothing about any probe target.
     MemberUp(Name),
-    /// No member can reach this one. Describes the path only, not any target.
+    /// No member can reach this one over gossip. It says nothing about any probe target.
     MemberDown(Name),
 }
 
@@ -99,7 +95,6 @@ pub struct MemberInfo {
     pub name: Name,
     /// Its gossip address.
     pub addr: SocketAddr,
-    /// Prober or observer.
     pub role: Role,
     /// A recent probe failed and it has not refuted the suspicion yet.
     pub suspect: bool,

@@ -10,7 +10,7 @@ use crate::gossip::node::Node;
 use crate::gossip::report::{OwnReport, decode, encode_full};
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM, OVERHEAD, Sealer};
 use crate::gossip::wire::{self, Content, ContentBody};
-use foca::{Codec, Message as Said};
+use foca::Codec;
 use prost::Message;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,18 +26,8 @@ fn address(last: u8) -> SocketAddr {
 }
 
 fn node(keyring: Keyring, name: Name) -> Node {
-    let (advertise, role) = (address(1), Role::Prober);
-    let config = Config {
-        name,
-        incarnation: START_MS,
-        wall_ms: START_MS,
-        advertise,
-        seeds: vec![],
-        keyring,
-        role,
-        seed: [7; 32],
-    };
-    Node::new(config, NOW)
+    let (advertise, role, incarnation, wall_ms) = (address(1), Role::Prober, START_MS, START_MS);
+    Node::new(Config { name, incarnation, wall_ms, advertise, seeds: vec![], keyring, role, seed: [7; 32] }, NOW)
 }
 
 /// The key-holding peer. Every corpus entry that names a sender names this one.
@@ -47,8 +37,9 @@ fn sender() -> Id {
 
 /// A member's first message.
 fn announcement(sender: &Id) -> Vec<u8> {
-    let (whole, rest) = (Some((sender.clone(), START_MS + 2)), ContentBody::Updates(Vec::new()));
-    wire::write(&Content { sender: whole, incarnation: 0, tag: tag_of(&Said::Announce), number: 0, about: None, rest })
+    let (sender, rest) = (Some((sender.clone(), START_MS + 2)), ContentBody::Updates(Vec::new()));
+    let tag = tag_of(&foca::Message::Announce);
+    wire::write(&Content { sender, incarnation: 0, tag, number: 0, about: None, rest })
 }
 
 /// Feeds `data` as a raw datagram (an unauthenticated peer) and as sealed content (a key holder). The node must keep
@@ -68,8 +59,8 @@ pub fn datagram(data: &[u8]) -> bool {
     let by_address = Id::at(own.addr);
     let announce = announcement(&sender);
     // Send to our address and to our full identity, then again after the sender has announced itself.
-    for (content, to) in [(truncated, &by_address), (truncated, &own), (&announce[..], &by_address), (truncated, &own)]
-    {
+    let sends = [(truncated, &by_address), (truncated, &own), (&announce[..], &by_address), (truncated, &own)];
+    for (content, to) in sends {
         let Some(sealed) = sealer.seal(content, to.hash()) else { continue };
         let counted = |node: &Node| (node.counters().received, node.counters().dropped(DropReason::Malformed));
         let before = counted(&node);
@@ -78,7 +69,7 @@ pub fn datagram(data: &[u8]) -> bool {
         // Decrypted, and foca did not reject it.
         accepted |= content == truncated && once == (before.0 + 1, before.1);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
-        assert!(once.0 <= before.0 + 1 && node.counters().received == once.0, "once");
+        assert!(once.0 <= before.0 + 1 && node.counters().received == once.0, "a replay must be dropped");
         assert_eq!(node.counters().dropped(DropReason::Forged), forged, "a datagram sealed with the key must decrypt");
     }
     let mut now = NOW;
@@ -139,10 +130,10 @@ pub fn join(data: &[u8]) -> bool {
     let token = format!("tgj_{}", "07".repeat(TOKEN_BYTES));
     let Ok(own) = JoinAttempt::new(&token, &name, [1; NONCE_BYTES]) else { return false };
     assert!(own.open(&JoinReply { sealed: data.to_vec() }).is_err(), "a forged reply must be rejected");
-    let mut open = JoinTokens::default();
-    assert!(open.issue(name.clone(), Millis(60_000), [7; TOKEN_BYTES], NOW).is_ok());
+    let mut tokens = JoinTokens::default();
+    assert!(tokens.issue(name.clone(), Millis(60_000), [7; TOKEN_BYTES], NOW).is_ok());
     if let Ok(request) = JoinRequest::decode(data) {
-        let admitted = open.redeem(&request, KEY, NOW).is_ok();
+        let admitted = tokens.redeem(&request, KEY, NOW).is_ok();
         assert_eq!(admitted, request == own.request(), "the keyring requires a valid proof");
         if admitted {
             return true;
@@ -150,7 +141,7 @@ pub fn join(data: &[u8]) -> bool {
     }
     let text = String::from_utf8_lossy(data);
     let Ok(other) = JoinAttempt::new(&text, &name, [1; NONCE_BYTES]) else { return false };
-    let admitted = open.redeem(&other.request(), KEY, NOW).is_ok();
+    let admitted = tokens.redeem(&other.request(), KEY, NOW).is_ok();
     assert_eq!(admitted, text.trim() == token || other.request() == own.request());
     admitted
 }

@@ -5,11 +5,10 @@
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Identity, Member, Message, State};
-use ring::digest::{Context, SHA256};
+use ring::digest::{SHA256, digest};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-/// A member's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Probes targets and publishes reports.
@@ -38,12 +37,10 @@ impl Id {
 
     /// The first eight bytes of the SHA-256 of the encoded identity.
     pub(crate) fn hash(&self) -> u64 {
-        let mut bytes = Vec::with_capacity(96);
+        let mut bytes = Vec::with_capacity(128);
+        bytes.extend_from_slice(b"tidegate gossip member");
         put_id(&mut bytes, self);
-        let mut context = Context::new(&SHA256);
-        context.update(b"tidegate gossip member");
-        context.update(&bytes);
-        first_eight(context.finish().as_ref())
+        first_eight(digest(&SHA256, &bytes).as_ref())
     }
 }
 

@@ -41,7 +41,7 @@ impl IdentityCache {
     }
 
     /// Returns the hash of `id` if every other node can resolve it.
-    pub(crate) fn short(&mut self, id: &Id, now: Mono) -> Option<u64> {
+    pub(crate) fn resolvable_hash(&mut self, id: &Id, now: Mono) -> Option<u64> {
         let hash = id.hash();
         match self.0.get(&hash) {
             Some((_, since)) => (now.since(*since) >= PROPAGATION_TIME).then_some(hash),

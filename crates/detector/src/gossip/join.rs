@@ -58,7 +58,6 @@ pub enum RedeemTokenError {
 /// A join failure on the prober's side.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Not a token.
     #[error("invalid join token: expected `{PREFIX}` and {} hexadecimal digits", 2 * TOKEN_BYTES)]
     Malformed,
     /// The reply cannot be decrypted.
@@ -127,7 +126,7 @@ impl JoinTokens {
         random: [u8; TOKEN_BYTES],
         now: Mono,
     ) -> Result<String, IssueTokenError> {
-        self.0.retain(|_, open| open.until > now);
+        self.0.retain(|_, issued| issued.until > now);
         if self.0.len() >= OUTSTANDING_MAX {
             return Err(IssueTokenError::TooMany);
         }
@@ -148,24 +147,24 @@ impl JoinTokens {
         now: Mono,
     ) -> Result<(Name, JoinReply), RedeemTokenError> {
         let JoinRequest { token, vantage, nonce, proof } = request;
-        let open = self.0.get_mut(token).filter(|open| open.until > now).ok_or(RedeemTokenError::Unknown)?;
+        let issued = self.0.get_mut(token).filter(|issued| issued.until > now).ok_or(RedeemTokenError::Unknown)?;
         let proven = Secret::proof_input(token, vantage, nonce);
-        let good = hmac::verify(&open.secret.prove, &proven, proof).is_ok();
-        if !good || nonce.len() != NONCE_BYTES || open.vantage.as_str() != vantage {
+        let good = hmac::verify(&issued.secret.prove, &proven, proof).is_ok();
+        if !good || nonce.len() != NONCE_BYTES || issued.vantage.as_str() != vantage {
             return Err(RedeemTokenError::Proof { vantage: vantage.chars().take(64).collect() });
         }
-        match &open.used {
-            Some((used, reply)) if used == nonce => return Ok((open.vantage.clone(), reply.clone())),
+        match &issued.used {
+            Some((used, reply)) if used == nonce => return Ok((issued.vantage.clone(), reply.clone())),
             Some(_) => return Err(RedeemTokenError::Used),
             None => {}
         }
         let mut sealed = keyring.as_bytes().to_vec();
-        let key = open.secret.sealing(nonce).ok_or(RedeemTokenError::Unknown)?;
+        let key = issued.secret.sealing(nonce).ok_or(RedeemTokenError::Unknown)?;
         let done = key.seal_in_place_append_tag(zero_nonce(), Aad::from(vantage.as_bytes()), &mut sealed);
         done.map_err(|_| RedeemTokenError::Unknown)?;
         let reply = JoinReply { sealed };
-        open.used = Some((nonce.clone(), reply.clone()));
-        Ok((open.vantage.clone(), reply))
+        issued.used = Some((nonce.clone(), reply.clone()));
+        Ok((issued.vantage.clone(), reply))
     }
 }
 

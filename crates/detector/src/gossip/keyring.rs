@@ -5,7 +5,6 @@
 use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use ring::digest::{SHA256, digest};
 use std::fmt;
-use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tidegate_process::secret::{self, SecretError};
@@ -16,10 +15,8 @@ const KEYS_MAX: usize = 8;
 /// Reason a keyring was rejected. Nothing changed; fix the file before retrying.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringError {
-    /// The keyring has no key.
     #[error("the keyring holds no key; write one line of 64 hexadecimal digits (32 random bytes)")]
     Empty,
-    /// A line is not a valid key.
     #[error("line {line} of the keyring is not a key: expected 64 hexadecimal digits")]
     Line {
         /// Counted from 1.
@@ -27,32 +24,21 @@ pub enum KeyringError {
     },
     /// More keys than a rotation needs.
     #[error("the keyring holds over {max} keys")]
-    TooMany {
-        /// The limit.
-        max: usize,
-    },
+    TooMany { max: usize },
     /// A key is duplicated, or two keys have the same short ID.
     #[error("line {line} of the keyring repeats a key")]
     Repeated {
         /// Counted from 1.
         line: usize,
     },
-    /// Others may read the file.
     #[error("{path} may be read by others (mode {mode:04o}); run `chmod 600 {path}`")]
     Mode {
-        /// The file.
         path: String,
         /// Its permission bits.
         mode: u32,
     },
-    /// The file cannot be read.
     #[error("{path} cannot be read: {source}")]
-    Io {
-        /// The file.
-        path: String,
-        /// The underlying error.
-        source: std::io::Error,
-    },
+    Io { path: String, source: std::io::Error },
 }
 
 /// Shared keys. The first encrypts; all can decrypt. To rotate, append the new key everywhere, then move it to the
@@ -107,7 +93,7 @@ impl Keyring {
 
     /// The key that seals, and its id.
     pub(crate) fn sealing(&self) -> Option<(u32, &LessSafeKey)> {
-        self.keys.first().map(|(id, key)| (*id, key))
+        self.keys().next()
     }
 
     /// All keys with their ids; the first one seals.
@@ -117,9 +103,7 @@ impl Keyring {
 }
 
 fn key_of(bytes: &[u8; 32]) -> Option<(u32, LessSafeKey)> {
-    let mut named = b"tidegate gossip key".to_vec();
-    named.extend_from_slice(bytes);
-    let hash = digest(&SHA256, &named);
+    let hash = digest(&SHA256, &[b"tidegate gossip key".as_slice(), bytes].concat());
     let id = hash.as_ref().iter().take(4).fold(0_u32, |id, b| id << 8 | u32::from(*b));
     Some((id, LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, bytes).ok()?)))
 }
@@ -134,9 +118,11 @@ struct FileStamp {
     changed: (i64, i64),
 }
 impl FileStamp {
-    fn of(metadata: &Metadata) -> Self {
+    /// Returns `None` if the file does not exist. An unreadable file has a stamp too, so it is reported only once.
+    fn of(path: &Path) -> Option<Self> {
+        let metadata = std::fs::metadata(path).ok()?;
         let changed = (metadata.ctime(), metadata.ctime_nsec());
-        Self { inode: metadata.ino(), length: metadata.len(), mode: metadata.mode(), changed }
+        Some(Self { inode: metadata.ino(), length: metadata.len(), mode: metadata.mode(), changed })
     }
 }
 
@@ -151,18 +137,17 @@ pub struct KeyFile {
 impl KeyFile {
     /// Reads the file for the first time, rejecting it if it has group or other permission bits.
     pub fn open(path: &Path) -> Result<(Self, Keyring), KeyringError> {
-        let (stamp, read) = read(path);
-        Ok((Self { path: path.to_owned(), stamp }, read?))
+        // The stamp is taken first, so a write during the read shows at the next poll.
+        let stamp = FileStamp::of(path);
+        Ok((Self { path: path.to_owned(), stamp }, Keyring::parse(&read_text(path)?)?))
     }
 
     /// Returns the file's validated text, to send to a joining prober.
     pub fn text(path: &Path) -> Result<String, KeyringError> {
-        let (_, read) = read_text(path);
-        let text = read?;
+        let text = read_text(path)?;
         Keyring::parse(&text).map(|_| text)
     }
 
-    /// The file's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -170,28 +155,15 @@ impl KeyFile {
 
     /// Rereads the file if it has changed. Each version is reported once, valid or not. Blocks on disk I/O.
     pub fn reload_if_changed(&mut self) -> Option<Result<Keyring, KeyringError>> {
-        let now = std::fs::metadata(&self.path).ok().map(|metadata| FileStamp::of(&metadata));
-        if now == self.stamp {
-            return None;
-        }
-        let (stamp, read) = read(&self.path);
-        self.stamp = stamp;
-        Some(read)
+        let stamp = FileStamp::of(&self.path);
+        let changed = std::mem::replace(&mut self.stamp, stamp) != stamp;
+        changed.then(|| Keyring::parse(&read_text(&self.path)?))
     }
 }
 
-fn read(path: &Path) -> (Option<FileStamp>, Result<Keyring, KeyringError>) {
-    let (stamp, text) = read_text(path);
-    (stamp, text.and_then(|text| Keyring::parse(&text)))
-}
-
-fn read_text(path: &Path) -> (Option<FileStamp>, Result<String, KeyringError>) {
-    // The stamp is taken first, so a write during the read shows at the next poll. An unreadable file has a stamp too,
-    // so that it is reported only once.
-    let stamp = std::fs::metadata(path).ok().map(|metadata| FileStamp::of(&metadata));
-    let text = secret::read_owner_only(path).map_err(|error| match error {
+fn read_text(path: &Path) -> Result<String, KeyringError> {
+    secret::read_owner_only(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => KeyringError::Io { path: path.display().to_string(), source: error },
         SecretError::Exposed { mode, .. } => KeyringError::Mode { path: path.display().to_string(), mode },
-    });
-    (stamp, text)
+    })
 }

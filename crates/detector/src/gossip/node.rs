@@ -29,6 +29,7 @@ use std::time::Duration;
 use tidegate_domain::{Millis, Mono, Name, ProbeFailure};
 
 const SEEDS_MAX: usize = 256;
+/// Interval between announcements to seeds that are not members. It is shorter while there are no members.
 const SEEDS_EVERY: Millis = Millis(5_000);
 const SEEDS_EVERY_ALONE: Millis = Millis(1_000);
 const STEADY_EVERY: Millis = Millis(1_000);
@@ -40,6 +41,7 @@ const FULL_EVERY: Millis = Millis(10_000);
 const PACE: Millis = Millis(50);
 /// Extra full copies of a changed report, sent a second apart. Without one, later digests cannot be resolved.
 const RETRANSMISSIONS: u8 = 2;
+/// A timer that fires later than this means that the process has stalled.
 const LATE: Millis = Millis(150);
 
 /// foca's output, collected during one call.
@@ -48,6 +50,16 @@ pub(crate) struct FocaOutput {
     pub(crate) sends: Vec<(SocketAddr, Vec<u8>)>,
     timers: Vec<(Timer<Id>, Duration)>,
     notes: Vec<OwnedNotification<Id>>,
+}
+impl FocaOutput {
+    /// Collects the output of one call into foca. An error is only logged, because foca stays usable.
+    fn of(action: &str, call: impl FnOnce(&mut Self) -> Result<(), foca::Error>) -> Self {
+        let mut output = Self::default();
+        if let Err(error) = call(&mut output) {
+            tracing::debug!(%error, action, "gossip call failed");
+        }
+        output
+    }
 }
 impl Runtime<Id> for FocaOutput {
     fn notify(&mut self, notification: Notification<'_, Id>) {
@@ -114,7 +126,6 @@ pub struct Node {
     wall: (Mono, u64),
     advertise: SocketAddr,
     seeds: Vec<SocketAddr>,
-    role: Role,
     foca: Foca<Id, WireCodec, StdRng, ReportCache>,
     transport: Transport,
     rng: StdRng,
@@ -158,7 +169,6 @@ impl Node {
             wall: (now, wall_ms),
             advertise,
             seeds: Vec::new(),
-            role,
             transport,
             rng,
             received,
@@ -177,11 +187,6 @@ impl Node {
         node.set_seeds(seeds);
         node.after(Millis(0), NodeTimer::Seeds, now);
         node
-    }
-
-    #[must_use]
-    pub fn name(&self) -> &Name {
-        &self.name
     }
 
     /// Fires all due timers, then handles `event`. Returns the effects to perform, in order.
@@ -337,20 +342,14 @@ impl Node {
     }
 
     fn fire(&mut self, timer: Timer<Id>, now: Mono, effects: &mut Vec<Effect>) {
-        let mut output = FocaOutput::default();
-        if let Err(error) = self.foca.handle_timer(timer, &mut output) {
-            tracing::debug!(%error, "gossip timer");
-        }
+        let output = FocaOutput::of("timer", |output| self.foca.handle_timer(timer, output));
         self.process_output(output, now, effects);
     }
 
     /// Handles the direct probe timeout: foca starts indirect probes if there was no reply.
     fn probe_indirectly(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
         let Some(timer) = self.probing.take_indirect_timer(serial) else { return };
-        let mut output = FocaOutput::default();
-        if let Err(error) = self.foca.handle_timer(timer, &mut output) {
-            tracing::debug!(%error, "gossip timer");
-        }
+        let output = FocaOutput::of("timer", |output| self.foca.handle_timer(timer, output));
         let helpers: Vec<SocketAddr> = output.sends.iter().map(|(to, _)| *to).collect();
         self.probing.extend_for_indirect(&helpers, now);
         self.process_output(output, now, effects);
@@ -408,23 +407,18 @@ impl Node {
             self.counters.refuted += 1;
             return;
         }
-        match self.suspicions.end(&suspect_id, self.health.is_degraded(now)) {
-            SuspicionOutcome::LocallyDegraded(wait) => {
-                self.counters.held_for_local_health += 1;
-                self.confirm_suspect(suspect_id, now, effects);
-                self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
-            }
-            SuspicionOutcome::Reached(wait) => {
-                self.counters.held_reached += 1;
-                self.confirm_suspect(suspect_id, now, effects);
-                self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
-            }
+        let (wait, counter) = match self.suspicions.end(&suspect_id, self.health.is_degraded(now)) {
+            SuspicionOutcome::LocallyDegraded(wait) => (wait, &mut self.counters.held_for_local_health),
+            SuspicionOutcome::Reached(wait) => (wait, &mut self.counters.held_reached),
             SuspicionOutcome::Expired { timer, reached } => {
                 self.counters.confirmed += u64::from(!reached);
-                self.fire(timer, now, effects);
+                return self.fire(timer, now, effects);
             }
-            SuspicionOutcome::Unknown => {}
-        }
+            SuspicionOutcome::Unknown => return,
+        };
+        *counter += 1;
+        self.confirm_suspect(suspect_id, now, effects);
+        self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
     }
 
     /// Queues foca's timers, adding the direct check for a suspicion and the deadlines for a probe.
@@ -440,8 +434,8 @@ impl Node {
                     let suspect_id = SuspectId { addr, generation, incarnation: *incarnation };
                     if self.suspicions.raise(suspect_id, timer) {
                         self.counters.suspicions += 1;
-                        let indirect = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
-                        self.at(Mono(indirect.max(now.0)), NodeTimer::Confirm(suspect_id));
+                        let confirm_at = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
+                        self.at(Mono(confirm_at.max(now.0)), NodeTimer::Confirm(suspect_id));
                         self.at(at, NodeTimer::SuspicionEnds(suspect_id));
                     }
                     continue;
@@ -516,8 +510,8 @@ impl Node {
                     // Our reports were ignored while we were declared down.
                     self.own.resend_full(1);
                 }
-                OwnedNotification::Rename(over, id) => {
-                    self.transport.remove(&over);
+                OwnedNotification::Rename(old, id) => {
+                    self.transport.remove(&old);
                     self.arrived(&id, now);
                 }
                 OwnedNotification::Active | OwnedNotification::Idle | OwnedNotification::Defunct => {}
@@ -571,7 +565,7 @@ impl Node {
         self.counters.updates_unknown += unknown_updates;
         if let Some(serial) = self.probing.on_message(&payload, now) {
             // No indirect probe is needed. foca gets that timer when the probe ends, which saves a wakeup.
-            self.timers.retain(|_, due| !matches!(due, NodeTimer::IndirectProbe(of) if *of == serial));
+            self.timers.retain(|_, due| !matches!(due, NodeTimer::IndirectProbe(pending) if *pending == serial));
             // A probe past its period ends as soon as it is answered.
             if self.probing.elapsed(now) > PROBE_PERIOD {
                 self.at(now, NodeTimer::ProbeOver(serial));
@@ -579,7 +573,7 @@ impl Node {
         }
         let mut output = FocaOutput::default();
         if let Err(error) = self.foca.handle_data(&payload, &mut output) {
-            tracing::debug!(%error, "gossip datagram");
+            tracing::debug!(%error, "malformed gossip message dropped");
             self.counters.drop_one(DropReason::Malformed);
         }
         self.process_output(output, now, effects);
@@ -596,10 +590,7 @@ impl Node {
         to.remove(&self.advertise);
         for seed in to {
             self.flood.trust(seed.ip(), now);
-            let mut output = FocaOutput::default();
-            if let Err(error) = self.foca.announce(Id::at(seed), &mut output) {
-                tracing::debug!(%error, "announce");
-            }
+            let output = FocaOutput::of("announce", |output| self.foca.announce(Id::at(seed), output));
             self.process_output(output, now, effects);
         }
     }
@@ -607,10 +598,7 @@ impl Node {
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.
     fn renew_if_exhausted(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if let Some(renewed) = self.transport.is_exhausted().then(|| self.foca.identity().renew()).flatten() {
-            let mut output = FocaOutput::default();
-            if let Err(error) = self.foca.change_identity(renewed, &mut output) {
-                tracing::debug!(%error, "renewal");
-            }
+            let output = FocaOutput::of("renewal", |output| self.foca.change_identity(renewed, output));
             self.process_output(output, now, effects);
         }
     }
@@ -667,20 +655,13 @@ impl Node {
     }
 
     fn leave(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let mut output = FocaOutput::default();
-        let left = self.foca.leave_cluster(&mut output);
-        // Three rounds of three, so one lost datagram does not cost peers the full detection time.
-        let again = self.foca.gossip(&mut output).and_then(|()| self.foca.gossip(&mut output));
-        if let Err(error) = left.and(again) {
-            tracing::debug!(%error, "leave");
-        }
+        let output = FocaOutput::of("leave", |output| {
+            let left = self.foca.leave_cluster(&mut *output);
+            // Three rounds of three, so one lost datagram does not cost peers the full detection time.
+            left.and(self.foca.gossip(&mut *output).and_then(|()| self.foca.gossip(output)))
+        });
         self.process_output(output, now, effects);
         self.left = true;
-    }
-
-    #[must_use]
-    pub fn role(&self) -> Role {
-        self.role
     }
 }
 

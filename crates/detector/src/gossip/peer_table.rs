@@ -143,8 +143,8 @@ impl PeerTable {
 
     fn check_generation(&self, id: &Id) -> Result<(), DropReason> {
         let before = self.newest.get(&(id.addr, Arc::clone(&id.name))).and_then(|hash| self.senders.get(hash));
-        let over = before.is_some_and(|before| before.id.generation >= id.generation);
-        if over { Err(DropReason::Replayed) } else { Ok(()) }
+        let superseded = before.is_some_and(|before| before.id.generation >= id.generation);
+        if superseded { Err(DropReason::Replayed) } else { Ok(()) }
     }
 
     fn insert(&mut self, id: Id, hash: u64) {

@@ -165,7 +165,7 @@ impl Probing {
 
     /// Handles the end of a probe's period or deadline.
     pub(crate) fn over(&mut self, serial: u64, now: Mono) -> ProbeEnd {
-        let Some(probe) = self.current.as_mut().filter(|probe| probe.serial == serial) else {
+        let Some(probe) = self.current.as_ref().filter(|probe| probe.serial == serial) else {
             return ProbeEnd::Nothing;
         };
         if !probe.answered && now < probe.ends {
@@ -178,25 +178,23 @@ impl Probing {
     /// Inspects a received message. Returns the probe's serial if this is its first answer.
     pub(crate) fn on_message(&mut self, payload: &[u8], now: Mono) -> Option<u64> {
         let (from, message) = parse_header(payload)?;
-        let (of, number) = match message {
+        let (member, number) = match message {
             Message::Ack(number) => (from, number),
-            Message::ForwardedAck { origin, probe_number } => {
-                return self.answer(&origin, probe_number);
-            }
+            Message::ForwardedAck { origin, probe_number } => return self.answer(&origin, probe_number),
             _ => return None,
         };
         // Sample late acks too, or a distant member's round trip would never be learned.
-        let ping = self.pings.iter().position(|ping| (ping.addr, ping.number) == (of.addr, number));
+        let ping = self.pings.iter().position(|ping| (ping.addr, ping.number) == (member.addr, number));
         if let Some(ping) = ping.and_then(|i| self.pings.remove(i)) {
             let sample = now.0.saturating_sub(ping.at.0);
-            let known = self.known.entry(of.addr);
+            let known = self.known.entry(member.addr);
             known.and_modify(|known| known.update(sample)).or_insert_with(|| RoundTrip::first(sample));
         }
-        self.answer(&of, number)
+        self.answer(&member, number)
     }
 
-    fn answer(&mut self, of: &Id, number: ProbeNumber) -> Option<u64> {
-        let probe = self.current.as_mut().filter(|probe| probe.number == Some(number) && probe.id == *of)?;
+    fn answer(&mut self, member: &Id, number: ProbeNumber) -> Option<u64> {
+        let probe = self.current.as_mut().filter(|probe| probe.number == Some(number) && probe.id == *member)?;
         (!std::mem::replace(&mut probe.answered, true)).then_some(probe.serial)
     }
 

@@ -23,7 +23,7 @@ const SWEEP: Millis = Millis(1_000);
 /// A token bucket.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
-    /// In thousandths.
+    /// Thousandths of a token.
     tokens: u64,
     filled: Mono,
 }
@@ -61,15 +61,15 @@ impl FloodLimiter {
         if self.trusted.get(&from).is_some_and(|opened| now.since(*opened) < TRUSTED_FOR) {
             return true;
         }
-        if self.failing.contains_key(&from) || self.failing.len() < FAILING_MAX {
+        let has_space = self.failing.len() < FAILING_MAX;
+        let bucket = match self.failing.get_mut(&from) {
+            Some(bucket) => bucket,
             // An address that has never failed has its full burst.
-            return self.failing.get_mut(&from).is_none_or(|bucket| {
-                bucket.fill(now);
-                bucket.tokens >= 1_000
-            });
-        }
-        self.others.fill(now);
-        self.others.tokens >= 1_000
+            None if has_space => return true,
+            None => &mut self.others,
+        };
+        bucket.fill(now);
+        bucket.tokens >= 1_000
     }
 
     /// Records a failed decryption.

@@ -22,8 +22,8 @@ impl Node {
         let mut to = self.servers();
         let mut probers = self.others(Role::Prober);
         for _ in 0..RELAYS.min(probers.len()) {
-            let one = self.rng_mut().random_range(0..probers.len());
-            to.push(probers.swap_remove(one));
+            let index = self.rng_mut().random_range(0..probers.len());
+            to.push(probers.swap_remove(index));
         }
         self.send_broadcast(&to, data, now, effects);
     }
@@ -41,8 +41,9 @@ impl Node {
     }
 
     fn others(&self, role: Role) -> Vec<Id> {
-        let of = self.foca().iter_members().map(foca::Member::id).filter(|id| id.role == role && !id.name.is_empty());
-        let mut all: Vec<Id> = of.cloned().collect();
+        let members =
+            self.foca().iter_members().map(foca::Member::id).filter(|id| id.role == role && !id.name.is_empty());
+        let mut all: Vec<Id> = members.cloned().collect();
         // foca's order is random. Sort so that the choice depends only on our seed.
         all.sort_by(|a, b| (&a.name, a.addr).cmp(&(&b.name, b.addr)));
         all

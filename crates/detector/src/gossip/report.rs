@@ -5,7 +5,7 @@
 
 use crate::gossip::rle::{rle_decode, rle_encode};
 use prost::Message;
-use ring::digest::{Context, SHA256};
+use ring::digest::{SHA256, digest};
 use tidegate_domain::{Name, ProbeFailure, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::VantageReport as Wire;
 
@@ -28,7 +28,7 @@ pub struct OwnReport {
     pub own: VantageHealth,
     /// Per target index.
     pub states: Vec<TargetState>,
-    /// Per target index; empty or as long as `states`. Left out when a large fleet's would not fit.
+    /// Per target index; empty or as long as `states`. Omitted if it does not fit in the report.
     pub rtt: Vec<RttClass>,
     /// Known causes of slow or failing targets, by ascending index. Also omitted if they do not fit.
     pub causes: Vec<(u32, ProbeFailure)>,
@@ -37,7 +37,6 @@ pub struct OwnReport {
 /// A vantage's latest received report, with digests resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReceivedReport {
-    /// The reporting vantage.
     pub vantage: Name,
     /// Start of the vantage's process, milliseconds since 1970.
     pub incarnation: u64,
@@ -57,11 +56,8 @@ pub struct ReceivedReport {
 
 /// Hash of the revision, target count and states.
 pub(crate) fn states_hash(revision: u64, count: u32, packed: &[u8]) -> u64 {
-    let mut context = Context::new(&SHA256);
-    context.update(&revision.to_be_bytes());
-    context.update(&count.to_be_bytes());
-    context.update(packed);
-    crate::gossip::identity::first_eight(context.finish().as_ref())
+    let bytes = [&revision.to_be_bytes()[..], &count.to_be_bytes(), packed].concat();
+    crate::gossip::identity::first_eight(digest(&SHA256, &bytes).as_ref())
 }
 
 pub(crate) fn pack_states(states: &[TargetState]) -> Vec<u8> {
@@ -130,8 +126,8 @@ fn pack_causes(states: &[TargetState], causes: &[(u32, ProbeFailure)]) -> Vec<u3
     let mut known = causes.iter().peekable();
     let mut runs: Vec<u32> = Vec::new();
     for (at, _) in states.iter().enumerate().filter(|(_, state)| is_unhealthy(state)) {
-        while known.next_if(|(of, _)| (*of as usize) < at).is_some() {}
-        let code = known.next_if(|(of, _)| *of as usize == at).map_or(0, |(_, cause)| cause.code());
+        while known.next_if(|(target, _)| (*target as usize) < at).is_some() {}
+        let code = known.next_if(|(target, _)| *target as usize == at).map_or(0, |(_, cause)| cause.code());
         match &mut runs[..] {
             [.., last, times] if *last == code => *times += 1,
             _ => runs.extend([code, 1]),
@@ -198,13 +194,7 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
         references_reached: u32::from(own.references_reached),
         reference_networks: u32::from(own.reference_networks),
         unreliable: own.unreliable,
-        states: Vec::new(),
-        rtt: Vec::new(),
-        target_count: 0,
-        unchanged_since: 0,
-        states_hash: 0,
-        user_paths: Vec::new(),
-        causes: Vec::new(),
+        ..Wire::default()
     }
 }
 

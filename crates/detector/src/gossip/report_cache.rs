@@ -96,14 +96,10 @@ impl ReportCache {
             return false;
         }
         let before = known.full.as_ref().map(|full| full.hash);
-        let last = known.digest.as_ref().max_by_sequence(known.full.as_ref()).map_or(0, |held| held.sequence);
-        if parsed.body.is_some() {
-            known.full = Some(parsed.clone());
-        } else {
-            known.digest = Some(parsed.clone());
-        }
-        let newest = known.digest.as_ref().max_by_sequence(known.full.as_ref());
-        let outcome = match (&known.full, newest) {
+        let last = known.newest().map_or(0, |held| held.sequence);
+        let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
+        *slot = Some(parsed.clone());
+        let outcome = match (&known.full, known.newest()) {
             (Some(full), Some(newest)) if full.hash == newest.hash && full.revision == newest.revision => {
                 // A full report that arrives after its digest is new even though its sequence is lower.
                 let is_new = newest.sequence > last || before != Some(full.hash);
@@ -112,19 +108,16 @@ impl ReportCache {
             _ => Some(ReportEvent::Unresolved),
         };
         // The receiver is owned by the same node, so this cannot fail.
-        if let Some(events) = outcome {
-            let _ = self.events.send(events);
+        if let Some(event) = outcome {
+            let _ = self.events.send(event);
         }
         true
     }
 }
 
-trait MaxBySequence<'a> {
-    fn max_by_sequence(self, other: Option<&'a DecodedReport>) -> Option<&'a DecodedReport>;
-}
-impl<'a> MaxBySequence<'a> for Option<&'a DecodedReport> {
-    fn max_by_sequence(self, other: Option<&'a DecodedReport>) -> Option<&'a DecodedReport> {
-        self.into_iter().chain(other).max_by_key(|parsed| parsed.sequence)
+impl CachedReports {
+    fn newest(&self) -> Option<&DecodedReport> {
+        self.digest.iter().chain(&self.full).max_by_key(|report| report.sequence)
     }
 }
 

@@ -6,6 +6,7 @@
 //! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peer_table`]. Version 1 is
 //! recognised and rejected.
 
+use crate::gossip::identity::first_eight;
 use crate::gossip::keyring::Keyring;
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 
@@ -194,7 +195,7 @@ impl Sealer {
         keys().next().ok_or(DropReason::UnknownKey)?;
         let to = |own: &&u64| own.to_be_bytes()[..2] == datagram[3..HEAD];
         ours.iter().find(to).ok_or(DropReason::Misaddressed)?;
-        let from = datagram[HEAD..HEAD + 8].iter().fold(0, |word, b| word << 8 | u64::from(*b));
+        let from = first_eight(&datagram[HEAD..]);
         let counter = datagram[HEAD + 8..OUTER].iter().fold(0, |word, b| word << 8 | u32::from(*b));
         // Hints are short: two keys or two of our hashes may share one.
         for (key, to) in keys().flat_map(|key| ours.iter().filter(to).map(move |to| (key, *to))) {

@@ -111,7 +111,6 @@ impl Handle {
     }
 }
 
-/// Options for starting gossip.
 #[derive(Debug)]
 pub struct GossipOptions {
     /// Name of the vantage or server, unique in the fleet.
@@ -126,7 +125,6 @@ pub struct GossipOptions {
     pub seeds: Vec<SocketAddr>,
     /// The keyring file and its keys.
     pub keys: (KeyFile, Keyring),
-    /// Prober or observer.
     pub role: Role,
 }
 
@@ -135,19 +133,10 @@ pub struct GossipOptions {
 pub enum StartError {
     /// The address cannot be bound; another program may be using it.
     #[error("cannot bind gossip port {address}")]
-    Bind {
-        /// The bind address.
-        address: SocketAddr,
-        /// The underlying error.
-        source: std::io::Error,
-    },
+    Bind { address: SocketAddr, source: std::io::Error },
     /// The advertised address is unspecified or has port 0.
     #[error("peers cannot reach gossip address {address}: pass --advertise ip:port")]
-    Unreachable {
-        /// The advertised address.
-        address: SocketAddr,
-    },
-    /// The system's random source failed.
+    Unreachable { address: SocketAddr },
     #[error("the system's random source failed")]
     NoRandomness,
 }
@@ -155,7 +144,6 @@ pub enum StartError {
 /// A running node.
 #[derive(Debug)]
 pub struct RunningGossip {
-    /// Sends commands to the node.
     pub handle: Handle,
     /// Reports and membership changes.
     pub outputs: mpsc::Receiver<GossipOutput>,
@@ -192,7 +180,7 @@ fn wall_ms() -> u64 {
 #[derive(Debug)]
 pub(crate) struct Ports {
     pub(crate) socket: UdpSocket,
-    listener: Option<TcpListener>,
+    pub(crate) listener: Option<TcpListener>,
 }
 
 impl Ports {
@@ -212,13 +200,6 @@ impl Ports {
                 Err(_) => {}
             }
         }
-    }
-}
-
-#[cfg(test)]
-impl Ports {
-    pub(crate) fn accepts_connections(&self) -> bool {
-        self.listener.is_some()
     }
 }
 
@@ -327,7 +308,7 @@ struct Task {
     outputs: mpsc::Sender<GossipOutput>,
     snapshot_out: watch::Sender<Snapshot>,
     outputs_dropped: u64,
-    /// Since the last snapshot.
+    /// Whether membership has changed since the last snapshot.
     members_changed: bool,
     listener: Option<TcpListener>,
     accepts_left: usize,
@@ -363,7 +344,7 @@ impl Task {
                 ready = self.socket.readable() => {
                     match ready {
                         Ok(()) => self.read(&mut buffer),
-                        Err(error) => tracing::warn!(%error, "gossip socket"),
+                        Err(error) => tracing::warn!(%error, "cannot poll the gossip socket"),
                     }
                 }
                 () = accept(self.listener.as_ref()), if self.accepts_left > 0 => self.accepts_left -= 1,
@@ -408,7 +389,7 @@ impl Task {
             match self.socket.try_recv_from(buffer) {
                 Ok((length, from)) => self.step(Event::Datagram { from, bytes: &buffer[..length] }),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
-                Err(error) => return tracing::debug!(%error, "gossip socket"),
+                Err(error) => return tracing::debug!(%error, "cannot read from the gossip socket"),
             }
         }
     }

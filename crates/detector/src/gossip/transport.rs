@@ -132,7 +132,7 @@ impl Transport {
     }
 
     fn member_ref(&mut self, id: &Id, now: Mono) -> MemberRef {
-        self.identities.short(id, now).map_or_else(|| MemberRef::Full(id.clone()), MemberRef::Hash)
+        self.identities.resolvable_hash(id, now).map_or_else(|| MemberRef::Full(id.clone()), MemberRef::Hash)
     }
 
     /// Parses foca's count-prefixed list of updates.
@@ -141,11 +141,11 @@ impl Transport {
         let mut updates = Vec::with_capacity(usize::from(count));
         for _ in 0..count {
             let member = WireCodec.decode_member(&mut rest)?;
-            let who = match message {
+            let member_ref = match message {
                 Message::Feed => MemberRef::Full(member.id().clone()),
                 _ => self.member_ref(member.id(), now),
             };
-            updates.push(Update { member: who, incarnation: member.incarnation(), state: member.state() });
+            updates.push(Update { member: member_ref, incarnation: member.incarnation(), state: member.state() });
         }
         // foca's own broadcasts would follow here, but we never give it any.
         if rest.is_empty() { Ok(updates) } else { Err(CodecError::Tag) }
@@ -174,10 +174,8 @@ impl Transport {
                 self.peers.admit_known_or(meta, || names.find(meta.from, find, at.now), at.now)?
             }
         };
-        let about = match about {
-            Some(named) => Some(self.resolve(named, find, at.now).ok_or(DropReason::UnknownMember)?),
-            None => None,
-        };
+        let about =
+            about.map(|named| self.resolve(named, find, at.now).ok_or(DropReason::UnknownMember)).transpose()?;
         let message = message_of(tag, number, about).map_err(|_| DropReason::Malformed)?;
         // An indirect prober may know our identity only from the request, and an announcing node does not have us as a
         // member. Neither could resolve our hash.
@@ -206,8 +204,8 @@ impl Transport {
         now: Mono,
     ) -> Result<u64, DropReason> {
         let all = updates.len();
-        let known = updates.into_iter().filter_map(|Update { member: who, incarnation, state }| {
-            Some(Member::new(self.resolve(who, find, now)?, incarnation, state))
+        let known = updates.into_iter().filter_map(|Update { member, incarnation, state }| {
+            Some(Member::new(self.resolve(member, find, now)?, incarnation, state))
         });
         let known: Vec<Member<Id>> = known.collect();
         if !known.is_empty() {

@@ -45,7 +45,7 @@ impl DnsCache {
         }
     }
 
-    /// Returns up to `room` names that are due for lookup, and marks them in flight.
+    /// Returns up to `limit` names that are due for lookup, and marks them in flight.
     pub(crate) fn due(&mut self, now: Mono, limit: usize) -> Vec<String> {
         let due = self.known.iter_mut().filter(|(_, known)| !known.in_flight && known.refresh_at <= now);
         let start = |(host, known): (&String, &mut DnsEntry)| {

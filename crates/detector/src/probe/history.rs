@@ -73,12 +73,12 @@ impl History {
     /// streak likely. One earlier outage, or too few results, does not raise it.
     pub(crate) fn required_streak(&self, after: u8) -> u32 {
         let streak = self.bits.trailing_ones();
-        let of = |length| {
+        let streak_over = |length| {
             let before = self.window(self.bits, streak, length);
             let outage = before.runs == 1 && before.failed >= u32::from(after);
             if before.failed > 0 && before.mostly_succeeds() && !outage { before.unlikely_after() } else { 0 }
         };
-        of(WINDOW).max(of(LONG_WINDOW)).max(u32::from(after))
+        streak_over(WINDOW).max(streak_over(LONG_WINDOW)).max(u32::from(after))
     }
 
     /// Counts over up to `length` results of `bits`, skipping the newest `skip`.

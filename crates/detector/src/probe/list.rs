@@ -39,7 +39,6 @@ pub(crate) const DISCOVERED_HOST: &str = "discovered.invalid";
 /// One endpoint to be probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The endpoint's name.
     pub endpoint: String,
     /// IP address or host name.
     pub host: String,
@@ -58,7 +57,6 @@ pub struct Target {
 pub struct Reference {
     /// IP address or host name.
     pub host: String,
-    /// TCP port.
     pub port: u16,
     /// Two references count as independent when these differ.
     pub network: String,
@@ -70,10 +68,8 @@ pub enum ListError {
     /// Another version of the message.
     #[error("the list has format {0}, this program reads 1")]
     Format(u32),
-    /// The revision has the wrong length.
     #[error("the list's revision has {0} bytes instead of 32")]
     Revision(usize),
-    /// Over the limit.
     #[error("the list has {0} targets, over the limit of {TARGETS_MAX}")]
     TooMany(usize),
     /// The target's name and the problem.
@@ -164,7 +160,7 @@ fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static
         return Err("interval must lie between 50 ms and 10 min");
     }
     if !(HealthCheck::TIMEOUT_MIN..=HealthCheck::TIMEOUT_MAX).contains(&timeout) {
-        return Err("time-out must lie between 10 ms and 60 s");
+        return Err("timeout must lie between 10 ms and 60 s");
     }
     Ok((interval, timeout))
 }

@@ -32,15 +32,13 @@ const IDLE_ROUND: Millis = Millis(1_000);
 /// How a probe ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// A good answer.
+    /// A healthy answer.
     Ok,
-    /// Connection refused.
     Refused,
     /// Connection reset or host unreachable.
     Connect,
     /// No complete answer before the timeout.
     Timeout,
-    /// The TLS handshake failed.
     Tls,
     /// An HTTP status that indicates an unhealthy endpoint.
     Status(u16),
@@ -92,7 +90,7 @@ pub enum SkipReason {
     StillRunning,
     /// [`RUNNING_MAX`] is reached.
     TooMany,
-    /// The result straddles a pause.
+    /// The probe began before a pause or before connectivity returned.
     Voided,
     /// The first probe's timeout was too short for the distance. The next one allows for it.
     TooFar,
@@ -114,7 +112,8 @@ impl SkipReason {
 }
 
 /// An input to a prober. Every [`Effect::Probe`], [`Effect::Reference`] and [`Effect::Resolve`] must be answered by
-/// exactly one event, or its slot in [`RUNNING_MAX`] leaks.
+/// exactly one event, or its slot in [`RUNNING_MAX`] leaks. The event repeats the effect's `list`, `target`, `kind`,
+/// `index` or `host`.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// Starts due work and emits reports. Other events only update state and may bring the deadline forward. Feed all
@@ -124,15 +123,11 @@ pub enum Event {
     List(Arc<ProbeList>),
     /// A probe has ended.
     Probed {
-        /// As in the effect.
         list: u64,
-        /// As in the effect.
         target: usize,
-        /// As in the effect.
         kind: ProbeKind,
         /// Actual start time, on the same clock as `now`.
         started: Mono,
-        /// How it ended.
         ended: ProbeResult,
         /// Time from the start to the answer.
         took: Duration,
@@ -140,21 +135,10 @@ pub enum Event {
         opened: Option<Duration>,
     },
     /// A probe could not be sent. This says nothing about the target.
-    NotSent {
-        /// As in the effect.
-        list: u64,
-        /// As in the effect.
-        target: usize,
-        /// As in the effect.
-        kind: ProbeKind,
-        /// The reason.
-        why: SkipReason,
-    },
+    NotSent { list: u64, target: usize, kind: ProbeKind, why: SkipReason },
     /// A connection to a reference has ended.
     Reference {
-        /// As in the effect.
         list: u64,
-        /// As in the effect.
         index: usize,
         /// Start time, on the same clock as `now`.
         started: Mono,
@@ -163,7 +147,6 @@ pub enum Event {
     },
     /// A DNS lookup has ended.
     Resolved {
-        /// As in the effect.
         host: String,
         /// Empty if the lookup failed, in which case the previous addresses are kept.
         addresses: Vec<IpAddr>,
@@ -181,7 +164,6 @@ pub enum Effect {
         target: usize,
         /// The kind of probe; goes back with the result.
         kind: ProbeKind,
-        /// The destination.
         to: SocketAddr,
         /// Total timeout.
         timeout: Millis,
@@ -194,25 +176,19 @@ pub enum Effect {
         list: u64,
         /// Index in the list.
         index: usize,
-        /// The destination.
         to: SocketAddr,
         /// Connect timeout.
         timeout: Millis,
     },
     /// Resolve a host name.
-    Resolve {
-        /// The name.
-        host: String,
-    },
+    Resolve { host: String },
     /// Publish this report. It replaces all earlier ones.
     Report(OwnReport),
     /// Notification: a result was recorded.
     Counted {
         /// Index in the list.
         target: usize,
-        /// The kind of probe.
         kind: ProbeKind,
-        /// How it ended.
         ended: ProbeResult,
         /// The target's new state, where the result changed it.
         changed: Option<TargetState>,
@@ -331,8 +307,8 @@ impl Prober {
 
     /// The reported state of a target. Only the health check can make it failing; a bad user path alone makes it gray.
     fn state(&self, target: usize) -> TargetState {
-        let of = |set: &ProbeSet| set.slots[target].tracker.state();
-        match (of(&self.health), of(&self.user_path)) {
+        let state_in = |set: &ProbeSet| set.slots[target].tracker.state();
+        match (state_in(&self.health), state_in(&self.user_path)) {
             (TargetState::Ok, TargetState::Slow | TargetState::Failing) => TargetState::UserPath,
             (health, _) => health,
         }
@@ -359,8 +335,7 @@ impl Prober {
     fn tick(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         for kind in [ProbeKind::Health, ProbeKind::UserPath] {
             for start in self.probe_set(kind).schedule.due(now) {
-                let effect = self.start(start, kind);
-                effects.push(effect);
+                effects.push(self.start(start, kind));
             }
         }
         if self.list_number > 0 && self.references_at <= now {
@@ -371,8 +346,8 @@ impl Prober {
     }
 
     /// Clears slow and failing states once enough references are reachable, because they may reflect the vantage's own
-    /// lost connectivity. Otherwise it would vote against healthy targets until each recovered. The vantage reports
-    /// self-doubt until all are probed again.
+    /// lost connectivity. Otherwise it would vote against healthy targets until each recovered. The vantage marks
+    /// itself unreliable until all are probed again.
     fn on_connectivity_change(&mut self, change: ConnectivityChange, now: Mono) {
         if change == ConnectivityChange::Unchanged {
             return;
@@ -466,12 +441,8 @@ impl Prober {
         let outcome = match ended {
             ProbeResult::Ok => Outcome::Answered { rtt_us },
             ProbeResult::Timeout => Outcome::Silent,
-            ProbeResult::Refused
-            | ProbeResult::Connect
-            | ProbeResult::Tls
-            | ProbeResult::Status(_)
-            | ProbeResult::NotServing
-            | ProbeResult::Protocol => Outcome::Failed,
+            ProbeResult::Refused | ProbeResult::Connect | ProbeResult::Tls | ProbeResult::Protocol => Outcome::Failed,
+            ProbeResult::Status(_) | ProbeResult::NotServing => Outcome::Failed,
         };
         let (before, tuning) = (self.state(target), self.tuning);
         let slot = &mut self.probe_set(kind).slots[target];

@@ -23,15 +23,11 @@ impl Schedule {
     /// Plans the first start of every target that has an interval, evenly over that interval from `now` on.
     pub(crate) fn new(intervals: &[Option<Millis>], now: Mono) -> Self {
         let assigned = intervals.iter().filter(|i| i.is_some()).count().max(1) as u64;
-        let mut queue = BTreeSet::new();
-        let mut rank = 0;
-        for (target, interval) in intervals.iter().enumerate() {
-            if let Some(interval) = interval {
-                let offset = interval.0.saturating_mul(1_000_000) / assigned * rank;
-                queue.insert((Mono(now.0 + offset), target));
-                rank += 1;
-            }
-        }
+        let probed = intervals.iter().enumerate().filter_map(|(target, interval)| Some((target, (*interval)?)));
+        let first_start = |(rank, (target, interval)): (u64, (usize, Millis))| {
+            (Mono(now.0 + interval.0.saturating_mul(1_000_000) / assigned * rank), target)
+        };
+        let queue = (0..).zip(probed).map(first_start).collect();
         // An interval of 0 would never let `due` end.
         let at_least = |i: &Option<Millis>| Millis(i.map_or(1, |i| i.0.max(1)));
         Self { queue, intervals: intervals.iter().map(at_least).collect() }

@@ -7,7 +7,7 @@ use tidegate_domain::{Millis, Mono, VantageHealth};
 /// A gap between events longer than this is a pause. A tick is requested at least every 250 ms.
 pub const PAUSE: Millis = Millis(500);
 
-/// Maximum duration of self-doubt after a pause. A rarely probed target always has an old result anyway.
+/// Maximum time that the vantage marks itself unreliable after a pause. A rarely probed target always has an old result anyway.
 const DISTRUST_MAX: Millis = Millis(3_000);
 
 /// Consecutive failures after which a reference is unreachable. One lost packet is not enough.
@@ -79,7 +79,7 @@ pub(crate) struct SelfCheck {
 
 impl SelfCheck {
     /// Records an event at `now` and returns true if a pause preceded it. `round` is the shortest probe interval.
-    /// Self-doubt lasts two rounds, at most `DISTRUST_MAX`.
+    /// The vantage is then unreliable for two rounds, at most `DISTRUST_MAX`.
     pub(crate) fn on_event(&mut self, now: Mono, round: Millis) -> bool {
         let paused = self.last_event.is_some_and(|last| now.since(last) > PAUSE);
         self.last_event = Some(now);
@@ -92,7 +92,7 @@ impl SelfCheck {
         paused
     }
 
-    /// Invalidates probes started before `now` and reports self-doubt for two rounds.
+    /// Invalidates probes started before `now` and marks the vantage unreliable for two rounds.
     pub(crate) fn distrust(&mut self, now: Mono, round: Millis) {
         self.void(now);
         self.distrust_until = Some(now + Millis(round.0.saturating_mul(2)).min(DISTRUST_MAX));
@@ -112,7 +112,7 @@ impl SelfCheck {
         started >= self.void_before
     }
 
-    /// Replaces the references, given by network. The vantage reports self-doubt until they have results.
+    /// Replaces the references, given by network. The vantage is unreliable until they have results.
     pub(crate) fn set_references(&mut self, networks: Vec<String>) {
         self.was_connected = !self.references.is_empty() && self.reaches_enough();
         self.references = networks.into_iter().map(|network| Reference { network, fails: 0, known: false }).collect();
@@ -145,7 +145,7 @@ impl SelfCheck {
         self.references.is_empty() || self.count.enough
     }
 
-    /// The vantage's self-assessment. A reference without a result only causes self-doubt while the others are not
+    /// The vantage's self-assessment. A reference without a result only makes it unreliable while the others are not
     /// enough, since its name may be unresolvable during a DNS outage.
     pub(crate) fn own(&self) -> VantageHealth {
         let ReferenceCounts { reached, networks, unknown, .. } = self.count;

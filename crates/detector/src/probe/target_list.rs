@@ -31,9 +31,9 @@ pub fn build_target_list(
         network: r.network.to_string(),
     });
     let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
-    let is = |of: &[bool], at: usize| of.get(at).copied().unwrap_or(false);
+    let is_set = |flags: &[bool], at: usize| flags.get(at).copied().unwrap_or(false);
     let endpoints = fleet.endpoints.iter().map(|e| {
-        let (service, assigned) = (&fleet.services[e.service.at()], is(&assignment.regions, e.region.at()));
+        let (service, assigned) = (&fleet.services[e.service.at()], is_set(&assignment.regions, e.region.at()));
         if !e.is_discovered() {
             return target(e.name.to_string(), (&e.host, e.port), &service.check, assigned);
         }
@@ -54,7 +54,7 @@ pub fn build_target_list(
     }
     let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
         let name = format!("api/{}", fleet.providers[provider.at()].name);
-        target(name, (host, *port), check, is(&assignment.apis, i))
+        target(name, (host, *port), check, is_set(&assignment.apis, i))
     });
     TargetList {
         format: FORMAT,

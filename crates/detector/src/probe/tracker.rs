@@ -114,10 +114,10 @@ impl TargetTracker {
             Outcome::Answered { rtt_us } => self.measure(rtt_us, tuning),
             Outcome::Failed | Outcome::Silent => false,
         };
-        let one = |streak: u8, holds: bool| if holds { streak.saturating_add(1) } else { 0 };
-        self.failed = one(self.failed, !outcome.is_good());
-        self.slow = one(self.slow, slow);
-        self.healthy = one(self.healthy, outcome.is_good() && !slow);
+        let extend = |streak: u8, holds: bool| if holds { streak.saturating_add(1) } else { 0 };
+        self.failed = extend(self.failed, !outcome.is_good());
+        self.slow = extend(self.slow, slow);
+        self.healthy = extend(self.healthy, outcome.is_good() && !slow);
         self.skipped = 0;
         self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
         let before = self.state;

@@ -1,16 +1,15 @@
 //! Reproduces a bug in foca 2.0.0. When this test fails, foca has been fixed: remove the workaround in
 //! `Node::suspicion_ends` and this test.
 
-use super::world::addr;
-use crate::gossip::identity::{Id, Role, WireCodec};
+use super::world::prober_id;
+use crate::gossip::identity::{Id, WireCodec};
 use foca::{AccumulatingRuntime, Config, Foca, Member, Message, State, Timer};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use std::sync::Arc;
 
 #[test]
 fn foca_still_tells_a_refuted_suspect_that_it_is_down() {
-    let id = |i: usize| Id { name: Arc::from("v"), addr: addr(i), generation: 1, role: Role::Prober, salt: 0 };
+    let id = |i: usize| prober_id(i, 1);
     let mut config = Config::simple();
     config.notify_down_members = true;
     let mut foca = Foca::new(id(0), config, StdRng::seed_from_u64(1), WireCodec);

@@ -4,10 +4,9 @@ use super::world::{START_MS, World, addr, name};
 use crate::gossip::Event;
 use tidegate_domain::Mono;
 
-/// Kills one of 32 members at 5 % loss. Returns when the first and last peer noticed, in ms.
-fn kill_one(seed: u64) -> (u64, u64) {
-    let mut world = World::new(32, 5, seed);
-    world.run_until_converged(20_000);
+/// Kills one of 32 members at 5 % loss. Returns when the last peer noticed, in ms.
+fn kill_one(seed: u64) -> u64 {
+    let mut world = World::converged(32, 5, seed);
     world.run(3_000 + seed * 37 % 500);
     let victim = 2 + seed as usize % 30;
     world.outputs.clear();
@@ -19,7 +18,7 @@ fn kill_one(seed: u64) -> (u64, u64) {
     }
     let downs = world.downs();
     assert!(downs.iter().all(|(_, _, who)| *who == name(victim)), "seed {seed}: a live member was declared down");
-    (downs[0].0.since(killed).0, downs[30].0.since(killed).0)
+    downs[30].0.since(killed).0
 }
 
 /// 100 trials; `GOSSIP_TRIALS=1000` for the whole measurement.
@@ -27,7 +26,7 @@ fn kill_one(seed: u64) -> (u64, u64) {
 fn a_killed_member_is_seen_down_by_all() {
     let trials = std::env::var("GOSSIP_TRIALS").ok().and_then(|n| n.parse().ok()).unwrap_or(100_u64);
     let (even, odd) = std::thread::scope(|scope| {
-        let half = |first| scope.spawn(move || (first..trials).step_by(2).map(|seed| kill_one(seed).1).collect());
+        let half = |first| scope.spawn(move || (first..trials).step_by(2).map(kill_one).collect());
         let (even, odd): (_, std::thread::ScopedJoinHandle<'_, Vec<u64>>) = (half(0), half(1));
         (even.join().unwrap(), odd.join().unwrap())
     });
@@ -45,8 +44,7 @@ fn a_killed_member_is_seen_down_by_all() {
 fn a_quarter_of_the_fleet_that_dies_at_once_is_seen_by_all_others() {
     let mut slowest = 0;
     for seed in 0..3 {
-        let mut world = World::new(32, 5, 200 + seed);
-        world.run_until_converged(20_000);
+        let mut world = World::converged(32, 5, 200 + seed);
         world.outputs.clear();
         (8..16).for_each(|i| world.nodes[i] = None);
         let killed = world.now;
@@ -65,18 +63,15 @@ fn a_quarter_of_the_fleet_that_dies_at_once_is_seen_by_all_others() {
 #[test]
 fn packet_loss_causes_no_false_downs_or_rejoins() {
     // 32 members for 45 minutes: 24 node-hours at 5 % loss.
-    let mut world = World::new(32, 5, 7);
-    world.run_until_converged(20_000);
+    let mut world = World::converged(32, 5, 7);
     world.run(45 * 60_000);
     assert_eq!(world.downs(), Vec::new());
-    let counted =
-        |pick: fn(&crate::gossip::Counters) -> u64| world.live().map(|(_, node)| pick(node.counters())).sum::<u64>();
-    assert_eq!(counted(|c| c.rejoins), 0);
-    assert!(counted(|c| c.refuted) > 0, "no suspicion was refuted: the work-around was not exercised");
+    assert_eq!(world.total(|c| c.rejoins), 0);
+    assert!(world.total(|c| c.refuted) > 0, "no suspicion was refuted: the work-around was not exercised");
     let rate = |bytes: u64| bytes / 32 / 2_700;
-    let sealed = rate(counted(|c| c.sent_bytes + 28 * c.sent));
-    let before = rate(counted(|c| c.payload_bytes + 28 * c.sent));
-    let refuted = counted(|c| c.refuted);
+    let sealed = rate(world.total(|c| c.sent_bytes + 28 * c.sent));
+    let before = rate(world.total(|c| c.payload_bytes + 28 * c.sent));
+    let refuted = world.total(|c| c.refuted);
     eprintln!("{refuted} refuted suspicions, {sealed} B/s per node with UDP and IP headers, {before} before sealing");
     assert!(sealed <= 650, "{sealed} B/s per node");
     assert!(before <= 350, "{before} B/s per node before sealing");
@@ -84,13 +79,12 @@ fn packet_loss_causes_no_false_downs_or_rejoins() {
 }
 
 #[test]
-fn a_member_that_comes_back_or_loses_all_others_heals() {
-    let mut world = World::new(5, 5, 3);
-    world.run_until_converged(10_000);
+fn membership_recovers_after_restarts_and_from_zero_members() {
+    let mut world = World::converged(5, 5, 3);
     // All but the last die; it is alone, and foca has stopped every timer.
     (0..4).for_each(|i| world.nodes[i] = None);
     world.run(15_000);
-    assert_eq!(world.nodes[4].as_ref().unwrap().members(), Vec::new());
+    assert_eq!(world.node(4).members(), Vec::new());
     (0..4).for_each(|i| world.restart(i));
     let healed = world.run_until_converged(15_000);
     eprintln!("from zero members to converged in {healed} ms");
@@ -103,15 +97,14 @@ fn a_member_that_comes_back_or_loses_all_others_heals() {
 
 #[test]
 fn repeated_restarts_do_not_leak_identities() {
-    let mut world = World::new(4, 0, 33);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(4, 0, 33);
     for _ in 0..12 {
         world.restart(3);
         world.run_until_converged(20_000);
         world.run(2_000);
     }
     let known = world.nodes[0].as_mut().unwrap().transport_mut().cached_identities();
-    assert!((3..=5).contains(&known), "{known} names of 3 members");
+    assert!((3..=5).contains(&known), "{known} identities cached for 3 members");
 }
 
 #[test]
@@ -125,7 +118,7 @@ fn new_seeds_are_contacted_immediately() {
     assert!(world.live().all(|(_, node)| node.members().is_empty()));
     world.event(2, Event::Seeds(vec![addr(0), addr(1)]));
     world.run(20);
-    assert_eq!(world.nodes[2].as_ref().unwrap().members().len(), 2);
+    assert_eq!(world.node(2).members().len(), 2);
 }
 
 #[test]
@@ -147,8 +140,7 @@ fn member_with_wrong_clock_joins_once_it_is_corrected() {
 
 #[test]
 fn a_partition_heals_quickly() {
-    let mut world = World::new(12, 1, 11);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(12, 1, 11);
     // Both seeds are on the same side.
     world.cut = Box::new(|from, to| (from < 4) != (to < 4));
     world.run(20_000);
@@ -160,10 +152,9 @@ fn a_partition_heals_quickly() {
 
 #[test]
 fn a_leaving_member_is_gone_at_once() {
-    let mut world = World::new(8, 5, 5);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(8, 5, 5);
     world.event(3, Event::Leave);
-    assert_eq!(world.nodes[3].as_ref().unwrap().next_deadline(), None);
+    assert_eq!(world.node(3).next_deadline(), None);
     world.nodes[3] = None;
     world.run(1_500);
     assert!(world.is_converged(), "a graceful leave must not wait for failure detection");
@@ -171,21 +162,19 @@ fn a_leaving_member_is_gone_at_once() {
 
 #[test]
 fn stalled_member_declares_nobody_down() {
-    let mut world = World::new(8, 0, 9);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(8, 0, 9);
     world.outputs.clear();
     // Node 5 stalls for 1.5 s, then gets its overdue timers and queued datagrams at once.
     world.pause(5, 1_500);
     world.run(6_000);
-    assert_eq!(world.nodes[5].as_ref().unwrap().counters().stalls, 1);
+    assert_eq!(world.node(5).counters().stalls, 1);
     assert_eq!(world.downs(), Vec::new());
     assert!(world.is_converged());
 }
 
 #[test]
 fn idle_member_wakes_rarely_and_still_gossips_promptly() {
-    let mut world = World::new(8, 0, 21);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(8, 0, 21);
     world.run(20_000);
     world.ticks = 0;
     world.run(100_000);

@@ -2,18 +2,19 @@
 //! `UPDATE_GOLDEN=1 cargo test -p tidegate-detector golden`, and bump the format version if an older member could not
 //! read it.
 
-use super::world::{KEY, START_MS, name};
+use super::world::{KEY, START_MS, addr, name, node};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
+use crate::gossip::keyring::hex_of;
 use crate::gossip::report::{DecodeReportError, decode, encode_digest, encode_full};
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::Sealer;
 use crate::gossip::wire::{Content, ContentBody, MemberRef, Update, read, write};
-use crate::gossip::{DropReason, Keyring, OwnReport};
+use crate::gossip::{DropReason, Event, Keyring, OwnReport};
 use foca::{BroadcastHandler, Codec, Header, Member, Message, State};
 use prost::Message as _;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use tidegate_domain::{Millis, Mono, Name, ProbeFailure, RttClass, TargetState, VantageHealth};
@@ -21,28 +22,28 @@ use tidegate_proto::v1::{JoinReply, JoinRequest};
 
 type Lines = Vec<(String, Vec<u8>)>;
 
-fn line(name: &str, bytes: &[u8]) -> String {
-    let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-    format!("{name} {hex}\n")
+fn path_of(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file)
 }
+
+/// Reads a golden file, which has a name and hexadecimal bytes on each line.
+fn read_lines(file: &str) -> Lines {
+    let split = |line: &str| line.split_once(' ').map(|(name, hex)| (name.to_owned(), unhex(hex))).unwrap();
+    std::fs::read_to_string(path_of(file)).unwrap().lines().map(split).collect()
+}
+
 fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
 /// Asserts that `made` matches the golden `file`, and returns its lines.
 fn golden(file: &str, made: &Lines) -> Lines {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file);
-    let text: String = made.iter().map(|(name, bytes)| line(name, bytes)).collect();
+    let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex_of(bytes))).collect();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &text).unwrap();
+        std::fs::write(path_of(file), &text).unwrap();
     }
-    let stored = std::fs::read_to_string(&path).unwrap();
-    for (made, stored) in text.lines().zip(stored.lines()) {
-        assert_eq!(made, stored, "{file}");
-    }
-    assert_eq!(text.lines().count(), stored.lines().count(), "{file}");
-    let split = |line: &str| line.split_once(' ').map(|(name, hex)| (name.to_owned(), unhex(hex)));
-    stored.lines().filter_map(split).collect()
+    assert_eq!(text, std::fs::read_to_string(path_of(file)).unwrap(), "{file}");
+    read_lines(file)
 }
 
 fn id(name: &str, addr: &str, generation: u64, role: Role) -> Id {
@@ -81,13 +82,13 @@ fn headers() -> Vec<(String, Header<Id>)> {
 
 fn members() -> Vec<(String, Member<Id>)> {
     let states = [("alive", State::Alive), ("suspect", State::Suspect), ("down", State::Down)];
-    let of = |(id, (name, state)): (Id, (&str, State))| (format!("member-{name}"), Member::new(id, 65_534, state));
-    ids().into_iter().zip(states).map(of).collect()
+    let build = |(id, (name, state)): (Id, (&str, State))| (format!("member-{name}"), Member::new(id, 65_534, state));
+    ids().into_iter().zip(states).map(build).collect()
 }
 
 /// Every message as datagram content, alternating full identities and hashes, with and without incarnation and body.
 fn contents() -> Vec<(String, Content<'static>)> {
-    let of = |(at, (name, header)): (usize, (String, Header<Id>))| {
+    let build = |(at, (name, header)): (usize, (String, Header<Id>))| {
         let named = |id: &Id| if at % 2 == 0 { MemberRef::Full(id.clone()) } else { MemberRef::Hash(id.hash()) };
         let update = |(_, member): (String, Member<Id>)| Update {
             member: named(member.id()),
@@ -105,7 +106,7 @@ fn contents() -> Vec<(String, Content<'static>)> {
         let incarnation = if at % 4 < 2 { header.src_incarnation } else { 0 };
         (name, Content { sender, incarnation, tag, number, about, rest })
     };
-    headers().into_iter().enumerate().map(of).collect()
+    headers().into_iter().enumerate().map(build).collect()
 }
 
 #[test]
@@ -129,29 +130,20 @@ fn contents_and_members_keep_their_bytes() {
         made.push((name, bytes));
     }
     let stored = golden("codec.txt", &made);
-    let (contents, mut members) = (contents(), members().into_iter());
-    let mut contents = contents.into_iter();
-    for (name, bytes) in stored {
-        let mut rest = &bytes[..];
-        let mut again = Vec::new();
-        if name.starts_with("header-") {
-            let content = read(&bytes).unwrap();
-            assert_eq!(content, contents.next().unwrap().1, "{name}");
-            again = write(&content);
-            rest = &[];
-            // Any prefix either fails to decode or round-trips.
-            for length in 0..bytes.len() {
-                assert!(
-                    read(&bytes[..length]).is_ok_and(|cut| write(&cut) == bytes[..length])
-                        || read(&bytes[..length]).is_err()
-                );
-            }
-        } else {
-            let member = WireCodec.decode_member(&mut rest).unwrap();
-            assert_eq!(member, members.next().unwrap().1, "{name}");
-            WireCodec.encode_member(&member, &mut again).unwrap();
+    let (stored_contents, stored_members) = stored.split_at(contents().len());
+    for ((name, bytes), (_, content)) in stored_contents.iter().zip(contents()) {
+        let decoded = read(bytes).unwrap();
+        assert_eq!((&decoded, &write(&decoded)), (&content, bytes), "{name}");
+        // Any prefix either fails to decode or round-trips.
+        for prefix in (0..bytes.len()).map(|length| &bytes[..length]) {
+            assert!(read(prefix).ok().is_none_or(|cut| write(&cut) == prefix), "{name}");
         }
-        assert_eq!((again, rest), (bytes.clone(), &[][..]), "{name}");
+    }
+    for ((name, bytes), (_, member)) in stored_members.iter().zip(members()) {
+        let (mut rest, mut again) = (&bytes[..], Vec::new());
+        let decoded = WireCodec.decode_member(&mut rest).unwrap();
+        WireCodec.encode_member(&decoded, &mut again).unwrap();
+        assert_eq!((decoded, &again, rest.len()), (member, bytes, 0), "{name}");
     }
 }
 
@@ -202,17 +194,13 @@ fn reports_keep_their_bytes() {
 #[test]
 fn other_report_format_is_dropped_with_its_own_reason() {
     let full = encode_full("v1", 5, 1, &report(3)).unwrap();
-    for (format, expected) in [
-        (0, DecodeReportError::OtherFormat),
-        (1, DecodeReportError::OtherFormat),
-        (u32::MAX, DecodeReportError::OtherFormat),
-    ] {
+    for format in [0, 1, u32::MAX] {
         let mut wire = tidegate_proto::v1::VantageReport::decode(&full[..]).unwrap();
         wire.format = format;
         // A later format may give every field another meaning.
         wire.target_count = 77;
         let bytes = wire.encode_to_vec();
-        assert_eq!(decode(&bytes), Err(expected));
+        assert_eq!(decode(&bytes), Err(DecodeReportError::OtherFormat));
         let (events_tx, events) = channel();
         let sender = ids()[0].clone();
         let mut cache = ReportCache::new(name(0), Role::Prober, events_tx);
@@ -222,8 +210,7 @@ fn other_report_format_is_dropped_with_its_own_reason() {
     }
     assert_eq!(decode(&full[..full.len() - 1]), Err(DecodeReportError::Malformed));
     // Reports written by format version 1.
-    let stored = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/report-1.txt")).unwrap();
-    let old: Vec<_> = stored.lines().map(|line| decode(&unhex(line.split_once(' ').unwrap().1))).collect();
+    let old: Vec<_> = read_lines("report-1.txt").iter().map(|(_, bytes)| decode(bytes)).collect();
     assert_eq!(old, vec![Err(DecodeReportError::OtherFormat); 4]);
 }
 
@@ -253,12 +240,10 @@ fn sealed_datagrams_keep_their_bytes() {
 /// Datagrams written by format version 1 with a key we hold.
 #[test]
 fn version_1_datagrams_are_dropped_as_old_format() {
-    let stored = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/sealed-1.txt")).unwrap();
-    let mut node = super::world::node(0, START_MS, 1, tidegate_domain::Mono(1));
+    let mut node = node(0, START_MS, 1, Mono(1));
     let mut count = 0;
-    for bytes in stored.lines().map(|line| unhex(line.split_once(' ').unwrap().1)) {
-        let event = crate::gossip::Event::Datagram { from: super::world::addr(1), bytes: &bytes };
-        node.handle(event, tidegate_domain::Mono(1));
+    for (_, bytes) in read_lines("sealed-1.txt") {
+        node.handle(Event::Datagram { from: addr(1), bytes: &bytes }, Mono(1));
         count += 1;
         assert_eq!(node.counters().dropped(DropReason::OldFormat), count);
     }
@@ -281,14 +266,14 @@ fn join_messages_keep_their_bytes() {
     const RING: &str = include_str!("../../../golden/keyring");
     const NOW: Mono = Mono(5_000_000_000);
     let vantage = Name::new("aws-3").unwrap();
-    let invited = || {
+    let issued = || {
         let mut all = JoinTokens::default();
         let random: [u8; TOKEN_BYTES] = std::array::from_fn(|i| i as u8);
         let token = all.issue(vantage.clone(), Millis(60_000), random, NOW).unwrap();
         (all, token)
     };
     let new_attempt = |token: &str| JoinAttempt::new(token, &vantage, [0x5a; NONCE_BYTES]).unwrap();
-    let (mut all, token) = invited();
+    let (mut all, token) = issued();
     let request = new_attempt(&token).request();
     let (_, reply) = all.redeem(&request, RING, NOW).unwrap();
     let made = vec![
@@ -298,7 +283,7 @@ fn join_messages_keep_their_bytes() {
     ];
     let stored = golden("join.txt", &made);
     let [(_, token), (_, request), (_, reply)] = &stored[..] else { panic!("three lines") };
-    let (mut all, _) = invited();
+    let (mut all, _) = issued();
     let request = JoinRequest::decode(&request[..]).unwrap();
     assert_eq!(all.redeem(&request, RING, NOW).map(|(who, _)| who), Ok(vantage.clone()));
     let attempt = new_attempt(std::str::from_utf8(token).unwrap());

@@ -1,22 +1,21 @@
 //! Malicious datagrams are dropped, counted by reason, and leave no state behind.
 
 use super::seal::id;
-use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
+use super::world::{KEY, OTHER_KEY, START_MS, World, addr, dropped, encode_header, keyring, node};
 use crate::gossip::identity::Id;
 use crate::gossip::rate_limit::{BURST, FAILING_MAX, FloodLimiter, PER_SECOND};
 use crate::gossip::seal::{OVERHEAD, Sealer};
 use crate::gossip::transport::{ClockReading, Transport};
 use crate::gossip::wire::{Content, ContentBody, read, write};
-use crate::gossip::{DropReason, Effect, Event, Keyring, MAX_DATAGRAM, MemberInfo, Node};
-use foca::{Codec, Header, Message};
+use crate::gossip::{DropReason, Effect, Event, MAX_DATAGRAM, MemberInfo, Node};
+use foca::Message;
 use proptest::prelude::*;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tidegate_domain::{Millis, Mono};
 
 /// A small converged fleet, and a valid announcement from a new node that nobody has seen.
 fn setup(seed: u64) -> (World, Vec<u8>) {
-    let mut world = World::new(4, 0, seed);
-    world.run_until_converged(10_000);
+    let world = World::converged(4, 0, seed);
     let mut outsider = node(9, START_MS + world.now.0 / 1_000_000, seed, world.now);
     let sent = outsider.handle(Event::Tick, world.now);
     let bytes = sent.iter().find_map(|effect| match effect {
@@ -28,10 +27,8 @@ fn setup(seed: u64) -> (World, Vec<u8>) {
 
 /// An announcement from `src` to node 0's address.
 fn announcement(keys: &str, src: &Id, wall_ms: u64) -> Vec<u8> {
-    let mut transport = Transport::new(Keyring::parse(keys).unwrap(), src.clone());
-    let mut message = Vec::new();
-    let header = Header { src: src.clone(), src_incarnation: 0, dst: Id::at(addr(0)), message: Message::Announce };
-    crate::gossip::identity::WireCodec.encode_header(&header, &mut message).unwrap();
+    let mut transport = Transport::new(keyring(keys), src.clone());
+    let message = encode_header(src, 0, &Id::at(addr(0)), Message::Announce);
     transport.seal(&message, ClockReading { now: Mono(1), wall_ms }).unwrap().bytes
 }
 
@@ -60,9 +57,9 @@ impl<'a> Victim<'a> {
         let before = *self.node.counters();
         let effects = self.node.handle(Event::Datagram { from, bytes }, self.now);
         let after = *self.node.counters();
-        let of = |reason: &DropReason| after.dropped(*reason) - before.dropped(*reason);
-        let risen: Vec<DropReason> = DropReason::ALL.into_iter().filter(|reason| of(reason) > 0).collect();
-        assert!(risen.len() <= 1 && risen.iter().all(|reason| of(reason) == 1));
+        let increase = |reason: &DropReason| after.dropped(*reason) - before.dropped(*reason);
+        let risen: Vec<DropReason> = DropReason::ALL.into_iter().filter(|reason| increase(reason) > 0).collect();
+        assert!(risen.len() <= 1 && risen.iter().all(|reason| increase(reason) == 1));
         assert_eq!(after.received - before.received, u64::from(risen.is_empty()));
         if !risen.is_empty() {
             assert_eq!(effects, Vec::new(), "no reply is sent");
@@ -134,18 +131,17 @@ fn new_sender_with_large_clock_skew_is_dropped() {
 
 #[test]
 fn failing_source_is_rate_limited_without_affecting_members() {
-    let mut world = World::new(4, 0, 89);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(4, 0, 89);
     world.run(1_000);
-    let (rubbish, outsider) = ([2_u8; 200], SocketAddr::from(([203, 0, 113, 9], 1)));
+    let (garbage, outsider) = ([2_u8; 200], SocketAddr::from(([203, 0, 113, 9], 1)));
     let started = world.now;
     // 1,000 a second for ten seconds, half of them under a member's own address.
     for _ in 0..10_000 {
-        world.event(0, Event::Datagram { from: outsider, bytes: &rubbish });
-        world.event(0, Event::Datagram { from: addr(1), bytes: &rubbish });
+        world.event(0, Event::Datagram { from: outsider, bytes: &garbage });
+        world.event(0, Event::Datagram { from: addr(1), bytes: &garbage });
         world.run(1);
     }
-    let node = world.nodes[0].as_ref().unwrap();
+    let node = world.node(0);
     let tried = node.counters().dropped(DropReason::UnknownKey) - 10_000;
     let seconds = world.now.since(started).0 / 1_000 + 1;
     assert!(tried <= u64::from(BURST) + u64::from(PER_SECOND) * seconds, "{tried} tried");
@@ -158,8 +154,7 @@ fn failing_source_is_rate_limited_without_affecting_members() {
 /// Spoofing addresses is free, and a node that has just started has not received anything valid yet.
 #[test]
 fn node_started_under_flood_receives_seed_replies() {
-    let mut world = World::new(4, 0, 101);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(4, 0, 101);
     world.restart(0);
     let mut forged = (0_u32..).map(|n| SocketAddr::from((Ipv4Addr::from_bits(0x0a10_0000 + n), 7)));
     let mut flood = |world: &mut World, count: usize| {
@@ -170,7 +165,7 @@ fn node_started_under_flood_receives_seed_replies() {
         flood(&mut world, 4);
         world.run(1);
     }
-    let node = world.nodes[0].as_ref().unwrap();
+    let node = world.node(0);
     assert!(node.counters().dropped(DropReason::Flood) > 1_000);
     assert_eq!(node.members().len(), 3);
 }
@@ -232,12 +227,12 @@ proptest! {
     ) {
         let mut world = World::new(2, 0, 97);
         world.run(2_000);
-        let own = world.nodes[0].as_ref().unwrap().foca().identity().hash();
+        let own = world.node(0).foca().identity().hash();
         // Capture and decrypt node 1's next messages.
         let mut contents = Vec::new();
         for effect in world.nodes[1].as_mut().unwrap().handle(Event::Leave, world.now) {
             if let Effect::Send { bytes, .. } = effect {
-                let spy = Sealer::new(Keyring::parse(KEY).unwrap(), 1);
+                let spy = Sealer::new(keyring(KEY), 1);
                 contents.push(spy.open(&bytes, &[own]).unwrap().content);
             }
         }
@@ -249,22 +244,19 @@ proptest! {
         let mut bytes = write(&Content { sender: Some((mallory.clone(), START_MS)), ..content });
         // Mutate anywhere, or only the updates.
         let begins = if head { 0 } else { head_length };
-        let place = begins + at.index(bytes.len() - begins);
-        bytes[place] ^= flip;
+        let offset = begins + at.index(bytes.len() - begins);
+        bytes[offset] ^= flip;
         bytes.truncate(begins + cut.index(bytes.len() - begins + 1));
         bytes.extend(&grow);
-        let sealed = Sealer::new(Keyring::parse(KEY).unwrap(), mallory.hash()).seal(&bytes, own).unwrap();
+        let sealed = Sealer::new(keyring(KEY), mallory.hash()).seal(&bytes, own).unwrap();
         let victim = world.nodes[0].as_mut().unwrap();
-        let counted = |node: &Node| {
-            let sum: u64 = DropReason::ALL.iter().map(|reason| node.counters().dropped(*reason)).sum();
-            (node.counters().received, sum)
-        };
+        let counted = |node: &Node| (node.counters().received, dropped(node.counters()));
         let before = counted(victim);
         victim.handle(Event::Datagram { from: addr(7), bytes: &sealed }, world.now);
         let after = counted(victim);
         prop_assert!(after.0 == before.0 + 1 || after.1 == before.1 + 1);
         world.nodes[1] = None;
         world.run(10_000);
-        prop_assert!(world.nodes[0].as_ref().unwrap().next_deadline().is_some());
+        prop_assert!(world.node(0).next_deadline().is_some());
     }
 }

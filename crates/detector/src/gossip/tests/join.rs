@@ -19,47 +19,45 @@ fn joining(token: &str, vantage: &str, nonce: u8) -> JoinAttempt {
 }
 
 fn issued() -> (JoinTokens, String) {
-    let mut all = JoinTokens::default();
+    let mut tokens = JoinTokens::default();
     let random = std::array::from_fn(|i| u8::try_from(i).unwrap());
-    let token = all.issue(name("aws-3"), HOUR, random, NOW).unwrap();
-    (all, token)
+    let token = tokens.issue(name("aws-3"), HOUR, random, NOW).unwrap();
+    (tokens, token)
 }
 
 #[test]
 fn token_is_single_use() {
-    let (mut all, token) = issued();
-    let new = joining(&token, "aws-3", 1);
-    let (who, reply) = all.redeem(&new.request(), RING, NOW).unwrap();
-    assert_eq!((who.as_str(), new.open(&reply).unwrap().as_str()), ("aws-3", RING));
+    let (mut tokens, token) = issued();
+    let attempt = joining(&token, "aws-3", 1);
+    let (who, reply) = tokens.redeem(&attempt.request(), RING, NOW).unwrap();
+    assert_eq!((who.as_str(), attempt.open(&reply).unwrap().as_str()), ("aws-3", RING));
     let clear = |bytes: &[u8]| bytes.windows(16).any(|w| RING.as_bytes().windows(16).any(|r| r == w));
     assert!(!clear(&reply.sealed), "the keyring is not in the clear");
     // A retry of the same request gets the same reply; a different request is rejected.
-    assert_eq!(all.redeem(&new.request(), "another ring by now", NOW).unwrap().1, reply);
+    assert_eq!(tokens.redeem(&attempt.request(), "another ring by now", NOW).unwrap().1, reply);
     let thief = joining(&token, "aws-3", 2);
-    assert_eq!(all.redeem(&thief.request(), RING, NOW).unwrap_err(), RedeemTokenError::Used);
+    assert_eq!(tokens.redeem(&thief.request(), RING, NOW).unwrap_err(), RedeemTokenError::Used);
 }
 
 #[test]
 fn token_is_bound_to_one_vantage_and_expires() {
-    let (mut all, token) = issued();
+    let (mut tokens, token) = issued();
     let other = joining(&token, "gcp-1", 1).request();
-    assert_eq!(all.redeem(&other, RING, NOW).unwrap_err(), RedeemTokenError::Proof { vantage: "gcp-1".to_owned() });
+    assert_eq!(tokens.redeem(&other, RING, NOW).unwrap_err(), RedeemTokenError::Proof { vantage: "gcp-1".to_owned() });
     let renamed = JoinRequest { vantage: "aws-3".to_owned(), ..other };
-    assert!(
-        matches!(all.redeem(&renamed, RING, NOW), Err(RedeemTokenError::Proof { .. })),
-        "the proof covers the name"
-    );
+    let redeemed = tokens.redeem(&renamed, RING, NOW);
+    assert!(matches!(redeemed, Err(RedeemTokenError::Proof { .. })), "the proof covers the name");
     let good = joining(&token, "aws-3", 1).request();
-    assert_eq!(all.redeem(&good, RING, NOW + HOUR).unwrap_err(), RedeemTokenError::Unknown);
-    assert!(all.redeem(&good, RING, Mono(NOW.0 + HOUR.0 * 1_000_000 - 1)).is_ok());
+    assert_eq!(tokens.redeem(&good, RING, NOW + HOUR).unwrap_err(), RedeemTokenError::Unknown);
+    assert!(tokens.redeem(&good, RING, Mono(NOW.0 + HOUR.0 * 1_000_000 - 1)).is_ok());
     assert_eq!(JoinTokens::default().redeem(&good, RING, NOW).unwrap_err(), RedeemTokenError::Unknown);
 }
 
 #[test]
 fn tampered_messages_are_rejected_without_consuming_token() {
-    let (mut all, token) = issued();
-    let new = joining(&token, "aws-3", 1);
-    let good = new.request();
+    let (mut tokens, token) = issued();
+    let attempt = joining(&token, "aws-3", 1);
+    let good = attempt.request();
     for field in 0..4_usize {
         for at in 0..8 {
             let mut bad = good.clone();
@@ -69,18 +67,18 @@ fn tampered_messages_are_rejected_without_consuming_token() {
                 2 => bad.proof[at] ^= 1,
                 _ => bad.proof.truncate(at),
             }
-            assert!(all.redeem(&bad, RING, NOW).is_err(), "field {field}, byte {at}");
+            assert!(tokens.redeem(&bad, RING, NOW).is_err(), "field {field}, byte {at}");
         }
     }
-    let (_, reply) = all.redeem(&good, RING, NOW).expect("the token was not consumed");
+    let (_, reply) = tokens.redeem(&good, RING, NOW).expect("the token was not consumed");
     for at in 0..reply.sealed.len() {
         let mut bad = reply.clone();
         bad.sealed[at] ^= 1;
-        assert!(matches!(new.open(&bad), Err(JoinError::Forged)), "byte {at}");
+        assert!(matches!(attempt.open(&bad), Err(JoinError::Forged)), "byte {at}");
     }
-    assert!(matches!(new.open(&JoinReply::default()), Err(JoinError::Forged)));
+    assert!(matches!(attempt.open(&JoinReply::default()), Err(JoinError::Forged)));
     let (_, empty) = issued().0.redeem(&good, "", NOW).unwrap();
-    assert!(matches!(new.open(&empty), Err(JoinError::Keyring(_))), "an empty keyring is rejected");
+    assert!(matches!(attempt.open(&empty), Err(JoinError::Keyring(_))), "an empty keyring is rejected");
 }
 
 #[test]
@@ -88,23 +86,21 @@ fn malformed_tokens_and_exceeded_limits_are_reported() {
     let cut = &issued().1[..20];
     for bad in ["", "tgj_", "tg_00", cut, &format!("{}0", issued().1), "tgj_zz"] {
         let error = JoinAttempt::new(bad, &name("aws-3"), [0; NONCE_BYTES]).unwrap_err();
-        assert!(
-            matches!(error, JoinError::Malformed) && error.to_string().contains("80 hexadecimal"),
-            "{bad}: {error}"
-        );
+        assert!(matches!(error, JoinError::Malformed), "{bad}: {error}");
+        assert!(error.to_string().contains("80 hexadecimal"), "{bad}: {error}");
     }
-    let mut all = JoinTokens::default();
+    let mut tokens = JoinTokens::default();
     let random = |n: u16| {
         let mut bytes = [9; TOKEN_BYTES];
         bytes[..2].copy_from_slice(&n.to_be_bytes());
         bytes
     };
     for ttl in [Millis(0), Millis(TOKEN_TTL_MAX.0 + 1)] {
-        assert_eq!(all.issue(name("a"), ttl, random(0), NOW).unwrap_err(), IssueTokenError::InvalidTtl);
+        assert_eq!(tokens.issue(name("a"), ttl, random(0), NOW).unwrap_err(), IssueTokenError::InvalidTtl);
     }
     for n in 0..256 {
-        all.issue(name("a"), HOUR, random(n), NOW).unwrap();
+        tokens.issue(name("a"), HOUR, random(n), NOW).unwrap();
     }
-    assert_eq!(all.issue(name("a"), HOUR, random(256), NOW).unwrap_err(), IssueTokenError::TooMany);
-    all.issue(name("a"), HOUR, random(256), NOW + HOUR).expect("expired tokens free their slots");
+    assert_eq!(tokens.issue(name("a"), HOUR, random(256), NOW).unwrap_err(), IssueTokenError::TooMany);
+    tokens.issue(name("a"), HOUR, random(256), NOW + HOUR).expect("expired tokens free their slots");
 }

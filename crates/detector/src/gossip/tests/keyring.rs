@@ -1,6 +1,6 @@
 //! Key rotation under traffic, and reloading the keyring file.
 
-use super::world::{KEY, OTHER_KEY, World};
+use super::world::{KEY, OTHER_KEY, World, dropped};
 use crate::gossip::{DropReason, Event, KeyFile, Keyring, KeyringError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -12,17 +12,11 @@ fn set_keys(world: &mut World, i: usize, keys: &[&str]) {
 fn received(world: &World) -> Vec<u64> {
     world.live().map(|(_, node)| node.counters().received).collect()
 }
-fn dropped(world: &World) -> u64 {
-    let of =
-        |node: &crate::gossip::Node| DropReason::ALL.iter().map(|reason| node.counters().dropped(*reason)).sum::<u64>();
-    world.live().map(|(_, node)| of(node)).sum()
-}
 
 #[test]
 fn a_rotation_loses_no_datagram() {
     for (n, loss) in [(2, 0), (5, 5)] {
-        let mut world = World::new(n, loss, 61);
-        world.run_until_converged(10_000);
+        let mut world = World::converged(n, loss, 61);
         world.outputs.clear();
         let steps: [&[&str]; 3] = [&[KEY, OTHER_KEY], &[OTHER_KEY, KEY], &[OTHER_KEY]];
         for keys in steps {
@@ -35,7 +29,7 @@ fn a_rotation_loses_no_datagram() {
                 assert!(more, "traffic goes on");
             }
         }
-        assert_eq!(dropped(&world), 0);
+        assert_eq!(world.total(dropped), 0);
         assert_eq!(world.downs(), Vec::new());
         assert!(world.live().all(|(_, node)| node.counters().keyrings_loaded == 3));
     }
@@ -43,11 +37,10 @@ fn a_rotation_loses_no_datagram() {
 
 #[test]
 fn skipping_a_rotation_step_breaks_connectivity() {
-    let mut world = World::new(2, 0, 67);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(2, 0, 67);
     set_keys(&mut world, 0, &[OTHER_KEY]);
     world.run(3_000);
-    let unknown = |world: &World, i: usize| world.nodes[i].as_ref().unwrap().counters().dropped(DropReason::UnknownKey);
+    let unknown = |world: &World, i: usize| world.node(i).counters().dropped(DropReason::UnknownKey);
     assert!(unknown(&world, 0) > 0 && unknown(&world, 1) > 0);
     // A ring with both keys repairs it.
     (0..2).for_each(|i| set_keys(&mut world, i, &[OTHER_KEY, KEY]));

@@ -1,12 +1,11 @@
 //! Local health, and direct checks before a suspect is declared down.
 
-use super::world::{World, addr, name};
+use super::world::{World, addr, name, prober_id};
 use crate::gossip::Counters;
-use crate::gossip::identity::{Id, Role};
+use crate::gossip::identity::Id;
 use crate::gossip::lifeguard::{HELD_MAX, LocalHealth, SuspectId, SuspicionOutcome, Suspicions};
 use foca::Timer;
 use proptest::prelude::*;
-use std::sync::Arc;
 use tidegate_domain::{Millis, Mono};
 
 fn counted(world: &World, i: usize, pick: fn(&Counters) -> u64) -> u64 {
@@ -45,8 +44,7 @@ fn suspect_id() -> SuspectId {
     SuspectId { addr: addr(1), generation: 7, incarnation: 3 }
 }
 fn timer(token: u8) -> Timer<Id> {
-    let member_id = Id { name: Arc::from("v1"), addr: addr(1), generation: 7, role: Role::Prober, salt: 0 };
-    Timer::ChangeSuspectToDown { member_id, incarnation: 3, token }
+    Timer::ChangeSuspectToDown { member_id: prober_id(1, 7), incarnation: 3, token }
 }
 
 proptest! {
@@ -58,7 +56,7 @@ proptest! {
         let mut held = 0;
         let mut steps = steps.into_iter();
         loop {
-            let (doubting, answer, again) = steps.next().expect("the suspicion ends well within 64 steps");
+            let (degraded, answer, again) = steps.next().expect("the suspicion ends well within 64 steps");
             if again {
                 prop_assert!(!suspicions.raise(suspect_id(), timer(1)));
             }
@@ -69,9 +67,9 @@ proptest! {
             if let Some(reached) = answer {
                 suspicions.answered(number, reached);
             }
-            match suspicions.end(&suspect_id(), doubting) {
+            match suspicions.end(&suspect_id(), degraded) {
                 SuspicionOutcome::LocallyDegraded(wait) => {
-                    prop_assert!(doubting);
+                    prop_assert!(degraded);
                     held += wait.0;
                 }
                 SuspicionOutcome::Reached(wait) => {
@@ -79,7 +77,7 @@ proptest! {
                     held += wait.0;
                 }
                 SuspicionOutcome::Expired { .. } => break,
-                SuspicionOutcome::Unknown => prop_assert!(false, "lost"),
+                SuspicionOutcome::Unknown => prop_assert!(false, "the suspicion disappeared"),
             }
             prop_assert!(held <= HELD_MAX.0);
         }
@@ -101,8 +99,7 @@ fn foca_gets_newest_suspicion_timer() {
 
 #[test]
 fn member_receiving_nothing_extends_its_suspicions() {
-    let mut world = World::new(8, 0, 41);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(8, 0, 41);
     world.outputs.clear();
     // Nothing reaches node 5, neither datagrams nor answers.
     world.cut = Box::new(|_, to| to == 5);
@@ -115,11 +112,8 @@ fn member_receiving_nothing_extends_its_suspicions() {
             degraded_after.get_or_insert(since);
         }
         // Seven probes of half a second, a suspicion, and its maximum extension.
-        assert!(
-            since <= 8 * 500 + 2_000 + HELD_MAX.0,
-            "suspicions never expired: {} of 7",
-            downs_reported_by(&world, 5)
-        );
+        let downs = downs_reported_by(&world, 5);
+        assert!(since <= 8 * 500 + 2_000 + HELD_MAX.0, "only {downs} of 7 suspicions expired");
     }
     assert!(degraded_after.is_some_and(|after| after <= 1_600), "{degraded_after:?}");
     assert!(counted(&world, 5, |c| c.held_for_local_health) > 0);
@@ -134,8 +128,7 @@ fn member_receiving_nothing_extends_its_suspicions() {
 
 #[test]
 fn three_seconds_of_inbound_loss_declares_nobody_down() {
-    let mut world = World::new(8, 0, 43);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(8, 0, 43);
     world.outputs.clear();
     world.cut = Box::new(|_, to| to == 5);
     world.run(3_000);
@@ -147,8 +140,7 @@ fn three_seconds_of_inbound_loss_declares_nobody_down() {
 
 /// Datagrams to and from node 3 are cut for `ms`, TCP is not.
 fn datagrams_cut(ms: u64) -> World {
-    let mut world = World::new(6, 0, 47);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(6, 0, 47);
     world.outputs.clear();
     world.tcp_passes = true;
     world.cut = Box::new(|from, to| from == 3 || to == 3);
@@ -180,8 +172,7 @@ fn tcp_extension_is_bounded() {
 fn live_suspect_refutes_to_the_suspecting_node() {
     const SUSPECT: usize = 9;
     for seed in 60..65 {
-        let mut world = World::new(32, 0, seed);
-        world.run_until_converged(20_000);
+        let mut world = World::converged(32, 0, seed);
         world.run(5_000);
         let before: Vec<u64> = (0..32).map(|i| counted(&world, i, |c| c.suspicions)).collect();
         let cut = world.now;
@@ -202,7 +193,7 @@ fn live_suspect_refutes_to_the_suspecting_node() {
             involves_suspect && from != suspecter && to != suspecter
         });
         let suspected = |world: &World| {
-            let members = world.nodes[suspecter].as_ref().unwrap().members();
+            let members = world.node(suspecter).members();
             members.iter().any(|member| member.name == name(SUSPECT) && member.suspect)
         };
         assert!(suspected(&world), "seed {seed}");
@@ -216,8 +207,7 @@ fn live_suspect_refutes_to_the_suspecting_node() {
 fn direct_check_does_not_delay_detection() {
     // The odd node never answers; the even one refuses the connection.
     for (victim, seed) in [(4, 51), (5, 52)] {
-        let mut world = World::new(8, 0, seed);
-        world.run_until_converged(10_000);
+        let mut world = World::converged(8, 0, seed);
         world.outputs.clear();
         world.nodes[victim] = None;
         let killed = world.now;
@@ -227,7 +217,6 @@ fn direct_check_does_not_delay_detection() {
         // At worst seven probes plus the 2 s suspicion; the direct check adds nothing.
         let first = world.downs()[0].0.since(killed).0;
         assert!(first <= 8 * 500 + 2_000, "{first} ms");
-        let confirms: u64 = (0..8).map(|i| counted(&world, i, |c| c.confirms)).sum();
-        assert!(confirms > 0, "no direct check was made");
+        assert!(world.total(|c| c.confirms) > 0, "no direct check was made");
     }
 }

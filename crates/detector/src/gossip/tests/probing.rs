@@ -1,27 +1,22 @@
 //! Probe timeouts follow each member's round-trip time.
 
-use super::world::{World, addr};
-use crate::gossip::Counters;
-use crate::gossip::identity::{Id, Role, WireCodec};
+use super::world::{World, addr, encode_header, prober_id};
+use crate::gossip::identity::Id;
 use crate::gossip::probing::{ProbeEnd, Probing};
-use foca::{Codec, Header, Message, Timer};
+use foca::{Message, Timer};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use tidegate_domain::{Millis, Mono};
 
 const PERIOD: Millis = Millis(500);
 
 fn id(i: usize) -> Id {
-    Id { name: Arc::from(format!("v{i}")), addr: addr(i), generation: 1, role: Role::Prober, salt: 0 }
+    prober_id(i, 1)
 }
 fn at(ms: u64) -> Mono {
     Mono(1_000_000_000) + Millis(ms)
 }
 fn encode(from: usize, to: usize, message: Message<Id>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let header = Header { src: id(from), src_incarnation: 0, dst: id(to), message };
-    WireCodec.encode_header(&header, &mut bytes).unwrap();
-    bytes
+    encode_header(&id(from), 0, &id(to), message)
 }
 fn timers(i: usize) -> [Timer<Id>; 2] {
     [Timer::SendIndirectProbe { probed_id: id(i), token: 0 }, Timer::ProbeRandomMember(0)]
@@ -110,12 +105,9 @@ fn probe_deadline_covers_the_indirect_path() {
     // 500 ms, plus twice the helper's round trip (200), the member's (300) and the margin (50).
     probing.extend_for_indirect(&[addr(2)], at(200_500));
     assert_eq!(probing.over(serial, at(200_550)), ProbeEnd::At(at(201_050)));
-    assert_eq!(
-        probing.on_message(&encode(2, 0, Message::ForwardedAck { origin: id(3), probe_number: 50 }), at(200_600)),
-        None
-    );
-    let forwarded = Message::ForwardedAck { origin: id(1), probe_number: 50 };
-    assert_eq!(probing.on_message(&encode(2, 0, forwarded), at(200_700)), Some(serial));
+    let forwarded = |origin| encode(2, 0, Message::ForwardedAck { origin: id(origin), probe_number: 50 });
+    assert_eq!(probing.on_message(&forwarded(3), at(200_600)), None);
+    assert_eq!(probing.on_message(&forwarded(1), at(200_700)), Some(serial));
     assert_eq!(probing.over(serial, at(200_700)), ProbeEnd::Fire(Millis(700), vec![timers(1)[1].clone()]));
     assert_eq!(probing.over(serial, at(200_700)), ProbeEnd::Nothing);
     // However distant the helpers, a probe takes at most two seconds.
@@ -135,13 +127,10 @@ fn latency_adds_no_traffic_or_suspicions() {
         world.one_way = Some(Millis(ms));
         world.run_until_converged(30_000);
         world.run(60_000);
-        let sum =
-            |world: &World, pick: fn(&Counters) -> u64| world.live().map(|(_, n)| pick(n.counters())).sum::<u64>();
-        let counts: [fn(&Counters) -> u64; 2] = [|c| c.sent_bytes, |c| c.suspicions];
-        let before = counts.map(|count| sum(&world, count));
+        let (bytes, suspicions) = (world.total(|c| c.sent_bytes), world.total(|c| c.suspicions));
         world.run(60_000);
-        assert_eq!(sum(&world, counts[1]), before[1], "suspicions at {ms} ms one way");
-        sum(&world, counts[0]) - before[0]
+        assert_eq!(world.total(|c| c.suspicions), suspicions, "suspicions at {ms} ms one way");
+        world.total(|c| c.sent_bytes) - bytes
     };
     let near = sent(1);
     for ms in [78, 150, 260] {

@@ -8,14 +8,15 @@ use crate::gossip::rle::{rle_decode, rle_encode};
 use crate::gossip::{GossipOutput, OwnReport, PublishError, ReceivedReport, Role};
 use foca::BroadcastHandler;
 use proptest::prelude::*;
+use prost::Message as _;
 use std::sync::mpsc::{Receiver, channel};
 use tidegate_domain::{Mono, ProbeFailure, Revision, RttClass, TargetState, VantageHealth};
 
-fn states(n: usize, of: impl Fn(usize) -> TargetState) -> OwnReport {
+fn states(n: usize, state_of: impl Fn(usize) -> TargetState) -> OwnReport {
     OwnReport {
         revision_short: Revision([7; 32]).short(),
         own: VantageHealth { references_reached: 3, reference_networks: 2, unreliable: false },
-        states: (0..n).map(of).collect(),
+        states: (0..n).map(state_of).collect(),
         rtt: (0..n).map(|i| RttClass((i % 16) as u8)).collect(),
         causes: Vec::new(),
     }
@@ -25,16 +26,11 @@ fn all_ok(n: usize) -> OwnReport {
 }
 
 fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReceivedReport)> {
-    let pick = |(at, i, output): &'_ (Mono, usize, GossipOutput)| match output {
-        GossipOutput::Report(report) if report.vantage == name(vantage) => Some((*at, *i)),
-        GossipOutput::Report(_) | GossipOutput::MemberUp(_) | GossipOutput::MemberDown(_) => None,
-    };
-    let with = world.outputs.iter().filter(|entry| pick(entry).is_some());
-    with.filter_map(|(at, i, output)| match output {
-        GossipOutput::Report(report) => Some((*at, *i, report)),
-        GossipOutput::MemberUp(_) | GossipOutput::MemberDown(_) => None,
-    })
-    .collect()
+    let reports = world.outputs.iter().filter_map(|(at, receiver, output)| match output {
+        GossipOutput::Report(report) if report.vantage == name(vantage) => Some((*at, *receiver, report)),
+        _ => None,
+    });
+    reports.collect()
 }
 
 /// A converged fleet in which nodes 0 to 2 are servers and the rest are probers.
@@ -49,10 +45,7 @@ fn a_change_reaches_every_server_within_half_a_second() {
     let mut slowest: Vec<u64> = Vec::new();
     for seed in 0..40 {
         let mut world = converged_fleet(32, 5, 100 + seed);
-        for _ in 0..8 {
-            (3..32).for_each(|i| world.publish(i, &all_ok(100)));
-            world.run(250);
-        }
+        world.keep_publishing(3..32, &all_ok(100), 2_000);
         world.outputs.clear();
         let changed = world.now;
         let worse = states(100, |t| if t % 9 == 0 { TargetState::Failing } else { TargetState::Ok });
@@ -73,10 +66,7 @@ fn a_change_reaches_every_server_within_half_a_second() {
 #[test]
 fn lost_change_is_retransmitted() {
     let mut world = converged_fleet(6, 0, 9);
-    for _ in 0..8 {
-        world.publish(3, &all_ok(9));
-        world.run(250);
-    }
+    world.keep_publishing(3..4, &all_ok(9), 2_000);
     world.outputs.clear();
     world.cut = Box::new(|from, _| from == 3);
     let worse = states(9, |_| TargetState::Failing);
@@ -85,10 +75,7 @@ fn lost_change_is_retransmitted() {
     world.cut = Box::new(|_, _| false);
     let delivered = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).count();
     assert_eq!(delivered, 0, "every copy was lost");
-    for _ in 0..6 {
-        world.publish(3, &worse);
-        world.run(250);
-    }
+    world.keep_publishing(3..4, &worse, 1_500);
     let received: Vec<usize> =
         reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).map(|h| h.1).collect();
     assert!((0..3).all(|i| received.contains(&i)), "{received:?}");
@@ -100,43 +87,29 @@ fn report_is_relayed_around_a_partition() {
     let mut world = converged_fleet(12, 0, 17);
     // Vantage 5 and server 0 cannot reach each other.
     world.cut = Box::new(|from, to| (from, to) == (5, 0) || (from, to) == (0, 5));
-    for _ in 0..40 {
-        world.publish(5, &all_ok(50));
-        world.run(250);
-    }
+    world.keep_publishing(5..6, &all_ok(50), 10_000);
     world.outputs.clear();
     let start = world.now;
-    for _ in 0..80 {
-        world.publish(5, &all_ok(50));
-        world.run(250);
-    }
+    world.keep_publishing(5..6, &all_ok(50), 20_000);
     let received: Vec<Mono> = reports_of(&world, 5).into_iter().filter(|(_, at, _)| *at == 0).map(|h| h.0).collect();
     let gaps = std::iter::once(&start).chain(&received).zip(&received).map(|(a, b)| b.since(*a).0);
-    assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "a report a second: {received:?}");
+    assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "about one report per second: {received:?}");
 }
 
 /// A vantage sends its report to the servers and two probers, and relays the reports of two others.
 #[test]
 fn reports_cost_a_few_datagrams_a_second() {
     let mut world = converged_fleet(33, 0, 23);
-    let run_reports = |world: &mut World, seconds: u32| {
-        for _ in 0..seconds * 4 {
-            (3..33).for_each(|i| world.publish(i, &all_ok(100)));
-            world.run(250);
-        }
-    };
-    run_reports(&mut world, 20);
+    world.keep_publishing(3..33, &all_ok(100), 20_000);
     let sent =
         |world: &World| world.live().map(|(_, n)| (n.counters().sent, n.counters().sent_bytes)).collect::<Vec<_>>();
     let before = sent(&world);
-    run_reports(&mut world, 60);
+    world.keep_publishing(3..33, &all_ok(100), 60_000);
     let after = sent(&world);
     let (datagrams, bytes) =
         before.iter().zip(&after).skip(3).fold((0, 0), |(n, b), (x, y)| (n + y.0 - x.0, b + y.1 - x.1));
     let (datagrams, bytes) = (datagrams as f64 / 30.0 / 60.0, bytes as f64 / 30.0 / 60.0);
-    eprintln!(
-        "three servers, 30 vantages: {datagrams:.1} datagrams and {bytes:.0} bytes a second and vantage, SWIM included"
-    );
+    eprintln!("3 servers, 30 vantages: {datagrams:.1} datagrams/s and {bytes:.0} B/s per vantage, including SWIM");
     // Three servers and two probers, two relays to three servers, and four for SWIM.
     assert!(datagrams < 17.0, "{datagrams}");
 }
@@ -144,10 +117,7 @@ fn reports_cost_a_few_datagrams_a_second() {
 #[test]
 fn digests_keep_reports_fresh_and_silence_ages_them() {
     let mut world = converged_fleet(8, 5, 21);
-    for _ in 0..40 {
-        world.publish(4, &all_ok(50));
-        world.run(250);
-    }
+    world.keep_publishing(4..5, &all_ok(50), 10_000);
     for i in 0..3 {
         let received: Vec<_> = reports_of(&world, 4).into_iter().filter(|(_, at, _)| *at == i).collect();
         assert!(received.iter().all(|(_, _, r)| r.states == all_ok(50).states && r.rtt == all_ok(50).rtt));
@@ -167,17 +137,11 @@ fn digests_keep_reports_fresh_and_silence_ages_them() {
 #[test]
 fn a_restarted_server_gets_full_reports_again() {
     let mut world = converged_fleet(6, 5, 31);
-    let run_reports = |world: &mut World, rounds: u32| {
-        for _ in 0..rounds {
-            (3..6).for_each(|i| world.publish(i, &all_ok(9)));
-            world.run(250);
-        }
-    };
-    run_reports(&mut world, 12);
+    world.keep_publishing(3..6, &all_ok(9), 3_000);
     world.restart(0);
     world.outputs.clear();
     let start = world.now;
-    run_reports(&mut world, 32);
+    world.keep_publishing(3..6, &all_ok(9), 8_000);
     for vantage in 3..6 {
         let first = reports_of(&world, vantage).into_iter().find(|(_, at, _)| *at == 0).map(|(at, _, _)| at);
         assert!(first.is_some_and(|at| at.since(start).0 <= 2_500), "vantage {vantage}: {first:?}");
@@ -295,24 +259,18 @@ fn targets_that_are_not_probed_cost_little() {
 /// The user-path flag costs a few bytes and only when set. A member that does not know it reads the target as slow.
 #[test]
 fn user_path_round_trips_and_older_members_read_slow() {
-    use prost::Message as _;
-    let of = |cause: TargetState| states(18, move |i| if i == 2 || i == 3 { cause } else { TargetState::Ok });
-    let (slow, user_path) = (of(TargetState::Slow), of(TargetState::UserPath));
+    let report_with = |cause: TargetState| states(18, move |i| if i == 2 || i == 3 { cause } else { TargetState::Ok });
+    let (slow, user_path) = (report_with(TargetState::Slow), report_with(TargetState::UserPath));
     let bytes = |report| encode_full("v1", START_MS, 1, report).unwrap();
-    assert_eq!(
-        decode(&bytes(&user_path)).unwrap().body,
-        Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()))
-    );
+    let expected = Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()));
+    assert_eq!(decode(&bytes(&user_path)).unwrap().body, expected);
     assert_eq!(bytes(&user_path).len() - bytes(&slow).len(), 6);
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&user_path)[..]).unwrap();
     wire.user_paths.clear();
     assert_eq!(wire.encode_to_vec(), bytes(&slow), "all else is the same, the hash too");
     // The bit is ignored on targets that are not slow, and a bitmap of the wrong length is rejected.
     wire.user_paths = rle_encode(&[0xff; 3]);
-    assert_eq!(
-        decode(&wire.encode_to_vec()).unwrap().body,
-        Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()))
-    );
+    assert_eq!(decode(&wire.encode_to_vec()).unwrap().body, expected);
     wire.user_paths = rle_encode(&[0xff; 4]);
     assert!(decode(&wire.encode_to_vec()).is_err());
     // The bitmap is omitted if it does not fit.
@@ -327,18 +285,17 @@ fn user_path_round_trips_and_older_members_read_slow() {
 /// field.
 #[test]
 fn causes_are_encoded_for_failing_targets() {
-    use prost::Message as _;
     let unhealthy = |i: usize| (100..400).contains(&i);
     let plain = states(500, |i| if unhealthy(i) { TargetState::Failing } else { TargetState::Ok });
-    let with_causes = |of: &dyn Fn(u32) -> ProbeFailure| OwnReport {
-        causes: (100..400).map(|at| (at, of(at))).collect(),
+    let with_causes = |cause_of: &dyn Fn(u32) -> ProbeFailure| OwnReport {
+        causes: (100..400).map(|at| (at, cause_of(at))).collect(),
         ..plain.clone()
     };
     let bytes = |report: &OwnReport| encode_full("v1", START_MS, 1, report).unwrap();
-    let one = with_causes(&|_| ProbeFailure::Status(503));
-    assert_eq!(decode(&bytes(&one)).unwrap().body.unwrap().2, one.causes);
-    assert_eq!(bytes(&one).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
-    let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one)[..]).unwrap();
+    let one_cause = with_causes(&|_| ProbeFailure::Status(503));
+    assert_eq!(decode(&bytes(&one_cause)).unwrap().body.unwrap().2, one_cause.causes);
+    assert_eq!(bytes(&one_cause).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
+    let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one_cause)[..]).unwrap();
     wire.causes.clear();
     assert_eq!(wire.encode_to_vec(), bytes(&plain), "all else is the same, the hash too");
     // Runs must cover exactly the failing targets. Unknown cause codes are ignored.
@@ -368,13 +325,10 @@ fn causes_are_encoded_for_failing_targets() {
 #[test]
 fn change_from_slow_to_user_path_is_sent_at_once() {
     let mut world = converged_fleet(6, 0, 9);
-    let of = |cause: TargetState| states(9, move |i| if i == 2 { cause } else { TargetState::Ok });
-    for _ in 0..8 {
-        world.publish(3, &of(TargetState::Slow));
-        world.run(250);
-    }
+    let report_with = |cause: TargetState| states(9, move |i| if i == 2 { cause } else { TargetState::Ok });
+    world.keep_publishing(3..4, &report_with(TargetState::Slow), 2_000);
     world.outputs.clear();
-    world.publish(3, &of(TargetState::UserPath));
+    world.publish(3, &report_with(TargetState::UserPath));
     world.run(500);
     let received = reports_of(&world, 3);
     let delivered = |i: usize| received.iter().any(|h| h.1 == i && h.2.states[2] == TargetState::UserPath);
@@ -391,8 +345,8 @@ fn changed_failure_cause_is_sent_with_the_next_report() {
     };
     let mut publish = |ms: u64, cause: &dyn Fn(u64) -> ProbeFailure| {
         world.outputs.clear();
-        for turn in 0..ms / 250 {
-            world.publish(3, &with_causes(cause(turn)));
+        for round in 0..ms / 250 {
+            world.publish(3, &with_causes(cause(round)));
             world.run(250);
         }
         let received = reports_of(&world, 3);
@@ -403,13 +357,13 @@ fn changed_failure_cause_is_sent_with_the_next_report() {
     publish(5_000, &|_| ProbeFailure::Refused);
     let delivered = publish(2_000, &|_| ProbeFailure::NoAnswer);
     assert!(delivered.iter().all(|by| by.contains(&vec![(2, ProbeFailure::NoAnswer)])), "{delivered:?}");
-    let delivered = publish(6_000, &|turn| if turn % 2 == 0 { ProbeFailure::Refused } else { ProbeFailure::NoAnswer });
+    let delivered =
+        publish(6_000, &|round| if round % 2 == 0 { ProbeFailure::Refused } else { ProbeFailure::NoAnswer });
     assert!(delivered.iter().all(|by| by.len() <= 7), "{delivered:?}");
 }
 
 #[test]
 fn target_count_over_limit_is_rejected() {
-    use prost::Message as _;
     let full = encode_full("v1", 1, 1, &all_ok(9)).unwrap();
     let with = |count: u32, states: Vec<u8>| {
         let mut wire = tidegate_proto::v1::VantageReport::decode(&full[..]).unwrap();

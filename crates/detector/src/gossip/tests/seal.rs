@@ -1,12 +1,12 @@
 //! Datagram encryption: round trips and every drop reason.
 
-use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
+use super::world::{KEY, OTHER_KEY, START_MS, World, addr, dropped, encode_header, keyring, node};
 use crate::gossip::identity::{Id, Role, WireCodec};
 use crate::gossip::seal::{OVERHEAD, Sealer};
 use crate::gossip::transport::{ClockReading, Inbound, Transport};
 use crate::gossip::wire::{Content, ContentBody, write};
 use crate::gossip::{DropReason, Effect, Event, Keyring, KeyringError, MAX_DATAGRAM};
-use foca::{Codec, Header, Member, Message, State};
+use foca::{Codec, Member, Message, State};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::{Millis, Mono};
@@ -16,18 +16,14 @@ pub(super) fn id(who: &str, generation: u64) -> Id {
     Id { name: who.into(), addr, generation, role: Role::Prober, salt: 77 }
 }
 fn transport(keys: &str, who: &str, generation: u64) -> Transport {
-    Transport::new(Keyring::parse(keys).unwrap(), id(who, generation))
+    Transport::new(keyring(keys), id(who, generation))
 }
 fn at(wall_ms: u64) -> ClockReading {
     ClockReading { now: Mono(9_000_000_000), wall_ms }
 }
 /// Encodes a message as foca would.
 fn encode(src: &Id, dst: &Id, message: Message<Id>, rest: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    let header = Header { src: src.clone(), src_incarnation: 3, dst: dst.clone(), message };
-    WireCodec.encode_header(&header, &mut out).unwrap();
-    out.extend_from_slice(rest);
-    out
+    [&encode_header(src, 3, dst, message), rest].concat()
 }
 fn no_members(_: u64) -> Option<Id> {
     None
@@ -45,6 +41,15 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         Self { a: transport(KEY, "a", 1), b: transport(KEY, "b", 1), ids: (id("a", 1), id("b", 1)) }
+    }
+
+    /// A pair after one exchange, so A sends its hash instead of its identity.
+    fn acquainted() -> Self {
+        let mut pair = Self::new();
+        let first = pair.seal(b"x");
+        assert!(pair.open(&first).is_ok());
+        pair.answer();
+        pair
     }
     fn seal(&mut self, rest: &[u8]) -> Vec<u8> {
         self.a.seal(&encode(&self.ids.0, &self.ids.1, Message::Broadcast, rest), at(5)).unwrap().bytes
@@ -78,12 +83,7 @@ proptest! {
     fn sealed_datagram_opens_once_and_rejects_tampering(
         rest in prop::collection::vec(any::<u8>(), 0..1_200), offset: prop::sample::Index, bit in 0..8_u32, known: bool,
     ) {
-        let mut pair = Pair::new();
-        if known {
-            let first = pair.seal(b"x");
-            prop_assert!(pair.open(&first).is_ok());
-            pair.answer();
-        }
+        let mut pair = if known { Pair::acquainted() } else { Pair::new() };
         let sealed = pair.seal(&rest);
         prop_assert!(sealed.len() <= MAX_DATAGRAM);
         let mut changed = sealed.clone();
@@ -147,8 +147,8 @@ fn each_refusal_has_its_reason() {
     let mut to = transport(KEY, "b", 1);
     let (a, b) = (id("a", 1), id("b", 1));
     let seal = |keys: &str, from: &Id, to: &Id| {
-        let mut post = Transport::new(Keyring::parse(keys).unwrap(), from.clone());
-        post.seal(&encode(from, to, Message::Ping(1), &[]), at(START_MS)).unwrap().bytes
+        let mut sender = Transport::new(keyring(keys), from.clone());
+        sender.seal(&encode(from, to, Message::Ping(1), &[]), at(START_MS)).unwrap().bytes
     };
     let open = |to: &mut Transport, bytes: &[u8]| to.open(bytes, &no_members, at(START_MS));
     let good = seal(KEY, &a, &b);
@@ -171,10 +171,10 @@ fn each_refusal_has_its_reason() {
     assert!(open(&mut to, &good).is_ok());
     let own = seal(KEY, &b, &b);
     assert_eq!(open(&mut to, &own), Err(DropReason::Malformed));
-    let mut long = Transport::new(Keyring::parse(KEY).unwrap(), a.clone());
+    let mut long = Transport::new(keyring(KEY), a.clone());
     assert!(long.seal(&encode(&a, &b, Message::Broadcast, &[0; MAX_DATAGRAM]), at(1)).is_none());
     // A key holder that uses another member's nonce.
-    let mut thief = Sealer::new(Keyring::parse(KEY).unwrap(), id("c", 1).hash());
+    let mut thief = Sealer::new(keyring(KEY), id("c", 1).hash());
     let (sender, rest) = (Some((id("d", 1), START_MS)), ContentBody::Updates(Vec::new()));
     let content = write(&Content { sender, incarnation: 0, tag: 0, number: 1, about: None, rest });
     let stolen = thief.seal(&content, b.hash()).unwrap();
@@ -184,10 +184,10 @@ fn each_refusal_has_its_reason() {
 #[test]
 fn datagram_is_bound_to_receiver_identity() {
     let (a, b) = (id("a", 1), id("b", 1));
-    let mut from = Transport::new(Keyring::parse(KEY).unwrap(), a.clone());
+    let mut from = Transport::new(keyring(KEY), a.clone());
     let sealed = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     for other in [id("c", 1), id("b", 2), Id { salt: 78, ..id("b", 1) }, Id { role: Role::Observer, ..id("b", 1) }] {
-        let mut to = Transport::new(Keyring::parse(KEY).unwrap(), other.clone());
+        let mut to = Transport::new(keyring(KEY), other.clone());
         assert_eq!(to.open(&sealed, &no_members, at(5)), Err(DropReason::Misaddressed));
         // Changing the receiver hint does not change the authenticated receiver.
         let mut tampered = sealed.clone();
@@ -196,7 +196,7 @@ fn datagram_is_bound_to_receiver_identity() {
     }
     // Only announcements may be sent to a bare address.
     let placeholder = Id::at(b.addr);
-    let mut to = Transport::new(Keyring::parse(KEY).unwrap(), b.clone());
+    let mut to = Transport::new(keyring(KEY), b.clone());
     let ping = from.seal(&encode(&a, &placeholder, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert_eq!(to.open(&ping, &no_members, at(5)), Err(DropReason::Misaddressed));
     let announced = from.seal(&encode(&a, &placeholder, Message::Announce, &[]), at(5)).unwrap().bytes;
@@ -206,9 +206,9 @@ fn datagram_is_bound_to_receiver_identity() {
 #[test]
 fn sender_includes_full_identity_until_known() {
     let mut pair = Pair::new();
-    let sender = pair.seal(b"x");
-    assert!(pair.open(&sender).is_ok());
-    assert_eq!(pair.seal(b"x").len(), sender.len(), "A cannot tell yet that B knows it");
+    let full = pair.seal(b"x");
+    assert!(pair.open(&full).is_ok());
+    assert_eq!(pair.seal(b"x").len(), full.len(), "A cannot tell yet that B knows it");
     // Broadcast tag, incarnation and one byte.
     let shortest = OVERHEAD + 3;
     assert_eq!(pair.answer(), OVERHEAD + 3, "A addressed B by its full identity");
@@ -217,23 +217,21 @@ fn sender_includes_full_identity_until_known() {
     assert_eq!(pair.open(&short), Ok(encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x")));
     // A new generation of the peer gets the full identity again.
     pair.ids.1 = id("b", 2);
-    assert_eq!(pair.seal(b"x").len(), sender.len());
+    assert_eq!(pair.seal(b"x").len(), full.len());
     // So does everyone after our own identity changes.
     pair.ids = (id("a", 2), id("b", 1));
-    assert!(
-        pair.a.seal(&encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), at(5)).is_none(),
-        "not yet its own"
-    );
+    let message = encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x");
+    assert!(pair.a.seal(&message, at(5)).is_none(), "the transport does not have the new identity yet");
     pair.a.set_own(&pair.ids.0);
     let renewed = pair.seal(b"x");
-    assert_eq!(renewed.len(), sender.len());
+    assert_eq!(renewed.len(), full.len());
     assert!(pair.open(&renewed).is_ok());
     pair.answer();
     assert_eq!(pair.seal(b"x").len(), shortest);
     // After ten minutes of silence, assume the peer has forgotten us.
     let later = ClockReading { now: Mono(9_000_000_000) + Millis(600_000), wall_ms: 5 };
     let late = pair.a.seal(&encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), later).unwrap();
-    assert_eq!(late.bytes.len(), sender.len());
+    assert_eq!(late.bytes.len(), full.len());
 }
 
 #[test]
@@ -253,10 +251,7 @@ fn sender_learned_through_gossip_resolves_by_hash() {
 
 #[test]
 fn members_are_sent_by_hash_after_propagation() {
-    let mut pair = Pair::new();
-    let first = pair.seal(b"x");
-    assert!(pair.open(&first).is_ok());
-    pair.answer();
+    let mut pair = Pair::acquainted();
     let (a, b, c) = (id("a", 1), id("b", 1), id("c", 1));
     let mut rest = vec![0, 2];
     for member in [Member::new(c.clone(), 7, State::Down), Member::new(b.clone(), 0, State::Suspect)] {
@@ -267,13 +262,13 @@ fn members_are_sent_by_hash_after_propagation() {
     let later = ClockReading { now: at(5).now + Millis(10_000), wall_ms: 5 };
     pair.a.mark_up(&c, at(5).now);
     pair.a.mark_up(&b, at(5).now);
-    // Nine bytes for an identity of 1 + 1 + 4 + 2 + 1 + 4.
+    // A hash takes 9 bytes, and this identity 13 (1 + 1 + 4 + 2 + 1 + 4).
     let saved = 13 - 9;
     for (plain, shorter) in [(&gossip, 2 * saved), (&request, saved)] {
-        let sender = pair.a.seal(plain, at(5)).unwrap().bytes;
+        let full = pair.a.seal(plain, at(5)).unwrap().bytes;
         let short = pair.a.seal(plain, later).unwrap().bytes;
-        assert_eq!(sender.len() - short.len(), shorter);
-        let taken = pair.b.open(&sender, &no_members, at(5)).unwrap();
+        assert_eq!(full.len() - short.len(), shorter);
+        let taken = pair.b.open(&full, &no_members, at(5)).unwrap();
         assert_eq!((&taken.payload, taken.unknown_updates), (plain, 0));
         // A hash resolves if C is known and is dropped otherwise. B always knows itself.
         let taken = pair.b.open(&short, &no_members, at(5));
@@ -285,16 +280,11 @@ fn members_are_sent_by_hash_after_propagation() {
             assert_eq!(taken, Err(DropReason::UnknownMember));
         }
         let again = pair.a.seal(plain, later).unwrap().bytes;
-        assert_eq!(
-            pair.b.open(&again, &lookup_in(std::slice::from_ref(&c)), at(5)).unwrap(),
-            Inbound { payload: plain.clone(), unknown_updates: 0 }
-        );
+        let taken = pair.b.open(&again, &lookup_in(std::slice::from_ref(&c)), at(5));
+        assert_eq!(taken, Ok(Inbound { payload: plain.clone(), unknown_updates: 0 }));
         pair.b = transport(KEY, "b", 1);
-        pair.a
-            .seal(plain, at(5))
-            .map(|sealed| pair.b.open(&sealed.bytes, &lookup_in(std::slice::from_ref(&a)), at(5)))
-            .unwrap()
-            .unwrap();
+        let sealed = pair.a.seal(plain, at(5)).unwrap().bytes;
+        pair.b.open(&sealed, &lookup_in(std::slice::from_ref(&a)), at(5)).unwrap();
     }
     // A new member gets full identities.
     let young = id("d", 1);
@@ -311,15 +301,12 @@ fn members_are_sent_by_hash_after_propagation() {
 
 #[test]
 fn evicted_sender_must_send_full_identity() {
-    let mut pair = Pair::new();
-    let first = pair.seal(b"x");
-    assert!(pair.open(&first).is_ok());
-    pair.answer();
+    let mut pair = Pair::acquainted();
     let short = pair.seal(b"x");
     let b = pair.ids.1.clone();
     for n in 0..5_000_u32 {
         let other = Id { salt: n, name: format!("c{n}").into(), ..id("c", 1) };
-        let mut from = Transport::new(Keyring::parse(KEY).unwrap(), other.clone());
+        let mut from = Transport::new(keyring(KEY), other.clone());
         let sealed = from.seal(&encode(&other, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
         assert!(pair.open(&sealed).is_ok(), "{n}");
     }
@@ -331,7 +318,7 @@ fn evicted_sender_must_send_full_identity() {
 fn keys_rotate_without_a_gap() {
     let both = format!("# new first\n{OTHER_KEY}\n{KEY} # old\n");
     let (a, b, c) = (id("a", 1), id("b", 1), id("c", 1));
-    let mut rotated = Transport::new(Keyring::parse(&both).unwrap(), b.clone());
+    let mut rotated = Transport::new(keyring(&both), b.clone());
     let mut from = transport(KEY, "a", 1);
     let old = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert!(rotated.open(&old, &no_members, at(5)).is_ok());
@@ -345,7 +332,7 @@ fn keyrings_are_checked() {
     assert!(matches!(Keyring::parse("# none\n"), Err(KeyringError::Empty)));
     assert!(matches!(Keyring::parse("\nabc"), Err(KeyringError::Line { line: 2 })));
     assert!(matches!(Keyring::parse(&format!("{KEY}\n{KEY}")), Err(KeyringError::Repeated { line: 2 })));
-    assert!(!format!("{:?}", Keyring::parse(KEY).unwrap()).contains("0011"), "no key in a log");
+    assert!(!format!("{:?}", keyring(KEY)).contains("0011"), "no key in a log");
 }
 
 /// The nonces a node uses in its first seconds.
@@ -372,18 +359,17 @@ fn nonces_are_unique_across_starts_in_the_same_millisecond() {
 
 #[test]
 fn exhausted_counter_renews_identity_without_wrapping() {
-    let mut sealer = Sealer::new(Keyring::parse(KEY).unwrap(), 1);
+    let mut sealer = Sealer::new(keyring(KEY), 1);
     sealer.skip_to(u32::MAX - 1);
     assert!(sealer.seal(b"x", 2).is_some());
     assert!(sealer.seal(b"x", 2).is_none());
-    let mut world = World::new(4, 0, 91);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(4, 0, 91);
     world.run(10_000);
     world.outputs.clear();
-    let before = world.nodes[2].as_ref().unwrap().foca().identity().clone();
+    let before = world.node(2).foca().identity().clone();
     world.nodes[2].as_mut().unwrap().transport_mut().sealer_mut().skip_to(u32::MAX - (1 << 19));
     world.run(30_000);
-    let node = world.nodes[2].as_ref().unwrap();
+    let node = world.node(2);
     assert_eq!(node.foca().identity().generation, before.generation + 1);
     assert_eq!(node.counters().rejoins, 0);
     assert!(world.is_converged());
@@ -392,8 +378,7 @@ fn exhausted_counter_renews_identity_without_wrapping() {
 
 #[test]
 fn node_counts_and_survives_bad_datagrams() {
-    let mut world = World::new(3, 0, 17);
-    world.run_until_converged(10_000);
+    let mut world = World::converged(3, 0, 17);
     let now = world.now + Millis(1);
     let mut outsider = node(9, START_MS, 1, now);
     let sends = outsider.handle(Event::Tick, now);
@@ -404,13 +389,9 @@ fn node_counts_and_survives_bad_datagrams() {
     for bytes in [&forged[..], &bytes[..20], &[0; 1401], bytes, bytes] {
         victim.handle(Event::Datagram { from: addr(9), bytes }, now);
     }
-    let dropped = |reason| victim.counters().dropped(reason);
-    assert_eq!(dropped(DropReason::Forged), 1);
-    assert_eq!(dropped(DropReason::Truncated), 1);
-    assert_eq!(dropped(DropReason::Oversized), 1);
-    assert_eq!(dropped(DropReason::Replayed), 1);
-    let sum: u64 = DropReason::ALL.iter().map(|reason| dropped(*reason)).sum();
-    assert_eq!(sum, 4);
+    let reasons = [DropReason::Forged, DropReason::Truncated, DropReason::Oversized, DropReason::Replayed];
+    assert_eq!(reasons.map(|reason| victim.counters().dropped(reason)), [1; 4]);
+    assert_eq!(dropped(victim.counters()), 4);
     world.run(1_000);
     assert!(world.live().all(|(_, node)| node.members().len() >= 2));
 }

@@ -5,6 +5,7 @@ use crate::gossip::task::{Clock, GossipOptions, Handle, Ports, Snapshot, StartEr
 use crate::gossip::{Config, DropReason, GossipOutput, KeyFile, Keyring, Node, OwnReport, Role, next_start};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 use tidegate_domain::TargetState;
 use tokio::io::AsyncReadExt;
@@ -19,16 +20,8 @@ async fn start(i: usize, seeds: Vec<SocketAddr>) -> (SocketAddr, Handle, Receive
     let clock = Clock::start();
     let keyring = Keyring::parse(KEY).unwrap();
     let role = if i == 0 { Role::Observer } else { Role::Prober };
-    let config = Config {
-        name: name(i),
-        incarnation: 1_000,
-        wall_ms: 1_000,
-        advertise,
-        seeds,
-        keyring,
-        role,
-        seed: [i as u8; 32],
-    };
+    let (name, seed) = (name(i), [i as u8; 32]);
+    let config = Config { name, incarnation: 1_000, wall_ms: 1_000, advertise, seeds, keyring, role, seed };
     let (handle, outputs, task) = spawn(Node::new(config, clock.now()), ports, clock, None);
     (advertise, handle, outputs, task)
 }
@@ -64,7 +57,7 @@ async fn tcp_connection_to_gossip_port_is_accepted_and_closed() {
     // Connect repeatedly; any that are not accepted at once wait in the backlog.
     for _ in 0..100 {
         let connected = tokio::time::timeout(Duration::from_secs(10), async {
-            let mut stream = TcpStream::connect(address).await.expect("taken");
+            let mut stream = TcpStream::connect(address).await.expect("accepted");
             stream.read(&mut [0; 8]).await
         });
         assert!(matches!(connected.await.expect("closed in time"), Ok(0) | Err(_)));
@@ -84,11 +77,11 @@ async fn udp_works_when_tcp_port_is_in_use() {
             Err(error) => assert!(error.kind() == ErrorKind::AddrInUse && tried.len() < 100, "{error}"),
         }
     };
-    assert!(!ports.accepts_connections());
-    assert!(Ports::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap().accepts_connections());
+    assert!(ports.listener.is_none());
+    assert!(Ports::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap().listener.is_some());
 }
 
-fn write_keys(path: &std::path::Path, text: &str, mode: u32) {
+fn write_keys(path: &Path, text: &str, mode: u32) {
     use std::os::unix::fs::PermissionsExt;
     let fresh = path.with_extension("new");
     std::fs::write(&fresh, text).unwrap();
@@ -96,11 +89,18 @@ fn write_keys(path: &std::path::Path, text: &str, mode: u32) {
     std::fs::rename(&fresh, path).unwrap();
 }
 
-async fn until(snapshot: &mut watch::Receiver<Snapshot>, what: &str, holds: impl Fn(&Snapshot) -> bool) {
-    let waited = tokio::time::timeout(Duration::from_secs(20), snapshot.wait_for(|s| holds(s))).await;
-    let held = matches!(waited, Ok(Ok(_)));
-    drop(waited);
-    assert!(held, "{what}: {:?}", snapshot.borrow().counters);
+/// Waits until `holds` is true for each node.
+async fn until(nodes: &mut [watch::Receiver<Snapshot>], what: &str, holds: impl Fn(&Snapshot) -> bool) {
+    for snapshot in nodes {
+        let waited = tokio::time::timeout(Duration::from_secs(20), snapshot.wait_for(&holds)).await;
+        let held = waited.is_ok_and(|snapshot| snapshot.is_ok());
+        assert!(held, "{what}: {:?}", snapshot.borrow().counters);
+    }
+}
+
+fn options(i: usize, bind: SocketAddr, keys: &Path, role: Role) -> GossipOptions {
+    let keys = KeyFile::open(keys).unwrap();
+    GossipOptions { name: name(i), incarnation: 1_000, bind, advertise: None, seeds: vec![], keys, role }
 }
 
 #[tokio::test]
@@ -108,40 +108,25 @@ async fn valid_keyring_changes_are_loaded_and_invalid_ones_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("gossip.key");
     write_keys(&path, KEY, 0o600);
-    let join = |i: usize, seeds| GossipOptions {
-        name: name(i),
-        incarnation: 1_000,
-        bind: SocketAddr::from(([127, 0, 0, 1], 0)),
-        advertise: None,
-        seeds,
-        keys: KeyFile::open(&path).unwrap(),
-        role: Role::Prober,
-    };
+    let join = |i: usize, seeds| GossipOptions { seeds, ..options(i, ([127, 0, 0, 1], 0).into(), &path, Role::Prober) };
     let one = start_gossip(join(0, vec![]), Clock::start()).await.unwrap();
     let two = start_gossip(join(1, vec![one.advertise]), Clock::start()).await.unwrap();
     let mut seen = [one.handle.snapshot(), two.handle.snapshot()];
-    for snapshot in &mut seen {
-        until(snapshot, "they meet", |s| s.members.len() == 1).await;
-    }
+    until(&mut seen, "both have joined", |s| s.members.len() == 1).await;
     write_keys(&path, &format!("{OTHER_KEY}\n{KEY}\n"), 0o644);
-    for snapshot in &mut seen {
-        until(snapshot, "a wrong mode", |s| s.counters.keyrings_refused == 1).await;
-    }
+    until(&mut seen, "a wrong mode", |s| s.counters.keyrings_refused == 1).await;
     write_keys(&path, "# nothing\n", 0o600);
-    for snapshot in &mut seen {
-        until(snapshot, "no key", |s| s.counters.keyrings_refused == 2).await;
-    }
+    until(&mut seen, "no key", |s| s.counters.keyrings_refused == 2).await;
     // Rotate in two steps: accept the new key everywhere, then encrypt with it. Nodes reload at different times, so a
     // single step would leave one unable to decrypt.
     for (taken, keys) in [(1, [KEY, OTHER_KEY]), (2, [OTHER_KEY, KEY])] {
         write_keys(&path, &format!("{}\n{}\n", keys[0], keys[1]), 0o600);
-        for snapshot in &mut seen {
-            until(snapshot, "the new keys", |s| s.counters.keyrings_loaded == taken).await;
-        }
+        until(&mut seen, "the new keys", |s| s.counters.keyrings_loaded == taken).await;
     }
     for snapshot in &mut seen {
         let received = snapshot.borrow().counters.received;
-        until(snapshot, "traffic goes on", |s| s.counters.received > received + 5 && s.members.len() == 1).await;
+        let continues = |s: &Snapshot| s.counters.received > received + 5 && s.members.len() == 1;
+        until(std::slice::from_mut(snapshot), "traffic continues", continues).await;
         assert_eq!(snapshot.borrow().counters.dropped(DropReason::UnknownKey), 0);
     }
     for running in [one, two] {
@@ -156,15 +141,7 @@ async fn start_reports_bind_and_advertise_errors() {
     let path = dir.path().join("gossip.key");
     write_keys(&path, KEY, 0o600);
     let taken = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let with = |bind: SocketAddr| GossipOptions {
-        name: name(0),
-        incarnation: 1,
-        bind,
-        advertise: None,
-        seeds: vec![],
-        keys: KeyFile::open(&path).unwrap(),
-        role: Role::Observer,
-    };
+    let with = |bind: SocketAddr| options(0, bind, &path, Role::Observer);
     let refused = start_gossip(with(taken.local_addr().unwrap()), Clock::start()).await;
     assert!(matches!(refused, Err(StartError::Bind { .. })));
     let refused = start_gossip(with(SocketAddr::from(([0, 0, 0, 0], 0))), Clock::start()).await;
@@ -177,8 +154,5 @@ fn next_start_exceeds_all_previous_generations() {
     assert_eq!(next_start(None, 50 * day), 50 * day);
     assert_eq!(next_start(Some(49 * day), 50 * day), 50 * day);
     let again = next_start(Some(50 * day), 40 * day);
-    assert!(
-        again > 50 * day + 1_000,
-        "the clock was set back, and the previous process renewed its identity a thousand times"
-    );
+    assert!(again > 50 * day + 1_000, "after a clock step back, it must exceed the last process's renewals");
 }

@@ -1,10 +1,15 @@
 //! Nodes on a simulated network: seeded loss and delay, no real time.
 
-use crate::gossip::{CONFIRM_ATTEMPTS, Config, Effect, Event, GossipOutput, Keyring, Node, OwnReport, Role};
+use crate::gossip::identity::{Id, WireCodec};
+use crate::gossip::{
+    CONFIRM_ATTEMPTS, Config, Counters, DropReason, Effect, Event, GossipOutput, Keyring, Node, OwnReport, Role,
+};
+use foca::{Codec, Header, Message};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use tidegate_domain::{Millis, Mono, Name};
 
 pub(crate) const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
@@ -22,6 +27,28 @@ pub(crate) fn name(i: usize) -> Name {
     Name::new(&format!("v{i}")).unwrap()
 }
 
+pub(crate) fn keyring(text: &str) -> Keyring {
+    Keyring::parse(text).unwrap()
+}
+
+/// The identity of prober `i`.
+pub(crate) fn prober_id(i: usize, generation: u64) -> Id {
+    Id { name: name(i).as_str().into(), addr: addr(i), generation, role: Role::Prober, salt: 0 }
+}
+
+/// Encodes a message header as foca would.
+pub(crate) fn encode_header(src: &Id, src_incarnation: u16, dst: &Id, message: Message<Id>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let header = Header { src: src.clone(), src_incarnation, dst: dst.clone(), message };
+    WireCodec.encode_header(&header, &mut bytes).unwrap();
+    bytes
+}
+
+/// Datagrams dropped for any reason.
+pub(crate) fn dropped(counters: &Counters) -> u64 {
+    DropReason::ALL.iter().map(|reason| counters.dropped(*reason)).sum()
+}
+
 pub(crate) fn node(i: usize, incarnation: u64, seed: u64, now: Mono) -> Node {
     node_as(Role::Prober, i, incarnation, seed, now)
 }
@@ -31,17 +58,8 @@ pub(crate) fn node_as(role: Role, i: usize, incarnation: u64, seed: u64, now: Mo
     bytes[..8].copy_from_slice(&seed.to_be_bytes());
     bytes[8..16].copy_from_slice(&(i as u64).to_be_bytes());
     bytes[16..24].copy_from_slice(&incarnation.to_be_bytes());
-    let config = Config {
-        name: name(i),
-        incarnation,
-        wall_ms: incarnation,
-        advertise: addr(i),
-        seeds: vec![addr(0), addr(1)],
-        keyring: Keyring::parse(KEY).unwrap(),
-        role,
-        seed: bytes,
-    };
-    Node::new(config, now)
+    let (name, advertise, seeds, keyring) = (name(i), addr(i), vec![addr(0), addr(1)], keyring(KEY));
+    Node::new(Config { name, incarnation, wall_ms: incarnation, advertise, seeds, keyring, role, seed: bytes }, now)
 }
 
 /// A message in flight to a node.
@@ -84,29 +102,39 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(n: usize, loss_percent: u32, seed: u64) -> Self {
         let now = Mono(1_000_000_000);
-        let nodes = (0..n).map(|i| Some(node(i, START_MS, seed, now))).collect();
-        let rng = StdRng::seed_from_u64(seed);
-        let wire = BTreeMap::new();
-        let cut = Box::new(|_, _| false);
-        let (outputs, paused, held) = (Vec::new(), None, Vec::new());
-        let (loss, servers, tcp_passes, one_way) = (loss_percent, 0, false, None);
         Self {
             now,
-            nodes,
-            outputs,
-            cut,
-            tcp_passes,
-            one_way,
-            servers,
-            paused,
-            held,
-            wire,
+            nodes: (0..n).map(|i| Some(node(i, START_MS, seed, now))).collect(),
+            outputs: Vec::new(),
+            cut: Box::new(|_, _| false),
+            tcp_passes: false,
+            one_way: None,
+            servers: 0,
+            paused: None,
+            held: Vec::new(),
+            wire: BTreeMap::new(),
             sent: 0,
             ticks: 0,
             seed,
-            loss,
-            rng,
+            loss: loss_percent,
+            rng: StdRng::seed_from_u64(seed),
         }
+    }
+
+    /// Like `new`, but runs until all nodes know each other.
+    pub(crate) fn converged(n: usize, loss_percent: u32, seed: u64) -> Self {
+        let mut world = Self::new(n, loss_percent, seed);
+        world.run_until_converged(if n < 32 { 10_000 } else { 20_000 });
+        world
+    }
+
+    pub(crate) fn node(&self, i: usize) -> &Node {
+        self.nodes[i].as_ref().unwrap()
+    }
+
+    /// The sum of one counter over all live nodes.
+    pub(crate) fn total(&self, counter: fn(&Counters) -> u64) -> u64 {
+        self.live().map(|(_, node)| counter(node.counters())).sum()
     }
 
     /// Like `new`, but the first `servers` nodes are servers.
@@ -129,12 +157,7 @@ impl World {
             match event {
                 Event::Datagram { from, bytes } => self.held.push(Delivery::Datagram { from, bytes: bytes.to_vec() }),
                 Event::Confirmed { number, reached } => self.held.push(Delivery::Answer { number, reached }),
-                Event::Tick
-                | Event::Publish(_)
-                | Event::Seeds(_)
-                | Event::Clock(_)
-                | Event::Keyring(_)
-                | Event::Leave => {}
+                _ => {}
             }
             return;
         }
@@ -149,10 +172,7 @@ impl World {
                         self.carry(to, Delivery::Datagram { from: addr(i), bytes });
                     }
                 }
-                Effect::Confirm { to, number } => {
-                    let to = node_index(to);
-                    self.connect(i, to, number);
-                }
+                Effect::Confirm { to, number } => self.connect(i, node_index(to), number),
             }
         }
     }
@@ -181,6 +201,14 @@ impl World {
 
     pub(crate) fn publish(&mut self, i: usize, report: &OwnReport) {
         self.event(i, Event::Publish(report.clone()));
+    }
+
+    /// Publishes `report` from each of these nodes every 250 ms, for `ms`.
+    pub(crate) fn keep_publishing(&mut self, nodes: Range<usize>, report: &OwnReport, ms: u64) {
+        for _ in 0..ms / 250 {
+            nodes.clone().for_each(|i| self.publish(i, report));
+            self.run(250);
+        }
     }
 
     /// Processes events in order up to `until`.

@@ -1,21 +1,11 @@
 //! Unit tests for streaks, timeouts, the schedule and the self-check.
 
+use super::world::http_check;
 use crate::probe::schedule::Schedule;
 use crate::probe::selfcheck::{ConnectivityChange, SelfCheck};
 use crate::probe::tracker::{Outcome, TargetTracker, Tuning};
 use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, RttClass, TargetState};
 
-fn check() -> HealthCheck {
-    let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
-    HealthCheck {
-        kind,
-        interval: Millis(50),
-        timeout: Millis(1_000),
-        unhealthy_after: 3,
-        healthy_after: 2,
-        user_path: None,
-    }
-}
 const OK: Outcome = Outcome::Answered { rtt_us: 2_000 };
 const SLOW: Outcome = Outcome::Answered { rtt_us: 90_000 };
 const BAD: Outcome = Outcome::Failed;
@@ -24,7 +14,7 @@ fn states(outcomes: &[Outcome]) -> Vec<TargetState> {
     let mut tracker = TargetTracker::default();
     let tuning = Tuning::default();
     let take = |outcome: &Outcome| {
-        tracker.record(*outcome, &check(), &tuning);
+        tracker.record(*outcome, &http_check(), &tuning);
         tracker.state()
     };
     outcomes.iter().map(take).collect()
@@ -49,30 +39,30 @@ fn state_follows_streaks_and_first_answer() {
 
 fn answers(tracker: &mut TargetTracker, count: u32, rtt_us: u64) {
     for _ in 0..count {
-        tracker.record(Outcome::Answered { rtt_us }, &check(), &Tuning::default());
+        tracker.record(Outcome::Answered { rtt_us }, &http_check(), &Tuning::default());
     }
 }
 
 #[test]
 fn time_outs_follow_the_targets_own_round_trip() {
     let (mut tracker, tuning) = (TargetTracker::default(), Tuning::default());
-    assert_eq!(tracker.timeout(&check(), &tuning), Millis(1_000));
+    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(1_000));
     assert_eq!(tracker.rtt_class(), RttClass(15));
     answers(&mut tracker, 50, 40_000);
-    assert_eq!(tracker.timeout(&check(), &tuning), Millis(370));
+    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(370));
     assert_eq!(tracker.rtt_class(), RttClass(6), "40 ms lies below 64");
     // A hundred slow answers do not make slow the norm.
     answers(&mut tracker, 100, 300_000);
     assert_eq!(tracker.state(), TargetState::Slow);
     // Never over the check's own limit.
     answers(&mut tracker, 5_000, 900_000);
-    assert_eq!(tracker.timeout(&check(), &tuning), Millis(1_000));
+    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(1_000));
 }
 
 #[test]
 fn timeout_allows_for_network_distance() {
     let tuning = Tuning::default();
-    let tight = |kind: CheckKind| HealthCheck { kind, timeout: Millis(400), ..check() };
+    let tight = |kind: CheckKind| HealthCheck { kind, timeout: Millis(400), ..http_check() };
     let http = |tls| tight(CheckKind::Http { path: "/up".to_owned(), tls, host: None });
     let far = |check: &HealthCheck, opened_us| {
         let mut tracker = TargetTracker::default();
@@ -100,11 +90,10 @@ fn timeout_allows_for_network_distance() {
 
 #[test]
 fn round_trip_classes_are_powers_of_two() {
-    for (rtt_us, class) in
-        [(100, 0), (999, 0), (1_000, 1), (1_999, 1), (2_000, 2), (3_999, 2), (4_000, 3), (60_000_000, 14)]
-    {
+    let cases = [(100, 0), (999, 0), (1_000, 1), (1_999, 1), (2_000, 2), (3_999, 2), (4_000, 3), (60_000_000, 14)];
+    for (rtt_us, class) in cases {
         let mut tracker = TargetTracker::default();
-        tracker.record(Outcome::Answered { rtt_us }, &check(), &Tuning::default());
+        tracker.record(Outcome::Answered { rtt_us }, &http_check(), &Tuning::default());
         assert_eq!(tracker.rtt_class(), RttClass(class), "{rtt_us} us");
     }
 }
@@ -130,81 +119,74 @@ fn starts_are_spread_and_missed_ones_are_skipped() {
 }
 
 #[test]
-fn pause_invalidates_probes_and_sets_self_doubt() {
-    let mut own = SelfCheck::default();
+fn pause_invalidates_probes_and_marks_the_vantage_unreliable() {
+    let mut self_check = SelfCheck::default();
     let at = |ms| Mono(1_000_000_000) + Millis(ms);
-    assert!(!own.on_event(at(0), Millis(500)));
-    assert!(!own.on_event(at(400), Millis(500)));
-    assert!(own.on_event(at(1_400), Millis(500)));
-    assert!(own.own().unreliable);
-    assert!(!own.counts(at(390)) && own.counts(at(1_400)));
-    (0..49).for_each(|i| assert!(!own.on_event(at(1_400 + i * 20), Millis(500))));
-    assert!(own.own().unreliable, "two rounds are not over");
-    own.on_event(at(2_400), Millis(500));
-    assert!(!own.own().unreliable);
-    // A ten-minute probe interval does not cause twenty minutes of self-doubt.
-    assert!(own.on_event(at(4_000), Millis(600_000)));
-    (1..=150).for_each(|i| assert!(!own.on_event(at(4_000 + i * 20), Millis(600_000))));
-    assert!(!own.own().unreliable);
+    assert!(!self_check.on_event(at(0), Millis(500)));
+    assert!(!self_check.on_event(at(400), Millis(500)));
+    assert!(self_check.on_event(at(1_400), Millis(500)));
+    assert!(self_check.own().unreliable);
+    assert!(!self_check.counts(at(390)) && self_check.counts(at(1_400)));
+    (0..49).for_each(|i| assert!(!self_check.on_event(at(1_400 + i * 20), Millis(500))));
+    assert!(self_check.own().unreliable, "two rounds are not over");
+    self_check.on_event(at(2_400), Millis(500));
+    assert!(!self_check.own().unreliable);
+    // A ten-minute probe interval does not make the vantage unreliable for twenty minutes.
+    assert!(self_check.on_event(at(4_000), Millis(600_000)));
+    (1..=150).for_each(|i| assert!(!self_check.on_event(at(4_000 + i * 20), Millis(600_000))));
+    assert!(!self_check.own().unreliable);
 }
 
 #[test]
 fn connectivity_returns_with_two_references_in_two_networks() {
     use ConnectivityChange::{Established, Restored, Unchanged};
-    let mut own = SelfCheck::default();
-    own.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
-    let mut check_reference = |index, reached| own.reference(index, reached);
-    // Two of one network are not enough.
+    let mut self_check = SelfCheck::default();
+    self_check.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
+    let mut check = |index, reached| self_check.reference(index, reached);
+    // Two references in one network are not enough.
     assert_eq!(
-        [check_reference(0, true), check_reference(1, true), check_reference(2, true), check_reference(2, true)],
+        [check(0, true), check(1, true), check(2, true), check(2, true)],
         [Unchanged, Unchanged, Established, Unchanged]
     );
-    assert_eq!(
-        [check_reference(2, false), check_reference(2, true)],
-        [Unchanged; 2],
-        "one failure is not a loss of connectivity"
-    );
-    assert_eq!(
-        [check_reference(2, false), check_reference(2, false), check_reference(2, true)],
-        [Unchanged, Unchanged, Restored]
-    );
+    assert_eq!([check(2, false), check(2, true)], [Unchanged; 2], "one failure is not a loss");
+    assert_eq!([check(2, false), check(2, false), check(2, true)], [Unchanged, Unchanged, Restored]);
     // One reference per network is enough.
-    assert_eq!([check_reference(0, false), check_reference(0, false), check_reference(0, true)], [Unchanged; 3]);
+    assert_eq!([check(0, false), check(0, false), check(0, true)], [Unchanged; 3]);
     // New references reset whether connectivity was ever established.
-    own.reference(2, false);
-    own.reference(2, false);
-    own.set_references(vec!["c".to_owned()]);
-    assert_eq!([own.reference(0, true), own.reference(0, true)], [Established, Unchanged]);
+    self_check.reference(2, false);
+    self_check.reference(2, false);
+    self_check.set_references(vec!["c".to_owned()]);
+    assert_eq!([self_check.reference(0, true), self_check.reference(0, true)], [Established, Unchanged]);
     // A connected vantage stays connected with new references, unless one of them fails first.
-    own.set_references(vec!["d".to_owned()]);
-    assert_eq!([own.reference(0, true), own.reference(0, true)], [Unchanged; 2]);
-    own.set_references(vec!["e".to_owned()]);
-    assert_eq!([own.reference(0, false), own.reference(0, true)], [Unchanged, Established]);
+    self_check.set_references(vec!["d".to_owned()]);
+    assert_eq!([self_check.reference(0, true), self_check.reference(0, true)], [Unchanged; 2]);
+    self_check.set_references(vec!["e".to_owned()]);
+    assert_eq!([self_check.reference(0, false), self_check.reference(0, true)], [Unchanged, Established]);
 }
 
 #[test]
 fn references_count_by_network_and_tolerate_one_failure() {
-    let mut own = SelfCheck::default();
-    own.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
-    let counts = |own: &SelfCheck| (own.own().references_reached, own.own().reference_networks);
-    assert_eq!(counts(&own), (0, 0));
-    assert!(own.own().unreliable, "no results yet");
-    (0..3).for_each(|i| _ = own.reference(i, true));
-    assert_eq!(counts(&own), (3, 2));
-    assert!(!own.own().unreliable);
-    own.reference(2, false);
-    assert_eq!(counts(&own), (3, 2));
-    own.reference(2, false);
-    assert_eq!(counts(&own), (2, 1));
-    own.reference(9, true);
+    let mut self_check = SelfCheck::default();
+    self_check.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
+    let counts = |self_check: &SelfCheck| (self_check.own().references_reached, self_check.own().reference_networks);
+    assert_eq!(counts(&self_check), (0, 0));
+    assert!(self_check.own().unreliable, "no results yet");
+    (0..3).for_each(|i| _ = self_check.reference(i, true));
+    assert_eq!(counts(&self_check), (3, 2));
+    assert!(!self_check.own().unreliable);
+    self_check.reference(2, false);
+    assert_eq!(counts(&self_check), (3, 2));
+    self_check.reference(2, false);
+    assert_eq!(counts(&self_check), (2, 1));
+    self_check.reference(9, true);
     // At startup one lost packet leaves the reference unknown until the next attempt.
-    own.set_references(vec!["a".to_owned()]);
-    own.reference(0, false);
-    assert_eq!((counts(&own), own.own().unreliable), ((0, 0), true));
-    own.reference(0, false);
-    assert_eq!((counts(&own), own.own().unreliable), ((0, 0), false));
-    own.set_references(vec!["b".to_owned()]);
-    own.reference(0, false);
-    own.reference(0, true);
-    assert_eq!((counts(&own), own.own().unreliable), ((1, 1), false));
+    self_check.set_references(vec!["a".to_owned()]);
+    self_check.reference(0, false);
+    assert_eq!((counts(&self_check), self_check.own().unreliable), ((0, 0), true));
+    self_check.reference(0, false);
+    assert_eq!((counts(&self_check), self_check.own().unreliable), ((0, 0), false));
+    self_check.set_references(vec!["b".to_owned()]);
+    self_check.reference(0, false);
+    self_check.reference(0, true);
+    assert_eq!((counts(&self_check), self_check.own().unreliable), ((1, 1), false));
 }

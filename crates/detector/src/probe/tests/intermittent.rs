@@ -1,23 +1,16 @@
 //! Targets that fail intermittently, and targets that die while doing so.
 
+use super::world::http_check;
 use crate::probe::tracker::{Outcome, TargetTracker, Tuning};
 use tidegate_domain::TargetState::{self, Failing, Ok, Slow};
-use tidegate_domain::{CheckKind, HealthCheck, Millis};
+use tidegate_domain::{HealthCheck, Millis};
 
 const OK: Outcome = Outcome::Answered { rtt_us: 2_000 };
 const BAD: Outcome = Outcome::Failed;
 const LOST: Outcome = Outcome::Silent;
 
 fn check(unhealthy_after: u8) -> HealthCheck {
-    let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
-    HealthCheck {
-        kind,
-        interval: Millis(500),
-        timeout: Millis(400),
-        unhealthy_after,
-        healthy_after: 3,
-        user_path: None,
-    }
+    HealthCheck { interval: Millis(500), timeout: Millis(400), unhealthy_after, healthy_after: 3, ..http_check() }
 }
 
 /// Marsaglia's xorshift (2003): the same numbers on every machine.
@@ -54,13 +47,15 @@ impl Target {
         self.tracker.record(outcome, &self.check, &Tuning::default());
         self.tracker.state()
     }
+
+    /// Records one result per character: `x` is an error, `-` a timeout, and `.` a success.
     fn all(&mut self, outcomes: &str) -> Vec<TargetState> {
-        let one = |c| match c {
+        let outcome = |c| match c {
             'x' => BAD,
             '-' => LOST,
             _ => OK,
         };
-        outcomes.chars().map(|c| self.take(one(c))).collect()
+        outcomes.chars().map(|c| self.take(outcome(c))).collect()
     }
     /// The number of consecutive failures until it is marked failing.
     fn failures_until_failing(&mut self) -> usize {
@@ -70,8 +65,8 @@ impl Target {
 
 /// Over 20 × 1,000 results, counts transitions to failing, transitions a plain streak rule would make, and results in
 /// the slow state.
-fn calls(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
-    let (mut calls, mut streaks, mut slow) = (0, 0, 0);
+fn false_failures(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
+    let (mut false_failures, mut streaks, mut slow) = (0, 0, 0);
     for seed in 0..20 {
         let (mut target, mut rng) = (Target::new(unhealthy_after), Xorshift::of(seed));
         let (mut before, mut streak) = (Ok, 0);
@@ -80,27 +75,29 @@ fn calls(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
             streak = if outcome == BAD { streak + 1 } else { 0 };
             streaks += u32::from(streak == u32::from(unhealthy_after));
             let state = target.take(outcome);
-            calls += u32::from(state == Failing && before != Failing);
+            false_failures += u32::from(state == Failing && before != Failing);
             slow += u32::from(state == Slow);
             before = state;
         }
     }
-    (calls, streaks, slow)
+    (false_failures, streaks, slow)
 }
 
 #[test]
 fn intermittent_target_is_not_marked_failing() {
     for unhealthy_after in [2, 3] {
         for percent in [5, 10, 20, 30, 45] {
-            let (calls, streaks, slow) = calls(unhealthy_after, percent);
-            println!("{unhealthy_after} in a row, {percent} %: {calls} of {streaks} streaks, slow {slow} of 20000");
-            assert!(calls <= 40, "{unhealthy_after}, {percent} %: {calls} calls, {streaks} streaks");
+            let (false_failures, streaks, slow) = false_failures(unhealthy_after, percent);
+            println!(
+                "{unhealthy_after} in a row, {percent} %: {false_failures} of {streaks} streaks, slow {slow} of 20000"
+            );
+            assert!(false_failures <= 40, "{unhealthy_after}, {percent} %: {false_failures} calls, {streaks} streaks");
             assert!(percent < 20 || slow > 16_000, "{unhealthy_after}, {percent} %: slow in {slow}");
             assert!(percent > 5 || slow < 5_000, "{unhealthy_after}, {percent} %: slow in {slow}");
         }
     }
     // A plain streak rule would mark the same target failing over a thousand times.
-    assert!(calls(2, 30).1 > 1_000);
+    assert!(false_failures(2, 30).1 > 1_000);
 }
 
 #[test]

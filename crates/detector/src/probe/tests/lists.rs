@@ -38,19 +38,16 @@ fn bad_lists_are_refused_whole() {
     assert!(refused(|l| l.targets[0].port = 70_000).contains("bad port"));
     assert!(refused(|l| l.targets[0].check = None).contains("no check"));
     assert!(refused(|l| l.targets[0].check.as_mut().unwrap().interval_ms = 0).contains("interval"));
-    assert!(
-        refused(|l| l.references.push(v1::ReferenceHost { address: "x".to_owned(), ..Default::default() }))
-            .contains("host:port")
-    );
+    for address in ["x", "[]:53"] {
+        let references = vec![v1::ReferenceHost { address: address.to_owned(), ..Default::default() }];
+        let error = ProbeList::try_from(&v1::TargetList { references, ..wire() }).unwrap_err();
+        assert!(error.to_string().contains("host:port"), "{address}");
+    }
     for host in ["", "a b", "a\r\nx: y"] {
         let mut list = wire();
         host.clone_into(&mut list.targets[0].host);
         assert!(ProbeList::try_from(&list).unwrap_err().to_string().contains("the host"), "{host:?}");
     }
-    assert!(
-        refused(|l| l.references.push(v1::ReferenceHost { address: "[]:53".to_owned(), ..Default::default() }))
-            .contains("host:port")
-    );
     let path = |l: &mut v1::TargetList| {
         let http = v1::HttpCheck { path: "/a\r\nx: y".to_owned(), ..Default::default() };
         l.targets[0].check.as_mut().unwrap().kind = Some(v1::check::Kind::Http(http));
@@ -74,10 +71,7 @@ fn bad_lists_are_refused_whole() {
     assert!(user_path(|u| u.http = None).contains("without a path"));
     assert!(user_path(|u| u.http.as_mut().unwrap().path = "/a b".to_owned()).contains("path"));
     assert!(user_path(|u| u.interval_ms = 0).contains("interval"));
-    assert!(
-        user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"),
-        "no header can be injected through the value"
-    );
+    assert!(user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"), "header injection");
     assert!(user_path(|u| u.header_name = "host".to_owned()).contains("header"));
     assert!(user_path(|u| u.header_name = String::new()).contains("header"), "a value without a name");
 }
@@ -86,21 +80,15 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn service(of: &str, kind: CheckKind) -> Service {
-    let check = HealthCheck {
-        kind,
-        interval: Millis(500),
-        timeout: Millis(400),
-        unhealthy_after: 2,
-        healthy_after: 3,
-        user_path: None,
-    };
+fn service(service_name: &str, kind: CheckKind) -> Service {
+    let (interval, timeout) = (Millis(500), Millis(400));
+    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 2, healthy_after: 3, user_path: None };
     let listener = Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443 };
     let (domains, routes, classes) = (Vec::new(), Vec::new(), Vec::new());
-    Service { name: name(of), listener, domains, routes, classes, unmatched: None, check }
+    Service { name: name(service_name), listener, domains, routes, classes, unmatched: None, check }
 }
 
-/// An endpoint in each of five regions: by address over HTTP, by name over HTTPS with a host of its own, TCP, gRPC.
+/// Five regions with one endpoint each, checked by HTTP, HTTPS with a user path, TCP, gRPC and gRPC over TLS.
 fn fleet() -> Fleet {
     let http = |tls, host: Option<&str>| CheckKind::Http { path: "/up".to_owned(), tls, host: host.map(str::to_owned) };
     let grpc = |service: &str, host: Option<&str>| CheckKind::Grpc {
@@ -108,7 +96,8 @@ fn fleet() -> Fleet {
         tls: host.is_some(),
         host: host.map(str::to_owned),
     };
-    let endpoint = |at: usize, host: &str| Endpoint {
+    let hosts = ["10.0.0.1", "one.example", "::1", "10.0.0.3", "four.example"];
+    let endpoint = |(at, host): (usize, &str)| Endpoint {
         name: name(&format!("e{at}")),
         service: ServiceIx::from(at),
         region: RegionIx::from(at),
@@ -119,7 +108,7 @@ fn fleet() -> Fleet {
     named.check.user_path = Some(UserPath {
         path: "/ping".to_owned(),
         tls: true,
-        host: Some("people.example".to_owned()),
+        host: Some("users.example".to_owned()),
         header: Some(("x-class".to_owned(), "eu".to_owned())),
         interval: Millis(2_000),
         timeout: Millis(1_000),
@@ -133,13 +122,7 @@ fn fleet() -> Fleet {
             service("grpc", grpc("", None)),
             service("custom", grpc("a.B", Some("custom.example"))),
         ],
-        endpoints: vec![
-            endpoint(0, "10.0.0.1"),
-            endpoint(1, "one.example"),
-            endpoint(2, "::1"),
-            endpoint(3, "10.0.0.3"),
-            endpoint(4, "four.example"),
-        ],
+        endpoints: hosts.into_iter().enumerate().map(endpoint).collect(),
         vantages: vec![Vantage { name: name("v0"), region: RegionIx(0), gossip: "10.0.0.9:7946".to_owned() }],
         references: vec![ReferenceHost {
             name: name("r0"),
@@ -162,13 +145,11 @@ fn api(provider: usize, host: &str) -> ProviderApi {
 #[test]
 fn providers_apis_follow_the_endpoints() {
     let fleet = fleet();
-    let mine = Assignment { regions: vec![true], apis: vec![false, true] };
-    let list = ProbeList::try_from(&build_target_list(&fleet, &mine, &[], &Default::default())).unwrap();
+    let assignment = Assignment { regions: vec![true], apis: vec![false, true] };
+    let list = ProbeList::try_from(&build_target_list(&fleet, &assignment, &[], &Default::default())).unwrap();
     assert_eq!(list.targets.len(), fleet.targets());
-    let apis: Vec<(&str, &str, bool)> = list.targets[fleet.endpoints.len()..]
-        .iter()
-        .map(|t| (t.endpoint.as_str(), t.host.as_str(), t.assigned))
-        .collect();
+    let apis = list.targets[fleet.endpoints.len()..].iter();
+    let apis: Vec<_> = apis.map(|t| (t.endpoint.as_str(), t.host.as_str(), t.assigned)).collect();
     assert_eq!(apis, [("api/aws", "api.aws.example", false), ("api/gcp", "api.gcp.example", true)]);
     let sent = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: Some("api.gcp.example".to_owned()) };
     assert_eq!(list.targets.last().unwrap().check.kind, sent);
@@ -177,18 +158,13 @@ fn providers_apis_follow_the_endpoints() {
 #[test]
 fn built_list_is_valid_and_matches_the_fleet() {
     let fleet = fleet();
-    let wire = build_target_list(
-        &fleet,
-        &Assignment { regions: vec![true, false], apis: vec![true] },
-        &["10.0.0.8:7946".to_owned(), "no address".to_owned()],
-        &Default::default(),
-    );
+    let assignment = Assignment { regions: vec![true, false], apis: vec![true] };
+    let servers = ["10.0.0.8:7946".to_owned(), "no address".to_owned()];
+    let wire = build_target_list(&fleet, &assignment, &servers, &Default::default());
     let list = ProbeList::try_from(&wire).unwrap();
     assert_eq!(list.revision, fleet.revision);
-    assert_eq!(
-        list.targets.iter().map(|t| t.assigned).collect::<Vec<_>>(),
-        [true, false, false, false, false, true, false]
-    );
+    let assigned: Vec<bool> = list.targets.iter().map(|t| t.assigned).collect();
+    assert_eq!(assigned, [true, false, false, false, false, true, false]);
     for (target, endpoint) in list.targets.iter().zip(&fleet.endpoints) {
         assert_eq!((target.endpoint.as_str(), &target.host), (endpoint.name.as_str(), &endpoint.host));
         assert_eq!(target.port, endpoint.port);

@@ -20,41 +20,39 @@ fn report_of(effect: Effect) -> Option<OwnReport> {
     }
 }
 
-fn skips(world: &mut World, why: SkipReason) -> usize {
-    world.take(|effect| (effect == Effect::Skipped(HEALTH, why)).then_some(())).len()
+/// A failed connection to `target`, as the caller would report it.
+fn failed(list: u64, target: usize, started: Mono) -> Event {
+    let (ended, took) = (ProbeResult::Connect, Duration::from_millis(1));
+    Event::Probed { list, target, kind: HEALTH, started, ended, took, opened: None }
 }
 
-fn probes(world: &mut World, of: usize) -> Vec<u64> {
-    let start = |effect| match effect {
-        Effect::Probe { target, .. } if target == of => Some(()),
-        _ => None,
-    };
-    world.take(start).into_iter().map(|(at, ())| at).collect()
+fn is_probe(effect: &Effect) -> bool {
+    matches!(effect, Effect::Probe { .. })
 }
 
-fn ten() -> World {
+fn ten_targets() -> World {
     World::with(list(1, (0..10).map(|i| target(&format!("e{i}"), 500)).collect()))
 }
 
 #[test]
 fn probes_keep_their_schedule() {
-    let mut world = ten();
+    let mut world = ten_targets();
     world.run(5_000);
     let starts = world.take(|effect| match effect {
         Effect::Probe { target, planned, .. } => Some((target, planned)),
         _ => None,
     });
-    for of in 0..10 {
-        let at: Vec<u64> = starts.iter().filter(|(_, (target, _))| *target == of).map(|(at, _)| *at).collect();
-        let first = 50 * of as u64;
+    for index in 0..10 {
+        let at: Vec<u64> = starts.iter().filter(|(_, (target, _))| *target == index).map(|(at, _)| *at).collect();
+        let first = 50 * index as u64;
         let wanted: Vec<u64> = (0..).map(|round| first + 500 * round).take_while(|at| *at <= 5_000).collect();
-        assert_eq!(at, wanted, "target {of}: on schedule, offset from the others");
+        assert_eq!(at, wanted, "target {index}: on schedule, offset from the others");
     }
 }
 
 #[test]
 fn late_tick_reports_lateness_and_keeps_the_phase() {
-    let mut world = ten();
+    let mut world = ten_targets();
     world.run(99);
     world.freeze(30);
     world.run(500);
@@ -66,10 +64,10 @@ fn late_tick_reports_lateness_and_keeps_the_phase() {
 }
 
 #[test]
-fn pause_invalidates_probes_and_sets_self_doubt() {
-    let mut touchy = target("touchy", 500);
-    touchy.check.unhealthy_after = 1;
-    let mut world = World::with(list(1, vec![touchy.clone(), target("other", 500)]));
+fn pause_invalidates_probes_and_marks_the_vantage_unreliable() {
+    let mut sensitive = target("touchy", 500);
+    sensitive.check.unhealthy_after = 1;
+    let mut world = World::with(list(1, vec![sensitive.clone(), target("other", 500)]));
     world.run(1_999);
     // A failing probe is in flight when the pause begins.
     world.answer = Box::new(|_| Some((ProbeResult::Connect, 40)));
@@ -92,7 +90,7 @@ fn pause_invalidates_probes_and_sets_self_doubt() {
 
 #[test]
 fn changes_are_reported_at_once_and_confirmed_every_250ms() {
-    let mut world = ten();
+    let mut world = ten_targets();
     world.run(2_000);
     world.take_reports();
     world.run(2_000);
@@ -111,7 +109,7 @@ fn changes_are_reported_at_once_and_confirmed_every_250ms() {
 }
 
 #[test]
-fn a_report_says_why_targets_fail() {
+fn report_includes_failure_causes() {
     let targets = ["ok", "refuses", "errors", "hangs", "silent", "slow"].map(|name| target(name, 500));
     let mut world = World::with(list(1, targets.to_vec()));
     world.run(20_000);
@@ -125,7 +123,7 @@ fn a_report_says_why_targets_fail() {
     });
     world.opens = Box::new(|name| (name != "silent" && name != "refuses").then_some(1));
     world.run(5_000);
-    let (_, last) = world.take_reports().pop().expect("a report");
+    let last = world.last_report();
     assert_eq!(last.states, [Ok, Failing, Failing, Failing, Failing, Slow]);
     let causes = [
         (1, ProbeFailure::Refused),
@@ -137,7 +135,7 @@ fn a_report_says_why_targets_fail() {
     // The cause is cleared when a target recovers.
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(20_000);
-    assert!(world.take_reports().pop().is_some_and(|(_, report)| report.causes.is_empty()));
+    assert!(world.last_report().causes.is_empty());
 }
 
 #[test]
@@ -152,17 +150,8 @@ fn a_hundred_results_at_once_make_one_report() {
         _ => None,
     });
     assert_eq!(requested.len(), 100);
-    let (started, took) = (world.now(), Duration::from_millis(1));
     for (_, (list, target)) in requested {
-        world.feed(Event::Probed {
-            list,
-            target,
-            kind: HEALTH,
-            started,
-            ended: ProbeResult::Connect,
-            took,
-            opened: None,
-        });
+        world.feed(failed(list, target, world.now()));
     }
     assert!(world.take_reports().is_empty(), "results alone produce no report");
     assert!(world.prober.next_deadline() <= Some(world.now()), "but a tick is wanted now");
@@ -184,40 +173,26 @@ fn new_list_drops_old_results_and_keeps_unchanged_targets() {
         _ => None,
     };
     let number = world.take(requested).last().expect("a is in flight").1;
-    let mut elsewhere = a.clone();
-    elsewhere.port = 81;
+    let elsewhere = Target { port: 81, ..a };
     world.feed(Event::List(list(2, vec![c, b, elsewhere])));
     world.run(0);
-    let emitted = world.take_reports();
-    let report = &emitted.last().expect("reported at once").1;
+    let report = world.last_report();
     assert_eq!(report.revision_short, list(2, vec![]).revision.short());
     assert_eq!(report.states, [Unseen, Ok, Unseen], "an unchanged target keeps its state");
     // The old list's result comes in now: index 0 means another target.
-    let (started, took) = (world.now(), Duration::from_millis(1));
-    for _ in 0..3 {
-        world.feed(Event::Probed {
-            list: number,
-            target: 0,
-            kind: HEALTH,
-            started,
-            ended: ProbeResult::Connect,
-            took,
-            opened: None,
-        });
-    }
+    (0..3).for_each(|_| world.feed(failed(number, 0, world.now())));
     assert!(world.take(Some).is_empty(), "the stale result is ignored");
     world.run(400);
-    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok, Ok, Unseen], "a still does not answer");
+    assert_eq!(world.last_report().states, [Ok, Ok, Unseen], "a still does not answer");
 }
 
 #[test]
 fn a_target_of_another_vantage_is_listed_and_not_probed() {
-    let mut other = target("b", 500);
-    other.assigned = false;
+    let other = Target { assigned: false, ..target("b", 500) };
     let mut world = World::with(list(1, vec![target("a", 500), other]));
     world.run(2_000);
     assert!(world.emitted.iter().all(|(_, effect)| !matches!(effect, Effect::Probe { target: 1, .. })));
-    assert_eq!(world.take_reports().last().expect("a report").1.states, [Ok, Unseen]);
+    assert_eq!(world.last_report().states, [Ok, Unseen]);
 }
 
 #[test]
@@ -225,11 +200,8 @@ fn one_probe_of_a_target_is_in_flight() {
     let mut world = World::with(list(1, vec![target("a", 500)]));
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 800)));
     world.run(5_200);
-    let emitted = std::mem::take(&mut world.emitted);
-    world.emitted = emitted.clone();
-    assert_eq!(probes(&mut world, 0), [0, 1_000, 2_000, 3_000, 4_000, 5_000], "each after the last one's end");
-    world.emitted = emitted;
-    assert_eq!(skips(&mut world, SkipReason::StillRunning), 5);
+    assert_eq!(world.times_of(is_probe), [0, 1_000, 2_000, 3_000, 4_000, 5_000], "each starts after the last ends");
+    assert_eq!(world.times_of(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::StillRunning)).len(), 5);
 }
 
 #[test]
@@ -247,15 +219,14 @@ fn distant_target_is_not_marked_failing() {
     });
     world.opens = Box::new(|name| Some(if name == "near" { 1 } else { 210 }));
     world.run(10_000);
-    let counted = world.take(Some);
-    let too_far = counted.iter().filter(|(_, e)| *e == Effect::Skipped(HEALTH, SkipReason::TooFar)).count();
-    assert_eq!(too_far, 2, "the first probe of each distant target");
+    let too_far = world.times_of(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::TooFar));
+    assert_eq!(too_far.len(), 2, "the first probe of each distant target");
     let states = |i: usize| {
-        let of = |(at, effect): &(u64, Effect)| match effect {
+        let change = |(at, effect): &(u64, Effect)| match effect {
             Effect::Counted { target, changed: Some(state), .. } if *target == i => Some((*at, *state)),
             _ => None,
         };
-        counted.iter().filter_map(of).collect::<Vec<_>>()
+        world.emitted.iter().filter_map(change).collect::<Vec<_>>()
     };
     assert!(matches!(states(0)[..], [(_, Ok)]), "{:?}", states(0));
     assert!(matches!(states(1)[..], [(at, Failing)] if at < 2_000), "{:?}", states(1));
@@ -273,10 +244,8 @@ fn a_result_counts_once() {
     let result =
         |target| Event::Probed { list: 1, target, kind: HEALTH, started, ended: ProbeResult::Ok, took, opened: None };
     world.feed(result(0));
-    assert_eq!(
-        world.take(Some),
-        [(0, Effect::Counted { target: 0, kind: HEALTH, ended: ProbeResult::Ok, changed: Some(Ok) })]
-    );
+    let counted = Effect::Counted { target: 0, kind: HEALTH, ended: ProbeResult::Ok, changed: Some(Ok) };
+    assert_eq!(world.take(Some), [(0, counted)]);
     world.feed(result(0));
     world.feed(result(7));
     assert!(world.take(Some).is_empty(), "results without a probe are ignored");
@@ -289,27 +258,23 @@ fn concurrency_is_bounded() {
     world.reached = false;
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 1_000)));
     world.run(499);
-    let emitted = world.take(Some);
-    let count = |of: fn(&Effect) -> bool| emitted.iter().filter(|(_, effect)| of(effect)).count();
-    let probes = count(|effect| matches!(effect, Effect::Probe { .. }));
-    assert_eq!(probes + count(|effect| matches!(effect, Effect::Reference { .. })), RUNNING_MAX);
-    let refused = count(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::TooMany));
-    assert_eq!(probes + refused, 2_995, "every start that was due, either way");
+    let probes = world.times_of(is_probe).len();
+    assert_eq!(probes + world.times_of(|effect| matches!(effect, Effect::Reference { .. })).len(), RUNNING_MAX);
+    let skipped = world.times_of(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::TooMany)).len();
+    assert_eq!(probes + skipped, 2_995, "every due probe is either started or skipped");
     // Slots are released as results come in.
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(2_000);
     world.take(Some);
     world.run(500);
-    let emitted = world.take(Some);
-    assert_eq!(emitted.iter().filter(|(_, effect)| matches!(effect, Effect::Probe { .. })).count(), 3_000);
-    assert!(emitted.iter().all(|(_, effect)| !matches!(effect, Effect::Skipped(..))));
+    assert_eq!(world.times_of(is_probe).len(), 3_000);
+    assert!(world.times_of(|effect| matches!(effect, Effect::Skipped(..))).is_empty());
 }
 
 #[test]
 fn names_are_looked_up_and_a_failed_answer_keeps_the_last_set() {
     let addresses: Vec<IpAddr> = vec!["10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap()];
-    let mut named = target("a", 500);
-    named.host = "a.example".to_owned();
+    let named = Target { host: "a.example".to_owned(), ..target("a", 500) };
     let mut world = World::with(list(1, vec![named]));
     world.found = addresses.clone();
     let to = |effect| match effect {
@@ -332,8 +297,7 @@ fn names_are_looked_up_and_a_failed_answer_keeps_the_last_set() {
 
 #[test]
 fn hanging_lookup_is_not_repeated() {
-    let mut named = target("a", 500);
-    named.host = "a.example".to_owned();
+    let named = Target { host: "a.example".to_owned(), ..target("a", 500) };
     let mut prober = Prober::new(Tuning::default());
     let mut now = Mono(1_000_000_000);
     let mut requested = prober.handle(Event::List(list(1, vec![named])), now);
@@ -353,17 +317,17 @@ fn unsent_probe_does_not_change_target_state() {
     world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::BadName });
     assert_eq!(world.take(Some), [(0, Effect::Skipped(HEALTH, SkipReason::BadName))]);
     world.run(500);
-    assert_eq!(probes(&mut world, 0), [500], "its slot is released");
+    assert_eq!(world.times_of(is_probe), [500], "its slot is released");
     world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::BadName });
     world.run(300);
-    assert_eq!(world.take_reports().last().expect("report").1.states, [Unseen]);
+    assert_eq!(world.last_report().states, [Unseen]);
 }
 
 #[test]
 fn repeatedly_skipped_target_becomes_unseen() {
     let mut world = World::with(list(1, vec![target("e0", 500)]));
     world.run(1_200);
-    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok]);
+    assert_eq!(world.last_report().states, [Ok]);
     // The target never answers, so its slot stays in use until the test releases it.
     world.answer = Box::new(|_| None);
     let mut states = Vec::new();
@@ -376,21 +340,18 @@ fn repeatedly_skipped_target_becomes_unseen() {
     assert_eq!(states, [Ok, Unseen], "one skipped probe keeps the state; two reset it");
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(1_000);
-    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok]);
+    assert_eq!(world.last_report().states, [Ok]);
 }
 
 #[test]
 fn references_are_checked_every_second_and_loss_is_reported() {
-    let mut world = ten();
+    let mut world = ten_targets();
     world.run(10);
-    assert_eq!(world.take_reports().last().expect("report").1.own.references_reached, 2);
+    assert_eq!(world.last_report().own.references_reached, 2);
     world.reached = false;
     world.run(1_900);
     let emitted = world.take_reports();
-    assert!(
-        emitted.iter().all(|(_, report)| report.own.references_reached == 2),
-        "one failure is not a loss of connectivity"
-    );
+    assert!(emitted.iter().all(|(_, report)| report.own.references_reached == 2), "one failure is not a loss");
     world.run(1_000);
     let emitted = world.take_reports();
     let cut = emitted.iter().find(|(_, report)| report.own.references_reached < 2).expect("report");
@@ -409,7 +370,7 @@ fn failures_seen_while_disconnected_are_cleared() {
         world.reached = false;
         world.answer = Box::new(|_| Some((ProbeResult::Timeout, 900)));
         world.run(8_000);
-        let cut = world.take_reports().pop().expect("report").1;
+        let cut = world.last_report();
         assert_eq!((cut.own.references_reached, cut.states), (0, vec![Failing; 10]));
         world.reached = true;
         let reached =
@@ -425,21 +386,19 @@ fn failures_seen_while_disconnected_are_cleared() {
         world.run(4_000);
         let emitted = world.take_reports();
         // Probes already in flight are discarded, and no healthy target is reported as bad.
-        assert!(
-            emitted.iter().all(|(_, r)| (0..10).all(|e| e == 7 || matches!(r.states[e], Ok | Unseen))),
-            "{emitted:#?}"
-        );
+        let is_clean = |report: &OwnReport| (0..10).all(|e| e == 7 || matches!(report.states[e], Ok | Unseen));
+        assert!(emitted.iter().all(|(_, report)| is_clean(report)), "{emitted:#?}");
         let (unreliable, clear): (Vec<_>, Vec<_>) = emitted.iter().partition(|(_, r)| r.own.unreliable);
         assert!(unreliable.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
-        let (at, first) = clear.first().expect("self-doubt ends");
+        let (at, first) = clear.first().expect("it becomes reliable again");
         assert!((again + 1_000..=again + 1_050).contains(at), "{at}");
         assert!((0..10).all(|e| first.states[e] == if e == 7 { Failing } else { Ok }), "{first:?}");
     }
 }
 
 #[test]
-fn reference_outage_alone_causes_no_self_doubt() {
-    let mut world = ten();
+fn reference_outage_alone_does_not_mark_the_vantage_unreliable() {
+    let mut world = ten_targets();
     world.run(2_000);
     world.reached = false;
     world.run(4_000);
@@ -459,11 +418,11 @@ fn dns_outage_keeps_vote_while_other_references_suffice() {
     let mut world = World::with(Arc::new(known));
     world.lookup_ms = 30_000;
     world.run(1_500);
-    let own = world.take_reports().last().expect("report").1.own;
+    let own = world.last_report().own;
     assert_eq!((own.references_reached, own.unreliable), (2, false));
     (world.found, world.lookup_ms) = (vec!["192.0.2.3".parse().expect("an address")], 3);
     world.run(40_000);
-    assert_eq!(world.take_reports().last().expect("report").1.own.references_reached, 3);
+    assert_eq!(world.last_report().own.references_reached, 3);
 }
 
 #[test]

@@ -17,9 +17,8 @@ fn with_user_path(name: &str) -> Target {
     target
 }
 
-fn starts(world: &mut World, of: ProbeKind) -> Vec<u64> {
-    let start = |effect| matches!(effect, Effect::Probe { kind: probed, .. } if probed == of).then_some(());
-    world.take(start).into_iter().map(|(at, ())| at).collect()
+fn starts(world: &World, wanted: ProbeKind) -> Vec<u64> {
+    world.times_of(|effect| matches!(effect, Effect::Probe { kind, .. } if *kind == wanted))
 }
 
 /// The sequence of distinct states reported for the first target.
@@ -33,7 +32,7 @@ type Answer = Option<(ProbeResult, u64)>;
 
 /// The reported states over 20 s of each combination of answers, after 20 s of health.
 #[test]
-fn liveness_alone_decides_that_a_target_fails() {
+fn only_the_health_check_makes_a_target_failing() {
     const HEALTHY: Answer = Some((ProbeResult::Ok, 2));
     const ERROR: Answer = Some((ProbeResult::Status(503), 2));
     const HANGS: Answer = Some((ProbeResult::Ok, 60_000));
@@ -67,7 +66,7 @@ fn liveness_alone_decides_that_a_target_fails() {
 
 /// After a full outage the target returns to Ok, unless its user path keeps failing.
 #[test]
-fn an_outage_is_not_held_against_the_user_path() {
+fn recovery_from_an_outage_resets_the_user_path() {
     for (keeps_failing, expected) in [(false, &[Failing, Ok][..]), (true, &[Failing, Ok, UserPath])] {
         let mut world = World::with(list(1, vec![with_user_path("a")]));
         world.run(20_000);
@@ -87,11 +86,9 @@ fn an_outage_is_not_held_against_the_user_path() {
 fn user_path_has_its_own_schedule_and_streak() {
     let mut world = World::with(list(1, vec![with_user_path("a"), target("b", 500)]));
     world.run(8_100);
-    let emitted = std::mem::take(&mut world.emitted);
-    world.emitted.clone_from(&emitted);
-    assert_eq!(starts(&mut world, ProbeKind::UserPath), [0, 2_000, 4_000, 6_000, 8_000], "and `b` has none");
-    world.emitted = emitted;
-    assert_eq!(starts(&mut world, ProbeKind::Health).len(), 33, "the health checks keep their schedule");
+    assert_eq!(starts(&world, ProbeKind::UserPath), [0, 2_000, 4_000, 6_000, 8_000], "only `a` has a user path");
+    assert_eq!(starts(&world, ProbeKind::Health).len(), 33, "the health checks keep their schedule");
+    world.emitted.clear();
     world.user_path = Box::new(|_| Some((ProbeResult::Status(503), 5)));
     world.run(10_000);
     let reports = world.take_reports();
@@ -111,7 +108,7 @@ fn distant_user_path_is_not_marked_failing() {
     world.opens = Box::new(|_| Some(210));
     world.run(20_000);
     let emitted = world.take(Some);
-    let too_far = |of| emitted.iter().filter(|(_, e)| *e == Effect::Skipped(of, SkipReason::TooFar)).count();
+    let too_far = |kind| emitted.iter().filter(|(_, e)| *e == Effect::Skipped(kind, SkipReason::TooFar)).count();
     assert_eq!((too_far(ProbeKind::Health), too_far(ProbeKind::UserPath)), (1, 1), "the first probe of each");
     let states = emitted.iter().filter_map(|(_, e)| match e {
         Effect::Counted { changed, .. } => *changed,

@@ -11,32 +11,24 @@ use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Revision};
 /// The start time, so that the clock is never zero.
 const START: Mono = Mono(1_000_000_000);
 
-pub(crate) fn target(endpoint: &str, interval: u64) -> Target {
-    Target {
-        endpoint: endpoint.to_owned(),
-        host: "10.0.0.1".to_owned(),
-        port: 80,
-        check: HealthCheck {
-            kind: CheckKind::Tcp,
-            interval: Millis(interval),
-            timeout: Millis(2 * interval),
-            unhealthy_after: 2,
-            healthy_after: 2,
-            user_path: None,
-        },
-        assigned: true,
-        sample: Vec::new(),
-    }
+/// An HTTP check that fails after three probes and recovers after two.
+pub(crate) fn http_check() -> HealthCheck {
+    let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
+    let (interval, timeout) = (Millis(50), Millis(1_000));
+    HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None }
+}
+
+pub(crate) fn target(endpoint: &str, interval_ms: u64) -> Target {
+    let (interval, timeout) = (Millis(interval_ms), Millis(2 * interval_ms));
+    let check = HealthCheck { kind: CheckKind::Tcp, interval, timeout, unhealthy_after: 2, ..http_check() };
+    let (endpoint, host) = (endpoint.to_owned(), "10.0.0.1".to_owned());
+    Target { endpoint, host, port: 80, check, assigned: true, sample: Vec::new() }
 }
 
 pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<ProbeList> {
     let reference = |i: u8| Reference { host: format!("192.0.2.{i}"), port: 53, network: format!("n{i}") };
-    Arc::new(ProbeList {
-        revision: Revision([revision; 32]),
-        targets,
-        references: vec![reference(1), reference(2)],
-        peers: vec![],
-    })
+    let references = vec![reference(1), reference(2)];
+    Arc::new(ProbeList { revision: Revision([revision; 32]), targets, references, peers: vec![] })
 }
 
 /// A target's result and latency by name. `None` means it never answers.
@@ -157,6 +149,16 @@ impl World {
     /// Drains the emitted effects and returns those that `pick` selects.
     pub(crate) fn take<T>(&mut self, pick: impl Fn(Effect) -> Option<T>) -> Vec<(u64, T)> {
         self.emitted.drain(..).filter_map(|(at, effect)| Some((at, pick(effect)?))).collect()
+    }
+
+    /// Drains the emitted effects and returns the newest report.
+    pub(crate) fn last_report(&mut self) -> OwnReport {
+        self.take_reports().pop().expect("a report").1
+    }
+
+    /// The times of the emitted effects that match, without draining them.
+    pub(crate) fn times_of(&self, matches: impl Fn(&Effect) -> bool) -> Vec<u64> {
+        self.emitted.iter().filter(|(_, effect)| matches(effect)).map(|(at, _)| *at).collect()
     }
 
     pub(crate) fn take_reports(&mut self) -> Vec<(u64, OwnReport)> {
