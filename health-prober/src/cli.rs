@@ -4,7 +4,7 @@ use crate::engine::{Engine, EngineSinks};
 use crate::feed::{Server, TargetFeed};
 use crate::handshake::run_handshakes;
 use crate::join;
-use crate::measure::Protocol;
+use crate::measure::{self, Protocol};
 use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
 use crate::targets;
@@ -114,24 +114,21 @@ pub fn main() -> ExitCode {
     let cli = Cli::parse();
     // Probing is mostly waiting, so a second thread would cost more than it gains.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
-        runtime.block_on(async {
-            match (cli.other, cli.run) {
-                (Some(HiddenCommand::Measure { targets, seconds, by }), _) => {
-                    crate::measure::run(targets, seconds, by).await
-                }
-                (Some(HiddenCommand::ServeTargets { targets, by }), _) => crate::measure::serve(targets, by).await,
-                (None, Some(run)) => serve(run, cli.tls).await,
-                (None, None) => bail!("flags are missing; see --help"),
-            }
-        })
-    });
-    match result {
+    match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run_command(cli))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("health-prober: {error:#}");
             ExitCode::FAILURE
         }
+    }
+}
+
+async fn run_command(cli: Cli) -> anyhow::Result<()> {
+    match (cli.other, cli.run) {
+        (Some(HiddenCommand::Measure { targets, seconds, by }), _) => measure::run(targets, seconds, by).await,
+        (Some(HiddenCommand::ServeTargets { targets, by }), _) => measure::serve(targets, by).await,
+        (None, Some(run)) => serve(run, cli.tls).await,
+        (None, None) => bail!("flags are missing; see --help"),
     }
 }
 
@@ -214,19 +211,12 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
         let listener = TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?;
         services.spawn(metrics::serve(listener, (Arc::clone(&metrics), handle.snapshot(), identity.clone())));
     }
-    services.spawn(async move {
-        Identity::watch(identity).await;
-        Ok(())
-    });
+    services.spawn(infallible(Identity::watch(identity)));
     let to = Arc::clone(&handle);
     let sinks = EngineSinks { report: Box::new(move |report| to.publish_report(report)), lateness: Box::new(|_| {}) };
     let tuning = Tuning { margin: Millis(run.timeout_margin_ms), ..Tuning::default() };
     let engine = Engine::new(clock, tuning, metrics, connectors()?, sinks);
-    let list_in = list_out.subscribe();
-    services.spawn(async move {
-        engine.run(list_in).await;
-        Ok(())
-    });
+    services.spawn(infallible(engine.run(list_out.subscribe())));
     services.spawn(follow_peers(run.seed.clone(), list_out.subscribe(), Arc::clone(&handle)));
     let keep_open = list_out.clone();
     follow_servers(run, servers, list_out, &mut services);
@@ -249,21 +239,20 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     ended
 }
 
+/// Adapts a task that cannot fail to the set of services.
+async fn infallible(task: impl Future<Output = ()>) -> anyhow::Result<()> {
+    task.await;
+    Ok(())
+}
+
 /// Starts the handshake with every server and follows the target feed.
 fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut JoinSet<anyhow::Result<()>>) {
     for server in &servers {
-        let handshake = run_handshakes(run.name.clone(), server.clone());
-        services.spawn(async move {
-            handshake.await;
-            Ok(())
-        });
+        services.spawn(infallible(run_handshakes(run.name.clone(), server.clone())));
     }
     if !servers.is_empty() {
         let feed = TargetFeed { vantage: run.name, servers, state_dir: run.state_dir, lists };
-        services.spawn(async move {
-            feed.run().await;
-            Ok(())
-        });
+        services.spawn(infallible(feed.run()));
     }
 }
 
@@ -297,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_found_with_certificates_and_without() {
+    fn run_flags_parse_with_and_without_tls_flags() {
         let flags = ["health-prober", "--name", "aws-1", "--gossip", "10.0.0.1:7946", "--keyring", "keyring"];
         let plain = Cli::try_parse_from(flags).unwrap();
         assert!(plain.run.is_some());

@@ -4,7 +4,6 @@
 use crate::local_errors::AddressFamilies;
 use crate::metrics::Metrics;
 use crate::probe::{Connectors, ProbeRequest, TimedResult, probe};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
@@ -38,7 +37,7 @@ pub(crate) struct Engine {
     requests: Vec<Option<ProbeRequest>>,
     /// The same for user paths. Also `None` if the target has none.
     user_paths: Vec<Option<ProbeRequest>>,
-    /// Time of the last report, and whether it had self-doubt set.
+    /// Time of the last report, and whether it marked this vantage as unreliable.
     last_report: Option<(Mono, bool)>,
     /// Operations in flight, each producing one event. The state machine bounds their number.
     running: JoinSet<Event>,
@@ -111,15 +110,23 @@ impl Engine {
         match effect {
             Effect::Probe { list, target, kind, to, timeout, planned } => {
                 let requests = if kind == ProbeKind::Health { &self.requests } else { &self.user_paths };
-                match requests.get(target).cloned().flatten() {
-                    Some(request) => {
-                        self.probe(request, (list, target, kind), to, timeout, now.0.saturating_sub(planned.0))
-                    }
-                    None => {
-                        self.running
-                            .spawn(async move { Event::NotSent { list, target, kind, why: SkipReason::BadName } });
-                    }
-                }
+                let not_sent = move |why| Event::NotSent { list, target, kind, why };
+                let Some(request) = requests.get(target).cloned().flatten() else {
+                    self.running.spawn(std::future::ready(not_sent(SkipReason::BadName)));
+                    return;
+                };
+                let late_ns = now.0.saturating_sub(planned.0);
+                self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
+                (self.sinks.lateness)(late_ns / 1_000);
+                let (limit, tls, clock) = (Duration::from_millis(timeout.0), self.tls.clone(), self.clock);
+                self.running.spawn(async move {
+                    let started = clock.now();
+                    let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {
+                        return not_sent(SkipReason::LocalError);
+                    };
+                    let since = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
+                    Event::Probed { list, target, kind, started, ended, took: since(at), opened: opened.map(since) }
+                });
             }
             Effect::Reference { list, index, to, timeout: limit } => {
                 self.running.spawn(async move {
@@ -151,27 +158,6 @@ impl Engine {
         }
     }
 
-    fn probe(
-        &mut self,
-        request: ProbeRequest,
-        (list, target, kind): (u64, usize, ProbeKind),
-        to: SocketAddr,
-        limit: Millis,
-        late_ns: u64,
-    ) {
-        self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
-        (self.sinks.lateness)(late_ns / 1_000);
-        let (limit, tls, clock) = (Duration::from_millis(limit.0), self.tls.clone(), self.clock);
-        self.running.spawn(async move {
-            let started = clock.now();
-            let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {
-                return Event::NotSent { list, target, kind, why: SkipReason::LocalError };
-            };
-            let since = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
-            Event::Probed { list, target, kind, started, ended, took: since(at), opened: opened.map(since) }
-        });
-    }
-
     fn report(&mut self, report: OwnReport) {
         let labels = [
             (TargetState::Unseen, "unseen"),
@@ -185,10 +171,8 @@ impl Engine {
             self.metrics.targets.with_label_values(&[label]).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
         let now = self.clock.now();
-        if let Some(since) =
-            self.last_report.replace((now, report.own.unreliable)).filter(|(_, self_doubt)| *self_doubt)
-        {
-            self.metrics.self_doubt_seconds.inc_by(now.since(since.0).0 as f64 / 1_000.0);
+        if let Some((since, true)) = self.last_report.replace((now, report.own.unreliable)) {
+            self.metrics.self_doubt_seconds.inc_by(now.since(since).0 as f64 / 1_000.0);
         }
         self.metrics.self_doubt.set(i64::from(report.own.unreliable));
         self.metrics.references.set(i64::from(report.own.references_reached));

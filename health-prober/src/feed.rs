@@ -55,19 +55,21 @@ impl Server {
     }
 }
 
+/// Endless retry delays, from 200 ms to 5 s with jitter.
+pub(crate) fn backoff() -> impl Iterator<Item = Duration> {
+    let builder = backon::ExponentialBuilder::default().with_jitter().without_max_times();
+    builder.with_min_delay(Duration::from_millis(200)).with_max_delay(Duration::from_secs(5)).build()
+}
+
 impl TargetFeed {
     /// Follows the feed forever, moving to the next server when a stream ends.
     pub(crate) async fn run(self) {
-        let backoff = || {
-            let every = backon::ExponentialBuilder::default().with_jitter().without_max_times();
-            every.with_min_delay(Duration::from_millis(200)).with_max_delay(Duration::from_secs(5)).build()
-        };
         let mut delays = backoff();
         let mut at = 0;
         loop {
             let server = &self.servers[at % self.servers.len()];
-            let (got_one, error) = self.follow(server).await;
-            if got_one {
+            let (was_open, error) = self.follow(server).await;
+            if was_open {
                 delays = backoff();
             }
             let error = explain_tls_error(&format!("{error:#}"));

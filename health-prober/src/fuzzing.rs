@@ -23,11 +23,8 @@ pub fn target_list(data: &[u8]) -> bool {
     };
     let Some(list) = list else { return false };
     if *form == 0 {
-        assert_eq!(
-            from_cache_bytes(path, &to_cache_bytes(data)).ok().as_ref(),
-            Some(&list),
-            "the list must round-trip through the cache"
-        );
+        let cached = from_cache_bytes(path, &to_cache_bytes(data)).ok();
+        assert_eq!(cached.as_ref(), Some(&list), "the list must round-trip through the cache");
     }
     assert!(list.targets.len() <= HealthCheck::TARGETS_MAX);
     for target in &list.targets {
@@ -37,18 +34,14 @@ pub fn target_list(data: &[u8]) -> bool {
         assert!(target.check.unhealthy_after > 0 && target.check.healthy_after > 0);
         // No list may inject a line break into a request.
         let user_path = target.check.user_path.as_ref();
-        let more = usize::from(user_path.is_some_and(|user| user.header.is_some()));
+        let extra_headers = usize::from(user_path.is_some_and(|user| user.header.is_some()));
         let user_path = user_path.and_then(|user| ProbeRequest::of_user_path(user, &target.host, target.port));
-        for (probe_request, headers) in
-            [(ProbeRequest::new(&target.check.kind, &target.host, target.port), 0), (user_path, more)]
-        {
+        let health = ProbeRequest::new(&target.check.kind, &target.host, target.port);
+        for (probe_request, headers) in [(health, 0), (user_path, extra_headers)] {
             let Some(ProbeRequest::Http { request, .. }) = probe_request else { continue };
             let lines = request.windows(2).filter(|pair| *pair == b"\r\n").count();
-            assert_eq!(
-                (lines, request.iter().filter(|b| **b == b'\n').count()),
-                (6 + headers, 6 + headers),
-                "{target:?}"
-            );
+            let line_feeds = request.iter().filter(|b| **b == b'\n').count();
+            assert_eq!((lines, line_feeds), (6 + headers, 6 + headers), "{target:?}");
         }
     }
     list.references.iter().for_each(|reference| assert!(!reference.host.is_empty(), "{reference:?}"));

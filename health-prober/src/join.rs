@@ -1,10 +1,9 @@
 //! Fetches and stores the keyring on the first start of a prober that has a join token. An existing keyring is never
 //! modified. The cryptography is in `tidegate_detector::gossip::join`.
 
-use crate::feed::Server;
+use crate::feed::{Server, backoff};
 use crate::targets;
 use anyhow::{Context, bail, ensure};
-use backon::BackoffBuilder;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::path::Path;
 use std::time::Duration;
@@ -30,11 +29,10 @@ pub(crate) async fn keyring(
         return Ok(());
     }
     ensure!(!servers.is_empty(), "--join-token: pass --server with the server that issued the token");
-    let joining = joining(token_file, vantage)?;
-    let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
-    let mut delays = backoff.with_min_delay(Duration::from_millis(200)).with_max_delay(Duration::from_secs(5)).build();
+    let attempt = read_token(token_file, vantage)?;
+    let mut delays = backoff();
     let text = loop {
-        match round(&joining, servers).await? {
+        match round(&attempt, servers).await? {
             Some(text) => break text,
             None => tokio::time::sleep(delays.next().unwrap_or(RESPONSE_TIMEOUT)).await,
         }
@@ -44,7 +42,7 @@ pub(crate) async fn keyring(
     Ok(())
 }
 
-fn joining(file: &Path, vantage: &Name) -> anyhow::Result<JoinAttempt> {
+fn read_token(file: &Path, vantage: &Name) -> anyhow::Result<JoinAttempt> {
     let shown = file.display();
     let token =
         tidegate_process::secret::read_owner_only(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
@@ -54,16 +52,16 @@ fn joining(file: &Path, vantage: &Name) -> anyhow::Result<JoinAttempt> {
 }
 
 /// Tries each server once. Returns `None` if none accepted and at least one did not answer.
-async fn round(joining: &JoinAttempt, servers: &[Server]) -> anyhow::Result<Option<String>> {
+async fn round(attempt: &JoinAttempt, servers: &[Server]) -> anyhow::Result<Option<String>> {
     let mut refusals = Vec::new();
     for server in servers {
         let request = async {
             let channel = server.connect().await.map_err(|e| Status::unavailable(e.to_string()))?;
-            ProberFeedClient::new(channel).join(joining.request()).await
+            ProberFeedClient::new(channel).join(attempt.request()).await
         };
         let answer = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
         match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
-            Ok(reply) => return Ok(Some(joining.open(reply.get_ref())?)),
+            Ok(reply) => return Ok(Some(attempt.open(reply.get_ref())?)),
             Err(status) => {
                 tracing::warn!(server = %server.uri(), refusal = status.message(), "join request failed");
                 if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented | Code::InvalidArgument) {
@@ -73,7 +71,7 @@ async fn round(joining: &JoinAttempt, servers: &[Server]) -> anyhow::Result<Opti
         }
     }
     if refusals.len() == servers.len() {
-        bail!("no server lets this prober in: {}", refusals.join("; "));
+        bail!("every server refused the join token: {}", refusals.join("; "));
     }
     Ok(None)
 }

@@ -60,8 +60,8 @@ impl AddressFamilies {
 /// Whether a connection to `to` failed for a local reason. A missing route to one network is not local: that is how a
 /// lost path looks from here.
 pub(crate) fn is_local_error(error: &Error, to: IpAddr) -> bool {
-    let spent = [Errno::EMFILE, Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EAFNOSUPPORT];
-    if error.raw_os_error().is_some_and(|code| spent.contains(&Errno::from_raw(code))) {
+    let exhausted = [Errno::EMFILE, Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EAFNOSUPPORT];
+    if error.raw_os_error().is_some_and(|code| exhausted.contains(&Errno::from_raw(code))) {
         return true;
     }
     match error.kind() {

@@ -71,8 +71,7 @@ pub(crate) async fn serve(count: usize, by: Protocol) -> anyhow::Result<()> {
 async fn answer(listener: TcpListener) {
     let mut head = [0; 1024];
     while let Ok((mut stream, _)) = listener.accept().await {
-        let read = stream.read(&mut head).await;
-        if read.is_ok() {
+        if stream.read(&mut head).await.is_ok() {
             let _ = stream.write_all(ANSWER).await;
         }
     }
@@ -87,9 +86,13 @@ fn cpu() -> nix::Result<Duration> {
     Ok(time(usage.user_time()) + time(usage.system_time()))
 }
 
+pub(crate) fn loopback_target(endpoint: String, port: u16, check: HealthCheck) -> Target {
+    Target { endpoint, host: "127.0.0.1".to_owned(), port, check, assigned: true, sample: Vec::new() }
+}
+
 /// Probes `count` targets every 500 ms for `seconds`, then prints lateness and CPU use.
 pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Result<()> {
-    let program = std::env::current_exe().context("own path")?;
+    let program = std::env::current_exe().context("cannot find this program's path")?;
     let mut child = tokio::process::Command::new(program)
         .args(["serve-targets", "--targets", &count.to_string(), "--by", by.as_str()])
         .stdin(Stdio::piped())
@@ -99,30 +102,15 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
     let mut line = String::new();
     BufReader::new(child.stdout.take().context("output of the targets")?).read_line(&mut line).await?;
     let ports: Vec<u16> = line.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let check = HealthCheck {
-        kind: by.kind(),
-        interval: Millis(500),
-        timeout: Millis(1_000),
-        unhealthy_after: 3,
-        healthy_after: 2,
-        user_path: None,
-    };
-    let target = |(i, port): (usize, &u16)| Target {
-        endpoint: format!("target-{i}"),
-        host: "127.0.0.1".to_owned(),
-        port: *port,
-        check: check.clone(),
-        assigned: true,
-        sample: Vec::new(),
-    };
+    let (kind, interval, timeout) = (by.kind(), Millis(500), Millis(1_000));
+    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None };
+    let target = |(i, port): (usize, &u16)| loopback_target(format!("target-{i}"), *port, check.clone());
     let targets = ports.iter().enumerate().map(target).collect();
     let list = ProbeList { revision: Revision([1; 32]), targets, references: vec![], peers: vec![] };
     let (_keep, lists) = watch::channel(Some(Arc::new(list)));
     let metrics = Arc::new(Metrics::new()?);
     let (lateness_tx, mut lateness_rx) = mpsc::unbounded_channel();
-    let lateness = Box::new(move |micros| {
-        let _ = lateness_tx.send(micros);
-    });
+    let lateness = Box::new(move |micros| _ = lateness_tx.send(micros));
     let sinks = EngineSinks { report: Box::new(|_| {}), lateness };
     let engine = Engine::new(Clock::start(), Tuning::default(), Arc::clone(&metrics), connectors()?, sinks);
     let measured = async {

@@ -5,6 +5,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
+use prometheus::core::Collector;
 use prometheus::{
     Counter, Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
@@ -29,46 +30,36 @@ pub(crate) struct Metrics {
     pub(crate) references: IntGauge,
 }
 
-fn counter(registry: &Registry, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-    let made = IntCounter::new(name, help)?;
-    registry.register(Box::new(made.clone()))?;
-    Ok(made)
+fn register<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> prometheus::Result<M> {
+    registry.register(Box::new(metric.clone()))?;
+    Ok(metric)
 }
-fn counters(registry: &Registry, name: &str, help: &str, label: &str) -> prometheus::Result<IntCounterVec> {
-    let made = IntCounterVec::new(Opts::new(name, help), &[label])?;
-    registry.register(Box::new(made.clone()))?;
-    Ok(made)
-}
+
 fn gauge(registry: &Registry, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-    let made = IntGauge::new(name, help)?;
-    registry.register(Box::new(made.clone()))?;
-    Ok(made)
+    register(registry, IntGauge::new(name, help)?)
 }
 
 impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
+        let by_result = |name, help| register(&registry, IntCounterVec::new(Opts::new(name, help), &["result"])?);
+        let help = "Delay between a probe's scheduled and actual start.";
         let buckets = vec![0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0];
-        let about = "Delay between a probe's scheduled and actual start.";
-        let lateness =
-            Histogram::with_opts(HistogramOpts::new("tidegate_prober_start_lateness_seconds", about).buckets(buckets))?;
-        registry.register(Box::new(lateness.clone()))?;
+        let lateness = HistogramOpts::new("tidegate_prober_start_lateness_seconds", help).buckets(buckets);
         let targets = IntGaugeVec::new(Opts::new("tidegate_prober_targets", "Targets by state."), &["state"])?;
-        registry.register(Box::new(targets.clone()))?;
         let help = "Time during which the vantage distrusted its own results.";
         let self_doubt_seconds = Counter::new("tidegate_prober_self_doubt_seconds_total", help)?;
-        registry.register(Box::new(self_doubt_seconds.clone()))?;
-        let user_path = "Probes of user paths by result.";
-        let r = &registry;
+        let pauses = IntCounter::new("tidegate_prober_pauses_total", "Pauses of the probe loop over 500 ms.")?;
+        let help = "1 while the vantage distrusts its own results.";
         Ok(Self {
-            probes: counters(r, "tidegate_prober_probes_total", "Probes by result.", "result")?,
-            user_path_probes: counters(r, "tidegate_prober_user_path_probes_total", user_path, "result")?,
-            lateness,
-            targets,
-            self_doubt: gauge(r, "tidegate_prober_self_doubt", "1 while the vantage distrusts its own results.")?,
-            self_doubt_seconds,
-            pauses: counter(r, "tidegate_prober_pauses_total", "Pauses of the probe loop over 500 ms.")?,
-            references: gauge(r, "tidegate_prober_references_reached", "References reached.")?,
+            probes: by_result("tidegate_prober_probes_total", "Probes by result.")?,
+            user_path_probes: by_result("tidegate_prober_user_path_probes_total", "Probes of user paths by result.")?,
+            lateness: register(&registry, Histogram::with_opts(lateness)?)?,
+            targets: register(&registry, targets)?,
+            self_doubt: gauge(&registry, "tidegate_prober_self_doubt", help)?,
+            self_doubt_seconds: register(&registry, self_doubt_seconds)?,
+            pauses: register(&registry, pauses)?,
+            references: gauge(&registry, "tidegate_prober_references_reached", "References reached.")?,
             registry,
         })
     }

@@ -53,9 +53,7 @@ impl ProbeRequest {
             }
         }
     }
-}
 
-impl ProbeRequest {
     /// Builds a user-path request. Returns `None` as [`ProbeRequest::new`] does.
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
         let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
@@ -99,7 +97,7 @@ fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, Inv
 
 /// Cleanup left to do once a probe's result is known.
 enum Cleanup {
-    /// Bytes to be read.
+    /// The unread rest of the response.
     Answer(Box<dyn AsyncRead + Send + Unpin>),
     /// Tasks that close a connection.
     Closing(JoinSet<()>),
@@ -284,9 +282,9 @@ impl ServerCertVerifier for AnyCertificate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::listener;
     use rustls::ServerConfig;
     use rustls::pki_types::PrivateKeyDer;
-    use std::sync::Mutex;
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
@@ -302,16 +300,16 @@ mod tests {
             .expect("a server")
     }
 
-    /// Answers one request with `status` behind a self-signed certificate, and records the SNI.
-    async fn behind_tls(listener: TcpListener, status: &'static str, probing: Arc<Mutex<Option<String>>>) {
+    /// Answers one request with `status` behind a self-signed certificate, and returns the SNI.
+    async fn behind_tls(listener: TcpListener, status: &'static str) -> Option<String> {
         let config = server_config("elsewhere.example");
         let (stream, _) = listener.accept().await.expect("a probe");
-        let Ok(mut stream) = TlsAcceptor::from(Arc::new(config)).accept(stream).await else { return };
-        *probing.lock().expect("lock") = stream.get_ref().1.server_name().map(str::to_owned);
+        let mut stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.ok()?;
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.is_ok_and(|n| n > 0) {}
         let _ = stream.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
         let _ = stream.shutdown().await;
+        stream.get_ref().1.server_name().map(str::to_owned)
     }
 
     fn https(host: Option<&str>) -> ProbeRequest {
@@ -319,45 +317,38 @@ mod tests {
         ProbeRequest::new(&kind, "127.0.0.1", 443).expect("a valid request")
     }
 
-    async fn probe_server(
-        serve: impl AsyncFnOnce(TcpListener) + Send + 'static,
-        probe_request: ProbeRequest,
-    ) -> ProbeResult {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let at = listener.local_addr().expect("an address");
-        let limit = Duration::from_secs(5);
-        let probing = probe(probe_request, at, connectors().expect("connectors"), limit, Clock::start());
-        tokio::join!(probing, serve(listener)).0.expect("sent").ended
+    /// Probes `to`, and waits at most `limit` for the result.
+    pub(super) async fn ended(request: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
+        probe(request, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("sent").ended
     }
 
     #[tokio::test]
     async fn https_probe_checks_status_but_not_certificate() {
-        for (status, ended) in [("200 OK", ProbeResult::Ok), ("503 Service Unavailable", ProbeResult::Status(503))] {
-            let name = Arc::new(Mutex::new(None));
-            let sni = Arc::clone(&name);
-            let serve = async move |listener| behind_tls(listener, status, sni).await;
-            assert_eq!(probe_server(serve, https(Some("payroll.example"))).await, ended);
-            assert_eq!(name.lock().expect("lock").as_deref(), Some("payroll.example"), "the name that was configured");
+        for (status, result) in [("200 OK", ProbeResult::Ok), ("503 Service Unavailable", ProbeResult::Status(503))] {
+            let (listener, at) = listener().await;
+            let probing = ended(https(Some("payroll.example")), at, Duration::from_secs(5));
+            let (probed, sni) = tokio::join!(probing, behind_tls(listener, status));
+            assert_eq!((probed, sni.as_deref()), (result, Some("payroll.example")));
         }
     }
 
     #[tokio::test]
     async fn plaintext_server_fails_an_https_probe() {
-        let plain = async |listener: TcpListener| {
+        let (listener, at) = listener().await;
+        let plain = async move {
             let (mut stream, _) = listener.accept().await.expect("a probe");
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         };
-        assert_eq!(probe_server(plain, https(None)).await, ProbeResult::Tls);
+        assert_eq!(tokio::join!(ended(https(None), at, Duration::from_secs(5)), plain).0, ProbeResult::Tls);
     }
 
     #[test]
     fn authority_and_server_name_formats() {
-        let of = |named, host, port, tls| authority(named, host, port, tls);
-        assert_eq!(of(None, "a.example", 8080, false), "a.example:8080");
-        assert_eq!(of(None, "a.example", 443, true), "a.example");
-        assert_eq!(of(Some("b.example:9"), "a.example", 8080, false), "b.example:9");
-        assert_eq!(of(None, "::1", 8080, false), "[::1]:8080");
-        assert_eq!(of(Some("::1"), "::1", 8080, false), "[::1]", "as the servers hand it out");
+        assert_eq!(authority(None, "a.example", 8080, false), "a.example:8080");
+        assert_eq!(authority(None, "a.example", 443, true), "a.example");
+        assert_eq!(authority(Some("b.example:9"), "a.example", 8080, false), "b.example:9");
+        assert_eq!(authority(None, "::1", 8080, false), "[::1]:8080");
+        assert_eq!(authority(Some("::1"), "::1", 8080, false), "[::1]", "the form that servers send");
         let name = |name| server_name(true, name).ok().flatten().map(|name| name.to_str().into_owned());
         assert_eq!(name("b.example:9"), name("b.example"));
         assert_eq!(name("::1").as_deref(), Some("::1"));

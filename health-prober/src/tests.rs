@@ -3,6 +3,7 @@
 use crate::engine::{Engine, EngineSinks};
 use crate::feed::{Server, TargetFeed};
 use crate::join;
+use crate::measure::loopback_target;
 use crate::metrics::Metrics;
 use crate::probe::{connectors, status};
 use crate::targets::{self, TargetFileError};
@@ -18,23 +19,26 @@ use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{PAUSE, ProbeList, ProbeResult, Reference, Target, Tuning};
 use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Name, Revision, TargetState, UserPath};
 use tidegate_proto::v1;
+use tidegate_proto::v1::check::Kind;
 use tidegate_proto::v1::prober_feed_server::{ProberFeed, ProberFeedServer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
+use tonic::{Request, Response, Status};
 
 fn check() -> HealthCheck {
     let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
-    HealthCheck {
-        kind,
-        interval: Millis(50),
-        timeout: Millis(1_000),
-        unhealthy_after: 3,
-        healthy_after: 2,
-        user_path: None,
-    }
+    let (interval, timeout) = (Millis(50), Millis(1_000));
+    HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None }
+}
+
+/// A listener on a free loopback port, and its address.
+pub(crate) async fn listener() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
 }
 #[test]
 fn status_lines_are_read_as_soon_as_they_are_whole() {
@@ -46,11 +50,8 @@ fn status_lines_are_read_as_soon_as_they_are_whole() {
     assert_eq!(read("HTTP/1.1 302 x\r\n"), Some(ProbeResult::Status(302)));
     assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n"), None);
     assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\nHTTP/1.1 200 OK\r\n"), Some(ProbeResult::Ok));
-    assert_eq!(
-        status(&mut b"HTTP/1.1 200 Tr\xe8s bien\r\n".to_vec()),
-        Some(ProbeResult::Ok),
-        "a reason may hold any byte"
-    );
+    let latin1 = b"HTTP/1.1 200 Tr\xe8s bien\r\n";
+    assert_eq!(status(&mut latin1.to_vec()), Some(ProbeResult::Ok), "a reason may hold any byte");
     let broken =
         ["SSH-2.0-x\r\n", "\r\n", "HTTP/1.1 99\r\n", "HTTP/2 200\r\n", "HTTP/1.1 2000 x\r\n", "HTTP/1.1 +20 x\r\n"];
     for text in broken.into_iter().chain(["HTTP/1.1 099 x\r\n", "HTTP/1.1x 200 OK\r\n", "HTTP/1. 200 OK\r\n"]) {
@@ -58,22 +59,18 @@ fn status_lines_are_read_as_soon_as_they_are_whole() {
     }
 }
 
-fn wire(revision: u8, ports: &[u16]) -> v1::TargetList {
-    let target = |(i, port): (usize, &u16)| v1::Target {
-        endpoint: format!("e{i}"),
-        host: "127.0.0.1".to_owned(),
-        port: u32::from(*port),
-        assigned: true,
-        check: Some(v1::Check {
-            kind: Some(v1::check::Kind::Tcp(v1::TcpCheck {})),
-            interval_ms: 500,
-            timeout_ms: 1_000,
-            unhealthy_after: 3,
-            healthy_after: 2,
-            user_path: None,
-        }),
-        sample: Vec::new(),
-    };
+const TCP: Kind = Kind::Tcp(v1::TcpCheck {});
+
+/// An assigned target. `streaks` are the probes until it is unhealthy and until it is healthy.
+fn wire_target(endpoint: &str, host: &str, port: u32, kind: Kind, interval_ms: u32, streaks: (u32, u32)) -> v1::Target {
+    let (kind, (unhealthy_after, healthy_after)) = (Some(kind), streaks);
+    let check = v1::Check { kind, interval_ms, timeout_ms: 1_000, unhealthy_after, healthy_after, user_path: None };
+    let (endpoint, host) = (endpoint.to_owned(), host.to_owned());
+    v1::Target { endpoint, host, port, check: Some(check), assigned: true, sample: Vec::new() }
+}
+
+fn wire(revision: u8, ports: &[u32]) -> v1::TargetList {
+    let target = |(i, port): (usize, &u32)| wire_target(&format!("e{i}"), "127.0.0.1", *port, TCP, 500, (3, 2));
     let targets = ports.iter().enumerate().map(target).collect();
     v1::TargetList { format: 1, revision: vec![revision; 32], targets, references: vec![], peers: vec![] }
 }
@@ -100,37 +97,25 @@ fn cached_list_loads_and_corrupt_cache_is_rejected() {
 /// The wire and cache formats must match `golden/target-list.txt`.
 #[test]
 fn target_lists_keep_their_bytes() {
-    let target = |endpoint: &str, host: &str, port, kind, interval_ms, streaks: (u32, u32), assigned| v1::Target {
-        endpoint: endpoint.to_owned(),
-        host: host.to_owned(),
-        port,
-        check: Some(v1::Check {
-            kind: Some(kind),
-            interval_ms,
-            timeout_ms: 1_000,
-            unhealthy_after: streaks.0,
-            healthy_after: streaks.1,
-            user_path: None,
-        }),
-        assigned,
-        sample: Vec::new(),
-    };
     let reference = |name: &str, address: &str, network: &str| v1::ReferenceHost {
         name: name.to_owned(),
         address: address.to_owned(),
         network: network.to_owned(),
     };
     let (path, host) = ("/up".to_owned(), "payroll.example".to_owned());
-    let http = v1::check::Kind::Http(v1::HttpCheck { path, tls: true, host });
+    let http = Kind::Http(v1::HttpCheck { path, tls: true, host });
     let (service, host) = ("a.Health".to_owned(), "h.example".to_owned());
-    let grpc = v1::check::Kind::Grpc(v1::GrpcCheck { service, tls: true, host });
+    let grpc = Kind::Grpc(v1::GrpcCheck { service, tls: true, host });
     let list = v1::TargetList {
         format: 1,
         revision: (0..32).collect(),
         targets: vec![
-            target("payroll-aws-1", "192.0.2.1", 443, http, 500, (3, 2), true),
-            target("ledger-gcp-1", "ledger.example", 50_051, grpc, 1_000, (3, 2), false),
-            target("api/aws", "2001:db8::7", 8080, v1::check::Kind::Tcp(v1::TcpCheck {}), 500, (1, 1), true),
+            wire_target("payroll-aws-1", "192.0.2.1", 443, http, 500, (3, 2)),
+            v1::Target {
+                assigned: false,
+                ..wire_target("ledger-gcp-1", "ledger.example", 50_051, grpc, 1_000, (3, 2))
+            },
+            wire_target("api/aws", "2001:db8::7", 8080, TCP, 500, (1, 1)),
         ],
         references: vec![
             reference("dns", "198.51.100.1:53", "outside-1"),
@@ -181,13 +166,13 @@ fn json_lists_are_read_and_unknown_keys_refused() {
     let user_paths: Vec<_> =
         variant.targets.iter().map(|t| t.check.user_path.as_ref().map(|u| u.path.as_str())).collect();
     assert_eq!(user_paths, [Some("/ping"), None]);
-    let of = |digits: &str| {
+    let revision_of = |digits: &str| {
         let text = text.replacen("\"format\":1,", &format!("\"format\":1,\"revision\":\"{digits}\","), 1);
         targets::from_json(text.as_bytes()).map(|list| list.revision)
     };
-    assert_eq!(of(&"0aF9".repeat(16)).unwrap(), Revision(std::array::from_fn(|i| [0x0a, 0xf9][i % 2])));
+    assert_eq!(revision_of(&"0aF9".repeat(16)).unwrap(), Revision(std::array::from_fn(|i| [0x0a, 0xf9][i % 2])));
     for bad in ["0".repeat(63), "+f".repeat(32), "é".repeat(32), String::new()] {
-        assert!(matches!(of(&bad), Err(TargetFileError::Revision)), "{bad}");
+        assert!(matches!(revision_of(&bad), Err(TargetFileError::Revision)), "{bad}");
     }
 }
 
@@ -208,8 +193,7 @@ fn plain_text_is_for_loopback() {
 
 /// Answers every connection with `answer`. If it is empty, holds the connection open without answering.
 async fn backend(answer: watch::Receiver<&'static str>) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let (listener, address) = listener().await;
     tokio::spawn(async move {
         let mut held = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -222,7 +206,7 @@ async fn backend(answer: watch::Receiver<&'static str>) -> u16 {
             }
         }
     });
-    port
+    address.port()
 }
 
 async fn until(
@@ -238,14 +222,14 @@ async fn until(
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), wait).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(Duration::from_secs(10), wait)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }
 
 fn engine() -> (Engine, mpsc::UnboundedReceiver<OwnReport>) {
     let (reports_tx, received) = mpsc::unbounded_channel();
-    let report = Box::new(move |report| {
-        let _ = reports_tx.send(report);
-    });
+    let report = Box::new(move |report| _ = reports_tx.send(report));
     let sinks = EngineSinks { report, lateness: Box::new(|_| {}) };
     let metrics = Arc::new(Metrics::new().unwrap());
     (Engine::new(Clock::start(), Tuning::default(), metrics, connectors().unwrap(), sinks), received)
@@ -257,16 +241,10 @@ async fn refused_hung_and_5xx_targets_fail_and_recover() {
     let (first, first_in) = watch::channel(UP);
     let (second, second_in) = watch::channel(UP);
     let (first_port, second_port) = (backend(first_in).await, backend(second_in).await);
-    let refused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
-    let target = |host: &str, port| Target {
-        endpoint: format!("e{port}"),
-        host: host.to_owned(),
-        port,
-        check: check(),
-        assigned: true,
-        sample: Vec::new(),
-    };
-    // The second one by name.
+    let refused = listener().await.1.port();
+    let target =
+        |host: &str, port| Target { host: host.to_owned(), ..loopback_target(format!("e{port}"), port, check()) };
+    // The second target is addressed by host name.
     let targets = vec![target("127.0.0.1", first_port), target("localhost", second_port), target("127.0.0.1", refused)];
     let references = vec![Reference { host: "127.0.0.1".to_owned(), port: first_port, network: "n".to_owned() }];
     let list = ProbeList { revision: Revision([9; 32]), targets, references, peers: vec![] };
@@ -309,7 +287,7 @@ async fn loop_sleeps_until_first_list() {
     let waited = tokio::time::timeout(Duration::from_millis(PAUSE.0 + 100), counted).await;
     // Polled once at the start and once at the timeout.
     assert!(waited.is_err() && polled <= 2, "woken {polled} times");
-    let list = ProbeList { revision: Revision([9; 32]), targets: vec![], references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), ..ProbeList::default() };
     lists.send_replace(Some(Arc::new(list)));
     let running = tokio::spawn(running);
     let received = until(&mut reports, "the list", |_| true).await;
@@ -319,8 +297,7 @@ async fn loop_sleeps_until_first_list() {
 
 /// A service whose health path always succeeds, and whose `/pay` returns `pay` to requests with the class header.
 async fn shallow(pay: watch::Receiver<&'static str>) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let (listener, address) = listener().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut head = Vec::new();
@@ -336,7 +313,7 @@ async fn shallow(pay: watch::Receiver<&'static str>) -> u16 {
             let _ = stream.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
         }
     });
-    port
+    address.port()
 }
 
 #[tokio::test]
@@ -352,14 +329,7 @@ async fn user_path_detects_service_with_only_a_working_health_path() {
         timeout: Millis(1_000),
     };
     let check = HealthCheck { user_path: Some(user_path), ..check() };
-    let target = Target {
-        endpoint: "e".to_owned(),
-        host: "127.0.0.1".to_owned(),
-        port,
-        check,
-        assigned: true,
-        sample: Vec::new(),
-    };
+    let target = loopback_target("e".to_owned(), port, check);
     let list = ProbeList { revision: Revision([9; 32]), targets: vec![target], references: vec![], peers: vec![] };
     let (_lists, lists_in) = watch::channel(Some(Arc::new(list)));
     let (engine, mut reports) = engine();
@@ -393,40 +363,32 @@ const RING: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccdd
 #[tonic::async_trait]
 impl ProberFeed for FakeFeed {
     type WatchStream = tonic::codegen::BoxStream<v1::TargetList>;
-    async fn watch(
-        &self,
-        request: tonic::Request<v1::WatchTargets>,
-    ) -> Result<tonic::Response<Self::WatchStream>, tonic::Status> {
+    async fn watch(&self, request: Request<v1::WatchTargets>) -> Result<Response<Self::WatchStream>, Status> {
         let v1::WatchTargets { have_revision, only, .. } = request.into_inner();
-        let redirect = move |behind: bool| (behind && !only).then(|| tonic::Status::unavailable("ask another one"));
+        let redirect = move |behind: bool| (behind && !only).then(|| Status::unavailable("ask another one"));
         if let Some(refusal) = redirect(*self.2.borrow()) {
             return Err(refusal);
         }
         let list = self.0.borrow().clone();
         let first = (have_revision != list.revision).then_some(Ok(list));
         let end = WatchStream::new(self.2.clone()).filter_map(move |behind| redirect(behind).map(Err));
-        Ok(tonic::Response::new(Box::pin(tokio_stream::iter(first).chain(end))))
+        Ok(Response::new(Box::pin(tokio_stream::iter(first).chain(end))))
     }
-    async fn join(
-        &self,
-        request: tonic::Request<v1::JoinRequest>,
-    ) -> Result<tonic::Response<v1::JoinReply>, tonic::Status> {
+
+    async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinReply>, Status> {
         let redeemed = self.1.lock().unwrap().redeem(&request.into_inner(), RING, Mono(1));
-        let refused = |e: RedeemTokenError| tonic::Status::permission_denied(e.to_string());
-        redeemed.map(|(_, reply)| tonic::Response::new(reply)).map_err(refused)
+        let refused = |e: RedeemTokenError| Status::permission_denied(e.to_string());
+        redeemed.map(|(_, reply)| Response::new(reply)).map_err(refused)
     }
-    async fn greet(
-        &self,
-        _: tonic::Request<v1::HandshakeRequest>,
-    ) -> Result<tonic::Response<v1::HandshakeReply>, tonic::Status> {
-        Err(tonic::Status::unimplemented("older servers lack this RPC"))
+
+    async fn greet(&self, _: Request<v1::HandshakeRequest>) -> Result<Response<v1::HandshakeReply>, Status> {
+        Err(Status::unimplemented("older servers lack this RPC"))
     }
 }
 
 /// Serves `lists` and returns the address.
 async fn listen(lists: FakeFeed) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
+    let (listener, address) = listener().await;
     let service = ProberFeedServer::new(lists);
     let incoming = TcpListenerStream::new(listener);
     tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
@@ -446,7 +408,7 @@ async fn join_token_fetches_keyring_once() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| folder.path().join(name);
     let (address, token) = serve().await;
-    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let dead = listener().await.1;
     let servers: Vec<_> = [dead, address].iter().map(|a| server(&format!("http://{a}"), false).unwrap()).collect();
     let write = |name: &str, text: &str, mode: u32| {
         std::fs::write(file(name), text).unwrap();
@@ -454,9 +416,9 @@ async fn join_token_fetches_keyring_once() {
     };
     let (v1, v2) = (Name::new("v1").unwrap(), Name::new("v2").unwrap());
     let refusal = async |keyring: &str, token: &str, vantage: &Name| {
-        let variant = join::keyring(&file(keyring), &file(token), vantage, &servers[1..]).await;
+        let joined = join::keyring(&file(keyring), &file(token), vantage, &servers[1..]).await;
         assert!(!file(keyring).exists(), "nothing is written");
-        format!("{:#}", variant.expect_err("the join must fail"))
+        format!("{:#}", joined.expect_err("the join must fail"))
     };
     write("open", &token, 0o644);
     assert!(refusal("a", "open", &v1).await.contains("chmod 600"));
@@ -478,7 +440,7 @@ async fn feed_skips_dead_server_and_caches_list() {
     let (_behind, is_behind) = watch::channel(false);
     let (_lists, lists_in) = watch::channel(wire(7, &[80]));
     let address = listen(FakeFeed(lists_in, Mutex::default(), is_behind)).await;
-    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let dead = listener().await.1;
     let (running, mut seen) = follow(&[dead, address], Some(folder.path().to_owned()));
     let list = next(&mut seen).await;
     assert_eq!(list.revision, Revision([7; 32]));

@@ -1,14 +1,13 @@
 //! Probes of real gRPC servers on loopback.
 
-use crate::probe::tests::server_config;
-use crate::probe::{ProbeRequest, connectors, probe};
-use std::net::SocketAddr;
+use crate::probe::ProbeRequest;
+use crate::probe::tests::{ended, server_config};
+use crate::tests::listener;
 use std::time::Duration;
-use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::CheckKind;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -25,16 +24,6 @@ const LONG: Duration = Duration::from_secs(20);
 fn grpc_request(service: &str, tls: bool) -> ProbeRequest {
     let kind = CheckKind::Grpc { service: service.to_owned(), tls, host: Some("grpc.example".to_owned()) };
     ProbeRequest::new(&kind, "127.0.0.1", 80).expect("a valid request")
-}
-
-async fn listener() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let at = listener.local_addr().expect("an address");
-    (listener, at)
-}
-
-async fn ended(request: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
-    probe(request, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("sent").ended
 }
 
 #[tokio::test]
