@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
+use backon::BackoffBuilder;
 use envoy_types::pb::envoy::config::core::v3::{Address, Locality, SocketAddress, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterStats, EndpointLoadMetricStats, UpstreamEndpointStats, UpstreamLocalityStats,
@@ -142,45 +142,43 @@ impl LoadReportState {
     pub fn on_response(&mut self, response: LoadStatsResponse) -> Duration {
         self.by_endpoint = response.report_endpoint_granularity;
         self.wanted = (!response.send_all_clusters).then(|| response.clusters.into_iter().collect());
-        let requested = response.load_reporting_interval.and_then(|d| {
-            Some(Duration::new(
-                u64::try_from(d.seconds).ok()?,
-                u32::try_from(d.nanos).ok().filter(|n| *n < 1_000_000_000)?,
-            ))
+        let requested = response.load_reporting_interval.and_then(|interval| {
+            let nanos = u32::try_from(interval.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
+            Some(Duration::new(u64::try_from(interval.seconds).ok()?, nanos))
         });
         requested.filter(|d| !d.is_zero()).unwrap_or(INTERVAL).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
     /// Builds a report of the deltas over `period`. An idle locality gets one zero row, so the server learns that its
     /// open requests ended, and is then omitted.
-    pub fn report(&mut self, totals: Vec<ClusterTotals>, period: Duration) -> LoadStatsRequest {
+    pub fn report(&mut self, clusters: Vec<ClusterTotals>, period: Duration) -> LoadStatsRequest {
         let period = WireDuration {
             seconds: i64::try_from(period.as_secs()).unwrap_or(i64::MAX),
             nanos: i32::try_from(period.subsec_nanos()).unwrap_or(0),
         };
-        let (mut left, mut endpoints_left) = (ROWS_MAX, if self.by_endpoint { ENDPOINTS_MAX } else { 0 });
+        let (mut remaining, mut endpoints_left) = (ROWS_MAX, if self.by_endpoint { ENDPOINTS_MAX } else { 0 });
         let (mut rows, dropped) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.dropped));
         let mut cluster_stats = Vec::new();
-        for of in totals {
-            if self.wanted.as_ref().is_some_and(|w| !w.contains(&of.cluster)) || left == 0 {
+        for cluster in clusters {
+            if self.wanted.as_ref().is_some_and(|w| !w.contains(&cluster.cluster)) || remaining == 0 {
                 continue;
             }
             let mut stats = ClusterStats {
-                total_dropped_requests: since(of.dropped, dropped.get(&of.cluster).copied().unwrap_or(0)),
+                total_dropped_requests: since(cluster.dropped, dropped.get(&cluster.cluster).copied().unwrap_or(0)),
                 load_report_interval: Some(period),
                 ..ClusterStats::default()
             };
-            self.dropped.insert(of.cluster.clone(), of.dropped);
-            for locality_totals in of.localities.into_iter().take(left) {
-                left -= 1;
-                let key = (of.cluster.clone(), locality_totals.region.clone(), locality_totals.zone.clone());
-                let (row, now) =
-                    locality_row(locality_totals, rows.remove(&key).unwrap_or_default(), &mut endpoints_left);
+            self.dropped.insert(cluster.cluster.clone(), cluster.dropped);
+            for locality in cluster.localities.into_iter().take(remaining) {
+                remaining -= 1;
+                let key = (cluster.cluster.clone(), locality.region.clone(), locality.zone.clone());
+                let (row, reported) =
+                    locality_row(locality, rows.remove(&key).unwrap_or_default(), &mut endpoints_left);
                 stats.upstream_locality_stats.extend(row);
-                self.rows.insert(key, now);
+                self.rows.insert(key, reported);
             }
             if stats.total_dropped_requests > 0 || !stats.upstream_locality_stats.is_empty() {
-                stats.cluster_name = of.cluster;
+                stats.cluster_name = cluster.cluster;
                 cluster_stats.push(stats);
             }
         }
@@ -190,85 +188,85 @@ impl LoadReportState {
 
 /// The row for a locality, if it has anything to report.
 fn locality_row(
-    locality_totals: LocalityTotals,
+    totals: LocalityTotals,
     before: ReportedTotals,
-    left: &mut usize,
+    remaining: &mut usize,
 ) -> (Option<UpstreamLocalityStats>, ReportedTotals) {
-    let (load_metric_stats, metrics) = metric_deltas(locality_totals.metrics, &before.metrics);
-    let (upstream_endpoint_stats, endpoints) = by_endpoint(locality_totals.endpoints, before.endpoints, left);
+    let (load_metric_stats, metrics) = metric_deltas(totals.metrics, &before.metrics);
+    let (upstream_endpoint_stats, endpoints) = by_endpoint(totals.endpoints, before.endpoints, remaining);
     let row = UpstreamLocalityStats {
-        total_issued_requests: since(locality_totals.issued, before.issued),
-        total_successful_requests: since(locality_totals.successful, before.successful),
-        total_error_requests: since(locality_totals.errors, before.errors),
-        total_requests_in_progress: locality_totals.in_progress,
+        total_issued_requests: since(totals.issued, before.issued),
+        total_successful_requests: since(totals.successful, before.successful),
+        total_error_requests: since(totals.errors, before.errors),
+        total_requests_in_progress: totals.in_progress,
         load_metric_stats,
         upstream_endpoint_stats,
         ..UpstreamLocalityStats::default()
     };
     let busy = row != UpstreamLocalityStats::default();
-    let LocalityTotals { issued, successful, errors, .. } = locality_totals;
-    let now = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
-    let locality = Locality { region: locality_totals.region, zone: locality_totals.zone, sub_zone: String::new() };
-    ((busy || before.busy).then_some(UpstreamLocalityStats { locality: Some(locality), ..row }), now)
+    let LocalityTotals { issued, successful, errors, .. } = totals;
+    let reported = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
+    let locality = Locality { region: totals.region, zone: totals.zone, sub_zone: String::new() };
+    ((busy || before.busy).then_some(UpstreamLocalityStats { locality: Some(locality), ..row }), reported)
 }
 
 /// Returns rows for the endpoints that changed, and the totals now reported for all. In-flight requests appear only in
 /// the locality's row. An endpoint over the limit gets no row; its delta is sent later.
 fn by_endpoint(
-    now: Vec<EndpointTotals>,
+    current: Vec<EndpointTotals>,
     mut before: BTreeMap<SocketAddr, ReportedTotals>,
-    left: &mut usize,
+    remaining: &mut usize,
 ) -> (Vec<UpstreamEndpointStats>, BTreeMap<SocketAddr, ReportedTotals>) {
     let (mut rows, mut reported) = (Vec::new(), BTreeMap::new());
-    for of in now {
+    for endpoint in current {
         // A lower count means the counters were reset, so none of it has been reported.
-        let previous = before.remove(&of.address).filter(|previous| previous.issued <= of.issued).unwrap_or_default();
-        if *left == 0 {
-            reported.insert(of.address, previous);
+        let previous = before.remove(&endpoint.address).filter(|old| old.issued <= endpoint.issued).unwrap_or_default();
+        if *remaining == 0 {
+            reported.insert(endpoint.address, previous);
             continue;
         }
-        let (load_metric_stats, metrics) = metric_deltas(of.metrics, &previous.metrics);
+        let (load_metric_stats, metrics) = metric_deltas(endpoint.metrics, &previous.metrics);
         let row = UpstreamEndpointStats {
-            total_issued_requests: since(of.issued, previous.issued),
-            total_successful_requests: since(of.successful, previous.successful),
-            total_error_requests: since(of.errors, previous.errors),
+            total_issued_requests: since(endpoint.issued, previous.issued),
+            total_successful_requests: since(endpoint.successful, previous.successful),
+            total_error_requests: since(endpoint.errors, previous.errors),
             load_metric_stats,
             ..UpstreamEndpointStats::default()
         };
         if row != UpstreamEndpointStats::default() {
-            *left -= 1;
-            rows.push(UpstreamEndpointStats { address: Some(address(of.address)), ..row });
+            *remaining -= 1;
+            rows.push(UpstreamEndpointStats { address: Some(address(endpoint.address)), ..row });
         }
-        let (issued, successful, errors) = (of.issued, of.successful, of.errors);
-        reported
-            .insert(of.address, ReportedTotals { issued, successful, errors, metrics, ..ReportedTotals::default() });
+        let (issued, successful, errors) = (endpoint.issued, endpoint.successful, endpoint.errors);
+        let totals = ReportedTotals { issued, successful, errors, metrics, ..ReportedTotals::default() };
+        reported.insert(endpoint.address, totals);
     }
     (rows, reported)
 }
 
-fn address(of: SocketAddr) -> Address {
-    let port_specifier = Some(socket_address::PortSpecifier::PortValue(u32::from(of.port())));
-    let socket = SocketAddress { address: of.ip().to_string(), port_specifier, ..SocketAddress::default() };
+fn address(endpoint: SocketAddr) -> Address {
+    let port_specifier = Some(socket_address::PortSpecifier::PortValue(u32::from(endpoint.port())));
+    let socket = SocketAddress { address: endpoint.ip().to_string(), port_specifier, ..SocketAddress::default() };
     Address { address: Some(address::Address::SocketAddress(socket)) }
 }
 
 /// Returns each metric's delta and the totals now reported. A sum that grew before its request count did is held until
 /// the count follows.
-fn metric_deltas(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
-    let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(now.len()));
-    for of in now {
-        let previous = before.iter().find(|b| b.name == of.name).copied().unwrap_or_default();
-        let finished = since(of.finished, previous.finished);
+fn metric_deltas(new: Vec<MetricTotals>, old: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
+    let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(new.len()));
+    for metric in new {
+        let previous = old.iter().find(|b| b.name == metric.name).copied().unwrap_or_default();
+        let finished = since(metric.finished, previous.finished);
         if finished == 0 {
-            reported.push(MetricTotals { name: of.name, ..previous });
+            reported.push(MetricTotals { name: metric.name, ..previous });
             continue;
         }
         stats.push(EndpointLoadMetricStats {
-            metric_name: of.name.to_owned(),
+            metric_name: metric.name.to_owned(),
             num_requests_finished_with_metric: finished,
-            total_metric_value: since(of.total, previous.total) as f64,
+            total_metric_value: since(metric.total, previous.total) as f64,
         });
-        reported.push(of);
+        reported.push(metric);
     }
     (stats, reported)
 }
@@ -279,7 +277,7 @@ fn metric_deltas(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<Endpoi
 /// and its load. It waits while there is no server, and retries forever.
 pub struct LoadReporter {
     config: ClientConfig,
-    machine: LoadReportState,
+    state: LoadReportState,
     source: Arc<dyn LoadSource>,
     server: watch::Receiver<Option<String>>,
     reported_at: Instant,
@@ -302,17 +300,13 @@ impl LoadReporter {
         for address in &config.servers {
             endpoint(address, &config)?;
         }
-        let machine = LoadReportState::new(config.node.clone());
-        let reporter = Self { config, machine, source, server, reported_at: Instant::now() };
+        let state = LoadReportState::new(config.node.clone());
+        let reporter = Self { config, state, source, server, reported_at: Instant::now() };
         Ok(tokio::spawn(reporter.run()))
     }
 
     async fn run(mut self) {
-        let backoff = ExponentialBuilder::default()
-            .with_min_delay(self.config.backoff_min)
-            .with_max_delay(self.config.backoff_max)
-            .without_max_times()
-            .with_jitter();
+        let backoff = self.config.backoff();
         let mut delays = backoff.build();
         let mut server_watch = self.server.clone();
         loop {
@@ -351,13 +345,13 @@ impl LoadReporter {
         let channel = match connecting.await {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => return (false, error.to_string()),
-            Err(_) => return (false, "time-out while connecting".to_owned()),
+            Err(_) => return (false, "timed out while connecting".to_owned()),
         };
         let (requests, outgoing) = mpsc::channel(2);
-        let _ = requests.try_send(self.machine.hello());
+        let _ = requests.try_send(self.state.hello());
         let mut rpc = LoadReportingServiceClient::new(channel);
         match timeout(limit, rpc.stream_load_stats(ReceiverStream::new(outgoing))).await {
-            Err(_) => (false, "time-out while opening the stream".to_owned()),
+            Err(_) => (false, "timed out while opening the stream".to_owned()),
             Ok(Err(status)) => (false, status_text(&status)),
             Ok(Ok(response)) => self.stream(requests, response.into_inner()).await,
         }
@@ -369,14 +363,14 @@ impl LoadReporter {
         mut responses: Streaming<LoadStatsResponse>,
     ) -> (bool, String) {
         let mut every = match responses.message().await {
-            Ok(Some(response)) => ticks(self.machine.on_response(response)),
+            Ok(Some(response)) => ticks(self.state.on_response(response)),
             Ok(None) => return (false, "the server closed the stream".to_owned()),
             Err(status) => return (false, status_text(&status)),
         };
         loop {
             tokio::select! {
                 message = responses.message() => match message {
-                    Ok(Some(response)) => every = ticks(self.machine.on_response(response)),
+                    Ok(Some(response)) => every = ticks(self.state.on_response(response)),
                     Ok(None) => return (true, "the server closed the stream".to_owned()),
                     Err(status) => return (true, status_text(&status)),
                 },
@@ -385,7 +379,7 @@ impl LoadReporter {
                     let Ok(permit) = requests.try_reserve() else { continue };
                     let period = now.saturating_duration_since(self.reported_at);
                     self.reported_at = now;
-                    permit.send(self.machine.report(self.source.totals(), period));
+                    permit.send(self.state.report(self.source.totals(), period));
                 }
             }
         }
@@ -410,36 +404,31 @@ async fn server_changed(
 mod tests {
     use super::*;
 
+    /// The totals of a single cluster `c` with a single locality `a`.
+    fn one_locality(locality: LocalityTotals, dropped: u64) -> Vec<ClusterTotals> {
+        let localities = vec![LocalityTotals { region: "a".into(), ..locality }];
+        vec![ClusterTotals { cluster: "c".into(), localities, dropped }]
+    }
+
     fn totals(issued: u64, in_progress: u64, dropped: u64) -> Vec<ClusterTotals> {
-        let locality_totals = LocalityTotals {
-            region: "a".into(),
-            issued,
-            successful: issued / 2,
-            in_progress,
-            ..LocalityTotals::default()
-        };
-        vec![ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped }]
+        one_locality(LocalityTotals { issued, successful: issued / 2, in_progress, ..Default::default() }, dropped)
     }
 
     /// (issued, successful, in progress, dropped) of the one row.
-    fn read(of: &LoadStatsRequest) -> Option<(u64, u64, u64, u64)> {
-        let cluster = of.cluster_stats.first()?;
+    fn read(report: &LoadStatsRequest) -> Option<(u64, u64, u64, u64)> {
+        let cluster = report.cluster_stats.first()?;
         assert_eq!(cluster.cluster_name, "c");
         let row = cluster.upstream_locality_stats.first().cloned().unwrap_or_default();
-        Some((
-            row.total_issued_requests,
-            row.total_successful_requests,
-            row.total_requests_in_progress,
-            cluster.total_dropped_requests,
-        ))
+        let (issued, successful) = (row.total_issued_requests, row.total_successful_requests);
+        Some((issued, successful, row.total_requests_in_progress, cluster.total_dropped_requests))
     }
 
     #[test]
     fn reports_deltas_and_one_idle_row() {
-        let mut machine = LoadReportState::new(NodeIdentity { id: "e".into(), ..NodeIdentity::default() });
-        assert_eq!(machine.hello().node.unwrap().id, "e");
+        let mut state = LoadReportState::new(NodeIdentity { id: "e".into(), ..NodeIdentity::default() });
+        assert_eq!(state.hello().node.unwrap().id, "e");
         let period = Duration::from_millis(1_500);
-        let mut next = |issued, open, dropped| machine.report(totals(issued, open, dropped), period);
+        let mut next = |issued, open, dropped| state.report(totals(issued, open, dropped), period);
         let first = next(4, 1, 3);
         let every = first.cluster_stats[0].load_report_interval.unwrap();
         assert_eq!((every.seconds, every.nanos), (1, 500_000_000));
@@ -453,12 +442,10 @@ mod tests {
 
     #[test]
     fn metric_sum_is_reported_once_with_its_request_count() {
-        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let mut state = LoadReportState::new(NodeIdentity::default());
         let mut next = |finished, total| {
             let metrics = vec![MetricTotals { name: "ms", finished, total }];
-            let locality_totals = LocalityTotals { region: "a".into(), metrics, ..LocalityTotals::default() };
-            let of = ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped: 0 };
-            let report = machine.report(vec![of], INTERVAL);
+            let report = state.report(one_locality(LocalityTotals { metrics, ..Default::default() }, 0), INTERVAL);
             let rows = report.cluster_stats.first().map(|c| c.upstream_locality_stats[0].load_metric_stats.clone());
             rows.unwrap_or_default().first().map(|m| (m.num_requests_finished_with_metric, m.total_metric_value))
         };
@@ -471,9 +458,9 @@ mod tests {
 
     #[test]
     fn server_settings_are_clamped_and_applied() {
-        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let mut state = LoadReportState::new(NodeIdentity::default());
         let mut respond = |seconds, nanos, clusters: &[&str]| {
-            machine.on_response(LoadStatsResponse {
+            state.on_response(LoadStatsResponse {
                 clusters: clusters.iter().map(|c| (*c).to_owned()).collect(),
                 load_reporting_interval: Some(WireDuration { seconds, nanos }),
                 ..LoadStatsResponse::default()
@@ -482,12 +469,12 @@ mod tests {
         assert_eq!(respond(2, 0, &[]), Duration::from_secs(2));
         assert_eq!([respond(0, 0, &[]), respond(-1, 0, &[]), respond(1, -5, &[])], [INTERVAL; 3]);
         assert_eq!((respond(0, 1, &[]), respond(i64::MAX, 0, &["d"])), (INTERVAL_MIN, INTERVAL_MAX));
-        assert!(machine.report(totals(1, 1, 1), INTERVAL).cluster_stats.is_empty(), "only `d` was requested");
+        assert!(state.report(totals(1, 1, 1), INTERVAL).cluster_stats.is_empty(), "only `d` was requested");
     }
 
     #[test]
     fn endpoint_deltas_are_reported_only_on_request() {
-        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let mut state = LoadReportState::new(NodeIdentity::default());
         let totals = |counts: &[(u64, u64)]| {
             let one = |(i, (issued, errors)): (usize, &(u64, u64))| EndpointTotals {
                 address: SocketAddr::from(([10, 0, 0, u8::try_from(i).unwrap()], 80)),
@@ -498,35 +485,30 @@ mod tests {
             };
             let endpoints = counts.iter().enumerate().map(one).collect();
             let issued = counts.iter().map(|c| c.0).sum();
-            let locality_totals = LocalityTotals { region: "a".into(), issued, endpoints, ..LocalityTotals::default() };
-            vec![ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped: 0 }]
+            one_locality(LocalityTotals { issued, endpoints, ..Default::default() }, 0)
         };
-        let read = |of: &LoadStatsRequest| -> Vec<(u64, u64)> {
-            let rows = of.cluster_stats.iter().flat_map(|c| &c.upstream_locality_stats);
+        let read = |report: &LoadStatsRequest| -> Vec<(u64, u64)> {
+            let rows = report.cluster_stats.iter().flat_map(|c| &c.upstream_locality_stats);
             let endpoints = rows.flat_map(|l| &l.upstream_endpoint_stats);
             endpoints.map(|e| (e.total_issued_requests, e.total_error_requests)).collect()
         };
-        assert_eq!(read(&machine.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [], "endpoints were not requested");
-        machine.on_response(LoadStatsResponse {
+        assert_eq!(read(&state.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [], "endpoints were not requested");
+        state.on_response(LoadStatsResponse {
             report_endpoint_granularity: true,
             send_all_clusters: true,
             ..LoadStatsResponse::default()
         });
-        assert_eq!(read(&machine.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [(4, 1), (2, 0)]);
-        assert_eq!(read(&machine.report(totals(&[(4, 1), (3, 1)]), INTERVAL)), [(1, 1)], "idle endpoints are omitted");
-        assert_eq!(read(&machine.report(totals(&[(1, 1)]), INTERVAL)), [(1, 1)], "counters were reset");
+        assert_eq!(read(&state.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [(4, 1), (2, 0)]);
+        assert_eq!(read(&state.report(totals(&[(4, 1), (3, 1)]), INTERVAL)), [(1, 1)], "idle endpoints are omitted");
+        assert_eq!(read(&state.report(totals(&[(1, 1)]), INTERVAL)), [(1, 1)], "counters were reset");
     }
 
     #[test]
     fn a_report_is_bounded() {
-        let locality_totals =
-            |i: usize| LocalityTotals { region: i.to_string(), issued: 1, ..LocalityTotals::default() };
-        let of = ClusterTotals {
-            cluster: "c".into(),
-            localities: (0..ROWS_MAX + 9).map(locality_totals).collect(),
-            dropped: 0,
-        };
-        let report = LoadReportState::new(NodeIdentity::default()).report(vec![of], INTERVAL);
+        let locality = |i: usize| LocalityTotals { region: i.to_string(), issued: 1, ..LocalityTotals::default() };
+        let localities = (0..ROWS_MAX + 9).map(locality).collect();
+        let cluster = ClusterTotals { cluster: "c".into(), localities, dropped: 0 };
+        let report = LoadReportState::new(NodeIdentity::default()).report(vec![cluster], INTERVAL);
         assert_eq!(report.cluster_stats[0].upstream_locality_stats.len(), ROWS_MAX);
     }
 }

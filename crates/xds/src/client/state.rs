@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use envoy_types::pb::envoy::config::core::v3::node::UserAgentVersionType;
 use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
-use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
 
 use crate::TypeUrl;
@@ -140,44 +140,44 @@ impl AdsClientState {
     /// Subscribes to `names` (`*` for all). Returns the request to send, if any.
     pub fn subscribe(&mut self, type_url: TypeUrl, names: &[String]) -> Option<DeltaDiscoveryRequest> {
         let subscription = self.subscriptions.entry(type_url).or_default();
-        let mut fresh = Vec::new();
+        let mut added = Vec::new();
         for name in names {
             let new = match name.as_str() {
                 "*" => !std::mem::replace(&mut subscription.wildcard, true),
                 _ => subscription.names.insert(name.clone()),
             };
             if new {
-                fresh.push(name.clone());
+                added.push(name.clone());
             }
         }
-        if !self.connected || fresh.is_empty() {
+        if !self.connected || added.is_empty() {
             return None;
         }
         if !subscription.started {
             return self.first_request(type_url);
         }
-        Some(self.request(type_url, |r| r.resource_names_subscribe = fresh))
+        Some(self.request(type_url, |r| r.resource_names_subscribe = added))
     }
 
     /// Unsubscribes from `names`. Returns the request to send, if any.
     pub fn unsubscribe(&mut self, type_url: TypeUrl, names: &[String]) -> Option<DeltaDiscoveryRequest> {
         let subscription = self.subscriptions.get_mut(&type_url)?;
-        let mut left = Vec::new();
+        let mut removed = Vec::new();
         for name in names {
-            let was = match name.as_str() {
+            let was_subscribed = match name.as_str() {
                 "*" => std::mem::replace(&mut subscription.wildcard, false),
                 _ => subscription.names.remove(name),
             };
-            if was {
-                left.push(name.clone());
+            if was_subscribed {
+                removed.push(name.clone());
             }
         }
         let (wildcard, wanted) = (subscription.wildcard, &subscription.names);
         subscription.known.retain(|name, _| wildcard || wanted.contains(name));
-        if !self.connected || !subscription.started || left.is_empty() {
+        if !self.connected || !subscription.started || removed.is_empty() {
             return None;
         }
-        Some(self.request(type_url, |r| r.resource_names_unsubscribe = left))
+        Some(self.request(type_url, |r| r.resource_names_unsubscribe = removed))
     }
 
     /// Records a new connection and returns its initial requests, in make-before-break order.
@@ -207,15 +207,11 @@ impl AdsClientState {
         let type_url = TypeUrl::parse(&response.type_url)?;
         let subscription = self.subscriptions.get_mut(&type_url)?;
         let token = UpdateToken { type_url, connection: self.connection, nonce: response.nonce };
-        let added: Vec<AddedResource> = response
-            .resources
-            .into_iter()
-            .map(|r| AddedResource {
-                name: r.name,
-                version: r.version,
-                value: r.resource.filter(|_| keep_content).map(|any| Bytes::from(any.value)).unwrap_or_default(),
-            })
-            .collect();
+        let receive = |Resource { name, version, resource, .. }| {
+            let value = resource.filter(|_| keep_content).map(|any| Bytes::from(any.value)).unwrap_or_default();
+            AddedResource { name, version, value }
+        };
+        let added: Vec<AddedResource> = response.resources.into_iter().map(receive).collect();
         subscription.pending = Some(Pending {
             token: token.clone(),
             added: added.iter().map(|r| (r.name.clone(), r.version.clone())).collect(),
@@ -240,7 +236,7 @@ impl AdsClientState {
         self.answer_request(token, rejection)
     }
 
-    /// NACKs the resources in `refused` and accepts the rest. The reason must name each rejected resource. Returns the
+    /// NACKs the resources in `rejected` and accepts the rest. The reason must name each rejected resource. Returns the
     /// request to send, like [`AdsClientState::answer`].
     pub fn nack_partial(
         &mut self,
@@ -288,12 +284,8 @@ impl AdsClientState {
         if subscription.wildcard {
             names.insert(0, "*".into());
         }
-        let known: Vec<(String, String)> = subscription
-            .known
-            .iter()
-            .filter(|(name, _)| subscription.wants(name))
-            .map(|(name, version)| (name.clone(), version.clone()))
-            .collect();
+        let mut known = subscription.known.clone();
+        known.retain(|name, _| subscription.wants(name));
         Some(self.request(type_url, |r| {
             r.resource_names_subscribe = names;
             r.initial_resource_versions = known.into_iter().collect();
@@ -315,16 +307,13 @@ impl AdsClientState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use envoy_types::pb::envoy::service::discovery::v3::Resource;
 
     fn response(nonce: &str, names: &[(&str, &str)], removed: &[&str]) -> DeltaDiscoveryResponse {
-        let resources = names
-            .iter()
-            .map(|(name, version)| Resource { name: (*name).into(), version: (*version).into(), ..Resource::default() })
-            .collect();
+        let resource =
+            |name: &str, version: &str| Resource { name: name.into(), version: version.into(), ..Resource::default() };
         DeltaDiscoveryResponse {
             system_version_info: "7".into(),
-            resources,
+            resources: names.iter().map(|(name, version)| resource(name, version)).collect(),
             type_url: TypeUrl::Cds.as_str().into(),
             removed_resources: removed.iter().map(|n| (*n).to_owned()).collect(),
             nonce: nonce.into(),
@@ -334,42 +323,42 @@ mod tests {
 
     #[test]
     fn resumes_only_accepted_versions() {
-        let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
-        assert!(machine.subscribe(TypeUrl::Cds, &["*".into()]).is_none());
-        let opening = machine.on_connected();
+        let mut state = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
+        assert!(state.subscribe(TypeUrl::Cds, &["*".into()]).is_none());
+        let opening = state.on_connected();
         assert_eq!(opening[0].node.as_ref().unwrap().id, "n");
         assert_eq!(opening[0].resource_names_subscribe, ["*"]);
 
-        let update = machine.on_response(response("1", &[("a", "v1"), ("b", "v1")], &[]), true).unwrap();
+        let update = state.on_response(response("1", &[("a", "v1"), ("b", "v1")], &[]), true).unwrap();
         assert_eq!(update.tag, Some(7));
-        let ack = machine.answer(&update.token, None).unwrap();
+        let ack = state.answer(&update.token, None).unwrap();
         assert_eq!((ack.response_nonce.as_str(), ack.error_detail, ack.node), ("1", None, None));
 
-        let rejected = machine.on_response(response("2", &[("a", "v2")], &["b"]), true).unwrap();
-        let nack = machine.answer(&rejected.token, Some("no".into())).unwrap();
+        let rejected = state.on_response(response("2", &[("a", "v2")], &["b"]), true).unwrap();
+        let nack = state.answer(&rejected.token, Some("no".into())).unwrap();
         assert_eq!(nack.error_detail.unwrap().message, "no");
 
-        let mixed = machine.on_response(response("3", &[("a", "v3"), ("b", "v3")], &[]), true).unwrap();
-        let nack = machine.nack_partial(&mixed.token, &["b".to_owned()].into(), "b: no".into()).unwrap();
+        let mixed = state.on_response(response("3", &[("a", "v3"), ("b", "v3")], &[]), true).unwrap();
+        let nack = state.nack_partial(&mixed.token, &["b".to_owned()].into(), "b: no".into()).unwrap();
         assert_eq!(nack.error_detail.unwrap().message, "b: no");
 
-        machine.on_disconnected();
-        let again = machine.on_connected();
+        state.on_disconnected();
+        let again = state.on_connected();
         let versions = &again[0].initial_resource_versions;
         assert_eq!((versions["a"].as_str(), versions["b"].as_str()), ("v3", "v1"));
-        assert!(machine.answer(&rejected.token, None).is_none(), "replies for an old connection are dropped");
+        assert!(state.answer(&rejected.token, None).is_none(), "replies for an old connection are dropped");
     }
 
     #[test]
     fn subscriptions_change_while_connected() {
-        let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
-        machine.subscribe(TypeUrl::Eds, &["a".into()]);
-        machine.on_connected();
-        let more = machine.subscribe(TypeUrl::Eds, &["a".into(), "b".into()]).unwrap();
+        let mut state = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
+        state.subscribe(TypeUrl::Eds, &["a".into()]);
+        state.on_connected();
+        let more = state.subscribe(TypeUrl::Eds, &["a".into(), "b".into()]).unwrap();
         assert_eq!(more.resource_names_subscribe, ["b"]);
-        let less = machine.unsubscribe(TypeUrl::Eds, &["a".into(), "z".into()]).unwrap();
+        let less = state.unsubscribe(TypeUrl::Eds, &["a".into(), "z".into()]).unwrap();
         assert_eq!(less.resource_names_unsubscribe, ["a"]);
-        let late = machine.subscribe(TypeUrl::Rds, &["r".into()]).unwrap();
+        let late = state.subscribe(TypeUrl::Rds, &["r".into()]).unwrap();
         assert_eq!((late.resource_names_subscribe, late.node), (vec!["r".to_owned()], None));
     }
 }

@@ -107,6 +107,11 @@ impl ClientConfig {
             light: false,
         }
     }
+
+    pub(super) fn backoff(&self) -> ExponentialBuilder {
+        let delays = ExponentialBuilder::default().with_min_delay(self.backoff_min).with_max_delay(self.backoff_max);
+        delays.without_max_times().with_jitter()
+    }
 }
 
 /// Error creating or using a client. Retrying with the same configuration fails again.
@@ -136,7 +141,7 @@ pub enum ClientEvent {
         /// Error message from the server or the transport.
         reason: String,
     },
-    /// A response, to be answered with [`AdsClient::ack`] or [`AdsClient::nack`] (in light mode it already was).
+    /// A response. Answer it with [`AdsClient::ack`] or [`AdsClient::nack`], unless `light` is set.
     Update(Update),
 }
 
@@ -170,17 +175,17 @@ impl AdsClient {
         let endpoints = config.servers.iter().map(|address| endpoint(address, &config)).collect::<Result<_, _>>()?;
         let (commands, commands_rx) = mpsc::channel(64);
         let (events, events_rx) = mpsc::channel(config.events_max.max(1));
-        let mut machine = AdsClientState::new(config.node.clone());
+        let mut state = AdsClientState::new(config.node.clone());
         for (type_url, known) in &config.known {
-            machine.seed(*type_url, known.clone());
+            state.seed(*type_url, known.clone());
         }
         for (type_url, names) in &config.subscriptions {
-            machine.subscribe(*type_url, names);
+            state.subscribe(*type_url, names);
         }
         let task = ClientTask {
             config,
             endpoints,
-            machine,
+            state,
             commands: commands_rx,
             events,
             queue: VecDeque::new(),
@@ -220,14 +225,14 @@ impl AdsClient {
         self.send(Command::Answer(token.clone(), Some(reason.to_owned()))).await
     }
 
-    /// Rejects the resources in `refused` and accepts the rest. The reason must name each rejected resource.
+    /// Rejects the resources in `rejected` and accepts the rest. The reason must name each rejected resource.
     pub async fn nack_partial(
         &self,
         token: &UpdateToken,
-        refused: BTreeSet<String>,
+        rejected: BTreeSet<String>,
         reason: &str,
     ) -> Result<(), ClientError> {
-        self.send(Command::NackPartial(token.clone(), refused, reason.to_owned())).await
+        self.send(Command::NackPartial(token.clone(), rejected, reason.to_owned())).await
     }
 
     /// Closes the connection once queued requests are sent, and tries the next server. Use it when nothing from this
@@ -254,14 +259,9 @@ fn shuffle(node: &str, servers: &mut [String]) {
 
 pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint, ClientError> {
     let invalid = |reason: String| ClientError::Address { address: address.to_owned(), reason };
-    let endpoint = Endpoint::from_shared(address.to_owned())
-        .map_err(|e| invalid(e.to_string()))?
-        .connect_timeout(config.connect_timeout)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(config.keepalive)
-        .keep_alive_timeout(config.keepalive)
-        .keep_alive_while_idle(true);
-    Ok(endpoint)
+    let endpoint = Endpoint::from_shared(address.to_owned()).map_err(|e| invalid(e.to_string()))?;
+    let endpoint = endpoint.connect_timeout(config.connect_timeout).tcp_nodelay(true).keep_alive_while_idle(true);
+    Ok(endpoint.http2_keep_alive_interval(config.keepalive).keep_alive_timeout(config.keepalive))
 }
 
 /// The caller dropped its handle or its receiver.
@@ -272,7 +272,7 @@ struct CallerGone;
 pub struct ClientTask {
     config: ClientConfig,
     endpoints: Vec<Endpoint>,
-    machine: AdsClientState,
+    state: AdsClientState,
     commands: mpsc::Receiver<Command>,
     events: mpsc::Sender<ClientEvent>,
     /// Events not yet delivered to the caller. While any are queued, nothing is read from the server.
@@ -285,18 +285,11 @@ pub struct ClientTask {
 impl ClientTask {
     /// Runs until the caller drops its handles or its receiver.
     pub async fn run(mut self) {
-        let backoff = ExponentialBuilder::default()
-            .with_min_delay(self.config.backoff_min)
-            .with_max_delay(self.config.backoff_max)
-            .without_max_times()
-            .with_jitter();
+        let backoff = self.config.backoff();
         let mut delays = backoff.build();
         let (mut server, mut failed) = (0, 0);
         loop {
-            let served = match self.connection(server).await {
-                Ok(served) => served,
-                Err(CallerGone) => return,
-            };
+            let Ok(served) = self.connection(server).await else { return };
             server = (server + 1) % self.endpoints.len();
             if served {
                 // A stream that closes after delivering responses is not an error (gRPC A57), but a failed server's
@@ -327,10 +320,10 @@ impl ClientTask {
         let channel = match self.serve_caller_during(connecting).await? {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => return self.disconnected(address, &error.to_string()).map(|()| false),
-            Err(_) => return self.disconnected(address, "time-out while connecting").map(|()| false),
+            Err(_) => return self.disconnected(address, "timed out while connecting").map(|()| false),
         };
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
-        let opening = self.machine.on_connected();
+        let opening = self.state.on_connected();
         self.requests = Some(requests);
         for request in opening {
             self.request(Some(request));
@@ -339,12 +332,12 @@ impl ClientTask {
             AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(self.config.response_bytes_max);
         let call = async move { timeout(limit, rpc.delta_aggregated_resources(ReceiverStream::new(outgoing))).await };
         let (served, reason) = match self.serve_caller_during(call).await? {
-            Err(_) => (false, "time-out while opening the stream".to_owned()),
+            Err(_) => (false, "timed out while opening the stream".to_owned()),
             Ok(Err(status)) => (false, status_text(&status)),
             Ok(Ok(response)) => self.stream(&address, response.into_inner()).await?,
         };
         (self.requests, self.leaving) = (None, None);
-        self.machine.on_disconnected();
+        self.state.on_disconnected();
         self.disconnected(address, &reason)?;
         Ok(served)
     }
@@ -354,28 +347,24 @@ impl ClientTask {
         address: &str,
         mut responses: Streaming<DeltaDiscoveryResponse>,
     ) -> Result<(bool, String), CallerGone> {
-        let connection = self.machine.connection();
+        let connection = self.state.connection();
         self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
-        let events = self.events.clone();
-        let mut served = false;
+        let (events, mut served) = (self.events.clone(), false);
+        let left = |leaving: Option<(String, Instant)>| Ok((false, leaving.map(|(why, _)| why).unwrap_or_default()));
         loop {
             let leaving = self.leaving.clone();
+            let leave_deadline = leaving.as_ref().map_or_else(Instant::now, |(_, deadline)| *deadline);
             if self.requests.is_none() && leaving.is_none() {
-                return Ok((served, "the server does not read requests".to_owned()));
+                return Ok((served, "the server stopped reading requests".to_owned()));
             }
             tokio::select! {
                 command = self.commands.recv() => self.command(command)?,
-                () = until(leaving.as_ref()), if leaving.is_some() => return Ok((false, leaving.map(|l| l.0).unwrap_or_default())),
-                permit = events.reserve(), if !self.queue.is_empty() => {
-                    let permit = permit.map_err(|_| CallerGone)?;
-                    if let Some(event) = self.queue.pop_front() {
-                        permit.send(event);
-                    }
-                }
+                () = sleep_until(leave_deadline), if leaving.is_some() => return left(leaving),
+                permit = events.reserve(), if !self.queue.is_empty() => self.deliver(permit.map_err(|_| CallerGone)?),
                 message = responses.message(), if self.queue.is_empty() => match message {
                     // The request stream is closed. The server reads what remains and then closes the response stream.
                     Ok(Some(_)) if leaving.is_some() => {}
-                    Ok(None) | Err(_) if leaving.is_some() => return Ok((false, leaving.map(|l| l.0).unwrap_or_default())),
+                    Ok(None) | Err(_) if leaving.is_some() => return left(leaving),
                     Ok(Some(response)) => {
                         served = true;
                         self.response(response);
@@ -387,11 +376,18 @@ impl ClientTask {
         }
     }
 
+    /// Passes the oldest queued event to the caller.
+    fn deliver(&mut self, permit: mpsc::Permit<'_, ClientEvent>) {
+        if let Some(event) = self.queue.pop_front() {
+            permit.send(event);
+        }
+    }
+
     fn response(&mut self, response: DeltaDiscoveryResponse) {
         let light = self.config.light;
-        let Some(update) = self.machine.on_response(response, !light) else { return };
+        let Some(update) = self.state.on_response(response, !light) else { return };
         if light {
-            let answer = self.machine.answer(&update.token, None);
+            let answer = self.state.answer(&update.token, None);
             self.request(answer);
         }
         self.queue.push_back(ClientEvent::Update(update));
@@ -415,24 +411,19 @@ impl ClientTask {
             tokio::select! {
                 done = &mut work => return Ok(done),
                 command = self.commands.recv() => self.command(command)?,
-                permit = events.reserve(), if !self.queue.is_empty() => {
-                    let permit = permit.map_err(|_| CallerGone)?;
-                    if let Some(event) = self.queue.pop_front() {
-                        permit.send(event);
-                    }
-                }
+                permit = events.reserve(), if !self.queue.is_empty() => self.deliver(permit.map_err(|_| CallerGone)?),
             }
         }
     }
 
     fn command(&mut self, command: Option<Command>) -> Result<(), CallerGone> {
         let request = match command.ok_or(CallerGone)? {
-            Command::Subscribe(type_url, names) => self.machine.subscribe(type_url, &names),
-            Command::Unsubscribe(type_url, names) => self.machine.unsubscribe(type_url, &names),
-            Command::Answer(token, rejection) => self.machine.answer(&token, rejection),
-            Command::NackPartial(token, refused, words) => self.machine.nack_partial(&token, &refused, words),
+            Command::Subscribe(type_url, names) => self.state.subscribe(type_url, &names),
+            Command::Unsubscribe(type_url, names) => self.state.unsubscribe(type_url, &names),
+            Command::Answer(token, rejection) => self.state.answer(&token, rejection),
+            Command::NackPartial(token, rejected, reason) => self.state.nack_partial(&token, &rejected, reason),
             Command::Leave(connection, reason) => {
-                if connection == self.machine.connection() && self.requests.take().is_some() {
+                if connection == self.state.connection() && self.requests.take().is_some() {
                     self.leaving = Some((reason, Instant::now() + self.config.connect_timeout));
                 }
                 return Ok(());
@@ -452,24 +443,14 @@ impl ClientTask {
     }
 }
 
-async fn until(leaving: Option<&(String, Instant)>) {
-    if let Some((_, at)) = leaving {
-        sleep_until(*at).await;
-    }
-}
-
 /// Formats a status with its source chain, which is the only explanation a broken connection gives.
 pub(super) fn status_text(status: &tonic::Status) -> String {
     let text = format!("{:?}: {}", status.code(), status.message());
-    std::error::Error::source(status).map_or_else(|| text.clone(), |cause| format!("{text}: {}", error_text(cause)))
+    let Some(cause) = std::error::Error::source(status) else { return text };
+    format!("{text}: {}", error_text(cause))
 }
 
-pub(super) fn error_text(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
+fn error_text(error: &dyn std::error::Error) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::config::core::v3::node::UserAgentVersionType;
+use envoy_types::pb::envoy::config::core::v3::{BuildVersion, Node};
 use tokio::sync::mpsc;
 
 use super::snapshot::Variant;
@@ -46,12 +46,10 @@ impl NodeInfo {
             node.locality.as_ref().map(|l| (truncate(&l.region), truncate(&l.zone))).unwrap_or_default();
         let version = match &node.user_agent_version_type {
             Some(UserAgentVersionType::UserAgentVersion(v)) => truncate(v),
-            Some(UserAgentVersionType::UserAgentBuildVersion(b)) => b
-                .version
-                .as_ref()
-                .map(|v| format!("{}.{}.{}", v.major_number, v.minor_number, v.patch))
-                .unwrap_or_default(),
-            None => String::new(),
+            Some(UserAgentVersionType::UserAgentBuildVersion(BuildVersion { version: Some(v), .. })) => {
+                format!("{}.{}.{}", v.major_number, v.minor_number, v.patch)
+            }
+            _ => String::new(),
         };
         let user_agent = format!("{}/{version}", truncate(&node.user_agent_name));
         Self {
@@ -105,7 +103,7 @@ pub struct AckEvent {
     pub type_url: TypeUrl,
     /// The generation that the response was made from.
     pub tag: u64,
-    /// By the engine's clock, in milliseconds.
+    /// When the reply arrived, in milliseconds by the engine's clock.
     pub at_ms: u64,
 }
 

@@ -68,10 +68,9 @@ impl AdsService {
             Ok(session) => session,
             Err(error) => return status_of(error).into_http(),
         };
-        let inbound = Inbound::new(request.into_body(), self.shared.config.limits.request_bytes_max);
         let body = DeltaBody {
             session,
-            inbound,
+            inbound: Inbound::new(request.into_body(), self.shared.config.limits.request_bytes_max),
             signal: WatchStream::new(self.shared.signal.subscribe()),
             frames: VecDeque::new(),
             timer: None,
@@ -169,13 +168,13 @@ impl DeltaBody {
             return Err(Status::unavailable(reason));
         }
         if self.session.first_request_overdue() {
-            return Err(Status::deadline_exceeded("no request came on the stream"));
+            return Err(Status::deadline_exceeded("timed out waiting for the first request"));
         }
         if self.session.freshness_timed_out() {
             return Err(Status::unavailable("this server's configuration may be older than yours; try another server"));
         }
-        let machine = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
-        let Some(at) = self.closes_at.map(|(at, _)| at).into_iter().chain(machine).min() else {
+        let session_deadline = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
+        let Some(at) = self.closes_at.map(|(at, _)| at).into_iter().chain(session_deadline).min() else {
             self.timer = None;
             return Ok(());
         };
@@ -232,7 +231,7 @@ impl http_body::Body for DeltaBody {
     }
 }
 
-fn status_of(error: StreamError) -> Status {
+pub(super) fn status_of(error: StreamError) -> Status {
     match error {
         StreamError::InvalidArgument(m) => Status::invalid_argument(m),
         StreamError::ResourceExhausted(m) => Status::resource_exhausted(m),

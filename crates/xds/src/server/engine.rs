@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
-use super::admission::{Admission, Observer};
+use super::admission::{Admission, NoObserver, Observer};
 use super::body::AdsService;
 use super::snapshot::{Published, Snapshot};
 use super::status::{NodeStatus, StatusRegistry};
@@ -97,6 +97,15 @@ pub struct EngineConfig {
     pub observer: Arc<dyn Observer>,
 }
 
+impl EngineConfig {
+    /// A configuration with the default limits, tokio's clock and no observer.
+    #[must_use]
+    pub fn new(identifier: &str, admission: Arc<dyn Admission>) -> Self {
+        let (clock, observer) = (Arc::new(TokioClock::default()), Arc::new(NoObserver));
+        Self { identifier: identifier.to_owned(), limits: Limits::default(), clock, admission, observer }
+    }
+}
+
 impl fmt::Debug for EngineConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EngineConfig").field("identifier", &self.identifier).finish_non_exhaustive()
@@ -107,18 +116,18 @@ impl fmt::Debug for EngineConfig {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// The generation is below the published one.
-    #[error("generation {offered} is below the published {published}")]
+    #[error("generation {offered} is older than the published generation {published}")]
     Backwards { offered: u64, published: u64 },
     /// The snapshot has no variants. Serving it would remove every resource from every client.
     #[error("the snapshot has no variant")]
     Empty,
     /// A resource does not fit into a response.
-    #[error("resource {name} is {bytes} bytes; a response takes {max}")]
+    #[error("resource {name} is {bytes} bytes, but the limit for a response is {max} bytes")]
     TooLarge { name: String, bytes: usize, max: usize },
 }
 
 /// ACK progress of a generation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Connected subscribers that have accepted everything they subscribe to.
     pub acked: usize,
@@ -127,6 +136,14 @@ pub struct Progress {
 }
 
 impl Progress {
+    pub(super) fn count(&mut self, node: &str, acked: bool) {
+        if acked {
+            self.acked += 1;
+        } else {
+            self.outstanding.push(node.to_owned());
+        }
+    }
+
     /// True when no subscriber is outstanding, including when none is connected.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -181,8 +198,8 @@ pub(crate) struct Shared {
     pub(crate) freshness_needed: Notify,
     publishing: Mutex<()>,
     streams: AtomicU64,
-    /// Streams open now.
-    pub(crate) open: AtomicUsize,
+    /// One permit for each stream that may still be opened.
+    pub(crate) slots: Arc<Semaphore>,
 }
 
 impl Shared {
@@ -228,6 +245,7 @@ impl Engine {
     #[must_use]
     pub fn new(config: EngineConfig) -> Self {
         let shared = Shared {
+            slots: Arc::new(Semaphore::new(config.limits.streams_max.min(Semaphore::MAX_PERMITS))),
             config,
             current: ArcSwapOption::empty(),
             signal: watch::Sender::new(StreamSignal::default()),
@@ -235,7 +253,6 @@ impl Engine {
             freshness_needed: Notify::new(),
             publishing: Mutex::new(()),
             streams: AtomicU64::new(0),
-            open: AtomicUsize::new(0),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -298,7 +315,7 @@ impl Engine {
         self.shared.statuses.changes()
     }
 
-    /// Streams now open and admitted.
+    /// The number of open streams that have been admitted.
     #[must_use]
     pub fn connected(&self) -> usize {
         self.shared.statuses.live_count()
@@ -309,11 +326,10 @@ impl Engine {
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
-        let (acked, outstanding) = self.shared.statuses.progress(|(synced_tag, synced_seq)| match &current {
+        self.shared.statuses.progress(|(synced_tag, synced_seq)| match &current {
             Some(p) if p.tag == tag => synced_seq >= p.seq,
             _ => synced_tag >= tag,
-        });
-        Progress { acked, outstanding }
+        })
     }
 
     /// Among the connected subscribers that are served the resource `name`, counts those that have accepted all
@@ -321,11 +337,10 @@ impl Engine {
     #[must_use]
     pub fn holders(&self, type_url: TypeUrl, name: &str, seq: u64) -> Progress {
         let current = self.published();
-        let (acked, outstanding) = self.shared.statuses.holders(type_url, seq, |variant| {
+        self.shared.statuses.holders(type_url, seq, |variant| {
             let tables = current.as_ref().and_then(|p| p.snapshot.variants.get(variant));
             tables.is_some_and(|tables| tables[type_url.index()].position(name).is_some())
-        });
-        Progress { acked, outstanding }
+        })
     }
 
     /// Reports another server's generation. While that is newer than this server's, clients that already have resources

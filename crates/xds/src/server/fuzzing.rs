@@ -72,7 +72,7 @@ pub fn inbound(data: &[u8]) -> bool {
         assert_eq!(status.map(|s| s.message().to_owned()), error.as_ref().map(|s| s.message().to_owned()));
     }
     let Some(published) = published() else { return false };
-    let Ok(mut machine) = DeltaStreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
+    let Ok(mut state) = DeltaStreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
         return false;
     };
     let mut valid = error.is_none();
@@ -83,11 +83,11 @@ pub fn inbound(data: &[u8]) -> bool {
             let node = NodeInfo::of(node, PeerInfo::default());
             assert!(node.client_features.len() <= 64 && node.region.chars().count() <= 256);
         }
-        if machine.on_request(request, 0).is_err() {
+        if state.on_request(request, 0).is_err() {
             return false;
         }
         valid &= type_url.is_some();
-        let responses = std::iter::from_fn(|| machine.next_response(0)).take(5).count();
+        let responses = std::iter::from_fn(|| state.next_response(0)).take(5).count();
         assert!(responses <= TypeUrl::ALL.len(), "at most one response per type");
     }
     valid && !read.is_empty()

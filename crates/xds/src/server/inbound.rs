@@ -2,7 +2,7 @@
 //! of kilobytes, and a buffer of that size would last for the whole connection.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
@@ -32,24 +32,14 @@ impl Inbound {
     /// The next request; `None` when the client has closed its side.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<DeltaDiscoveryRequest, Status>>> {
         loop {
-            match self.take_message() {
-                Ok(Some(message)) => {
-                    let decoded = DeltaDiscoveryRequest::decode(message)
-                        .map_err(|e| Status::invalid_argument(format!("not a DeltaDiscoveryRequest: {e}")));
-                    return Poll::Ready(Some(decoded));
-                }
-                Ok(None) => {}
-                Err(status) => return Poll::Ready(Some(Err(status))),
+            if let Some(message) = self.take_message()? {
+                let decoded = DeltaDiscoveryRequest::decode(message)
+                    .map_err(|e| Status::invalid_argument(format!("not a DeltaDiscoveryRequest: {e}")));
+                return Poll::Ready(Some(decoded));
             }
-            match Pin::new(&mut self.body).poll_frame(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Ready(Some(Err(status))) => return Poll::Ready(Some(Err(status))),
-                Poll::Ready(Some(Ok(frame))) => {
-                    if let Ok(data) = frame.into_data() {
-                        self.rest = data;
-                    }
-                }
+            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else { return Poll::Ready(None) };
+            if let Ok(data) = frame?.into_data() {
+                self.rest = data;
             }
         }
     }

@@ -22,7 +22,7 @@ pub struct LagDetector {
 
 impl LagDetector {
     /// Returns the peers' generation to report to the engine. `own` is this server's generation and `others` are those
-    /// of reachable servers. `reads` is true while a newer state is being read from the store.
+    /// of reachable servers. `reading` is true while a newer state is being read from the store.
     pub fn update(
         &mut self,
         own: u64,

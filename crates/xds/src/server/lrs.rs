@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_serv
 };
 use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use envoy_types::pb::google::protobuf::Duration as WireDuration;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admission::{Admission, AdmissionError, NodeInfo};
-use super::body::peer_of;
+use super::admission::{Admission, NodeInfo};
+use super::body::{peer_of, status_of};
 use super::resource::NAME_BYTES_MAX;
 
 /// Timeout for a new stream's first request.
@@ -95,7 +95,7 @@ pub struct ClusterLoad {
 pub trait LoadObserver: Send + Sync + 'static {
     /// A stream was admitted; nothing is reported yet.
     fn opened(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
-    /// One report: clusters with any count.
+    /// A report arrived. It lists only the clusters that have counts.
     fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>);
     /// An admitted stream ended.
     fn disconnected(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
@@ -161,68 +161,41 @@ impl fmt::Debug for LoadConfig {
 #[must_use]
 pub fn service(config: LoadConfig) -> LoadReportingServiceServer<LoadReports> {
     let bytes = config.limits.report_bytes_max;
-    let shared = Shared { config, open: AtomicUsize::new(0), opened: AtomicUsize::new(0) };
-    LoadReportingServiceServer::new(LoadReports { shared: Arc::new(shared) }).max_decoding_message_size(bytes)
-}
-
-struct Shared {
-    config: LoadConfig,
-    open: AtomicUsize,
-    opened: AtomicUsize,
+    let slots = Arc::new(Semaphore::new(config.limits.streams_max.min(Semaphore::MAX_PERMITS)));
+    let reports = LoadReports { config: Arc::new(config), slots, opened: AtomicU64::new(0) };
+    LoadReportingServiceServer::new(reports).max_decoding_message_size(bytes)
 }
 
 /// `envoy.service.load_stats.v3.LoadReportingService`; see [`service`].
+#[derive(Debug)]
 pub struct LoadReports {
-    shared: Arc<Shared>,
-}
-
-impl fmt::Debug for LoadReports {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LoadReports").field("config", &self.shared.config).finish_non_exhaustive()
-    }
-}
-
-/// One slot of the stream limit, released on drop.
-struct Slot(Arc<Shared>);
-
-impl Slot {
-    fn acquire(shared: &Arc<Shared>) -> Result<Self, Status> {
-        let slot = Self(Arc::clone(shared));
-        if shared.open.fetch_add(1, Ordering::Relaxed) >= shared.config.limits.streams_max {
-            return Err(Status::resource_exhausted("too many load report streams"));
-        }
-        Ok(slot)
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
-    }
+    config: Arc<LoadConfig>,
+    /// One permit for each stream that may still be opened.
+    slots: Arc<Semaphore>,
+    /// The number of streams admitted so far.
+    opened: AtomicU64,
 }
 
 /// An admitted stream.
 struct Reporter {
-    slot: Slot,
+    config: Arc<LoadConfig>,
     node: Arc<NodeInfo>,
     stream: u64,
     /// Start of the current one-second window, and the reports received in it.
     rate_window: (Instant, u32),
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.slot.0.config.observer.disconnected(&self.node, self.stream);
+        self.config.observer.disconnected(&self.node, self.stream);
     }
 }
 
 impl Reporter {
     fn on_report(&mut self, report: LoadStatsRequest) -> Result<(), Status> {
-        let config = &self.slot.0.config;
-        if let Some(node) = &report.node
-            && !node.id.is_empty()
-            && node.id != self.node.id
-        {
+        let config = &self.config;
+        if report.node.as_ref().is_some_and(|node| !node.id.is_empty() && node.id != self.node.id) {
             return Err(Status::invalid_argument("node.id changed on an open stream"));
         }
         if self.rate_window.0.elapsed() >= Duration::from_secs(1) {
@@ -244,17 +217,18 @@ pub(super) fn read(stats: Vec<ClusterStats>, limits: &LoadLimits) -> Result<Vec<
         return Err(Status::invalid_argument(format!("{count} clusters in a report; the limit is {max}")));
     }
     let mut endpoints_left = limits.endpoints_max;
-    stats.into_iter().map(|of| cluster(of, limits, &mut endpoints_left)).collect()
+    stats.into_iter().map(|stats| cluster(stats, limits, &mut endpoints_left)).collect()
 }
 
-fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) -> Result<ClusterLoad, Status> {
-    let (count, max) = (of.upstream_locality_stats.len(), limits.localities_max);
-    if count > max || of.cluster_name.len() > NAME_BYTES_MAX {
-        let text = format!("cluster exceeds the limits: {count} localities, name of {} bytes", of.cluster_name.len());
+fn cluster(stats: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) -> Result<ClusterLoad, Status> {
+    let (count, max) = (stats.upstream_locality_stats.len(), limits.localities_max);
+    if count > max || stats.cluster_name.len() > NAME_BYTES_MAX {
+        let text =
+            format!("cluster exceeds the limits: {count} localities, name of {} bytes", stats.cluster_name.len());
         return Err(Status::invalid_argument(text));
     }
     let mut by_locality: BTreeMap<(String, String), LocalityLoad> = BTreeMap::new();
-    for row in of.upstream_locality_stats {
+    for row in stats.upstream_locality_stats {
         let locality = row.locality.unwrap_or_default();
         if locality.region.len() > NAME_BYTES_MAX || locality.zone.len() > NAME_BYTES_MAX {
             return Err(Status::invalid_argument("the name of a locality is too long"));
@@ -272,53 +246,44 @@ fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) ->
     }
     let localities =
         by_locality.into_iter().map(|((region, zone), sum)| LocalityLoad { region, zone, ..sum }).collect();
-    let interval = of.load_report_interval.map(period).unwrap_or_default();
-    Ok(ClusterLoad { cluster: of.cluster_name, localities, dropped: of.total_dropped_requests, interval })
+    let interval = stats.load_report_interval.map(period).unwrap_or_default();
+    Ok(ClusterLoad { cluster: stats.cluster_name, localities, dropped: stats.total_dropped_requests, interval })
 }
 
 /// Returns `None` if the endpoint had no traffic, or its address is not an IP address and port.
-fn endpoint(of: UpstreamEndpointStats) -> Option<EndpointLoad> {
-    let (issued, errors) = (of.total_issued_requests, of.total_error_requests);
-    if issued == 0 && errors == 0 && of.load_metric_stats.is_empty() {
+fn endpoint(stats: UpstreamEndpointStats) -> Option<EndpointLoad> {
+    let (issued, errors) = (stats.total_issued_requests, stats.total_error_requests);
+    if issued == 0 && errors == 0 && stats.load_metric_stats.is_empty() {
         return None;
     }
     let mut metrics = Vec::new();
-    add_metrics(&mut metrics, of.load_metric_stats);
-    Some(EndpointLoad { address: socket(of.address?)?, issued, errors, metrics })
+    add_metrics(&mut metrics, stats.load_metric_stats);
+    Some(EndpointLoad { address: socket(stats.address?)?, issued, errors, metrics })
 }
 
-fn socket(of: Address) -> Option<SocketAddr> {
-    let address::Address::SocketAddress(of) = of.address? else { return None };
-    let socket_address::PortSpecifier::PortValue(port) = of.port_specifier? else { return None };
-    Some(SocketAddr::new(of.address.parse::<IpAddr>().ok()?, u16::try_from(port).ok()?))
+fn socket(target: Address) -> Option<SocketAddr> {
+    let address::Address::SocketAddress(target) = target.address? else { return None };
+    let socket_address::PortSpecifier::PortValue(port) = target.port_specifier? else { return None };
+    Some(SocketAddr::new(target.address.parse::<IpAddr>().ok()?, u16::try_from(port).ok()?))
 }
 
 /// Sums metrics by name. Skips those over the limits, and negative or non-finite values.
 fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) {
-    let is_sum = |of: &EndpointLoadMetricStats| of.total_metric_value.is_finite() && of.total_metric_value >= 0.0;
-    for of in stats.into_iter().filter(is_sum) {
-        if let Some(sum) = sums.iter_mut().find(|m| m.name == of.metric_name) {
-            sum.finished = sum.finished.saturating_add(of.num_requests_finished_with_metric);
-            sum.total = (sum.total + of.total_metric_value).min(f64::MAX);
-        } else if sums.len() < METRICS_MAX && of.metric_name.len() <= NAME_BYTES_MAX {
-            let (finished, total) = (of.num_requests_finished_with_metric, of.total_metric_value);
-            sums.push(MetricLoad { name: of.metric_name, finished, total });
+    for metric in stats.into_iter().filter(|m| m.total_metric_value.is_finite() && m.total_metric_value >= 0.0) {
+        if let Some(sum) = sums.iter_mut().find(|m| m.name == metric.metric_name) {
+            sum.finished = sum.finished.saturating_add(metric.num_requests_finished_with_metric);
+            sum.total = (sum.total + metric.total_metric_value).min(f64::MAX);
+        } else if sums.len() < METRICS_MAX && metric.metric_name.len() <= NAME_BYTES_MAX {
+            let (finished, total) = (metric.num_requests_finished_with_metric, metric.total_metric_value);
+            sums.push(MetricLoad { name: metric.metric_name, finished, total });
         }
     }
 }
 
 /// Converts a protobuf duration. Invalid fields count as zero.
-fn period(of: WireDuration) -> Duration {
-    let (seconds, nanos) = (u64::try_from(of.seconds).unwrap_or(0), u32::try_from(of.nanos).unwrap_or(0));
+fn period(duration: WireDuration) -> Duration {
+    let (seconds, nanos) = (u64::try_from(duration.seconds).unwrap_or(0), u32::try_from(duration.nanos).unwrap_or(0));
     Duration::from_secs(seconds).saturating_add(Duration::from_nanos(u64::from(nanos)))
-}
-
-fn status(denied: AdmissionError) -> Status {
-    match denied {
-        AdmissionError::Unauthenticated(m) => Status::unauthenticated(m),
-        AdmissionError::Permission(m) => Status::permission_denied(m),
-        AdmissionError::Unavailable(m) => Status::unavailable(m),
-    }
 }
 
 #[tonic::async_trait]
@@ -329,22 +294,24 @@ impl LoadReportingService for LoadReports {
         &self,
         request: Request<Streaming<LoadStatsRequest>>,
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
-        let slot = Slot::acquire(&self.shared)?;
+        let slot = Arc::clone(&self.slots).try_acquire_owned();
+        let _slot = slot.map_err(|_| Status::resource_exhausted("too many load report streams"))?;
         let peer = peer_of(request.extensions());
         let mut reports = request.into_inner();
         let first = timeout(FIRST_REQUEST, reports.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("no request came on the stream"))??;
+            .map_err(|_| Status::deadline_exceeded("timed out waiting for the first request"))??;
         let first = first.ok_or_else(|| Status::invalid_argument("the stream ended without a request"))?;
         let named = first.node.as_ref().filter(|n| !n.id.is_empty() && n.id.len() <= NAME_BYTES_MAX);
         let node = named
             .ok_or_else(|| Status::invalid_argument("the first request on a stream must carry a node with an id"))?;
         let node = Arc::new(NodeInfo::of(node, peer));
-        let config = &self.shared.config;
-        config.admission.admit(&node).map_err(status)?;
-        let stream = self.shared.opened.fetch_add(1, Ordering::Relaxed) as u64 + 1;
+        let config = &self.config;
+        config.admission.admit(&node).map_err(|denied| status_of(denied.into()))?;
+        let stream = self.opened.fetch_add(1, Ordering::Relaxed) + 1;
         config.observer.opened(&node, stream);
-        let mut reporter = Reporter { slot, node, stream, rate_window: (Instant::now(), 0) };
+        let rate_window = (Instant::now(), 0);
+        let mut reporter = Reporter { config: Arc::clone(config), node, stream, rate_window, _slot };
         if !first.cluster_stats.is_empty() {
             reporter.on_report(first)?;
         }
@@ -390,16 +357,14 @@ async fn listen(
     mut reports: Streaming<LoadStatsRequest>,
     out: mpsc::Sender<Result<LoadStatsResponse, Status>>,
 ) {
-    loop {
-        let result = match reports.message().await {
-            Ok(None) => return,
-            Ok(Some(report)) => reporter.on_report(report),
-            Err(status) => Err(status),
-        };
-        if let Err(status) = result {
-            let _ = out.try_send(Err(status));
-            return;
+    let read_all = async {
+        while let Some(report) = reports.message().await? {
+            reporter.on_report(report)?;
         }
+        Ok::<_, Status>(())
+    };
+    if let Err(status) = read_all.await {
+        let _ = out.try_send(Err(status));
     }
 }
 

@@ -41,10 +41,7 @@ impl Resource {
     /// resources (or encode them yourself and use [`Resource::from_any_bytes`]).
     pub fn from_message<M: Message + Name>(name: &str, message: &M) -> Result<Self, ResourceError> {
         let url = M::type_url();
-        let full = match url.rsplit_once('/') {
-            Some((_, full)) => full,
-            None => url.as_str(),
-        };
+        let full = url.rsplit_once('/').map_or(url.as_str(), |(_, full)| full);
         let found = TypeUrl::ALL.into_iter().find(|t| t.as_str().rsplit_once('/').is_some_and(|(_, f)| f == full));
         let type_url = found.ok_or(ResourceError::UnknownType(url))?;
         Self::from_any_bytes(type_url, name, &message.encode_to_vec())
@@ -100,13 +97,18 @@ impl Resource {
 }
 
 /// Length of a length-delimited field whose key takes one byte.
-fn field_len(len: usize) -> usize {
+pub(super) fn field_len(len: usize) -> usize {
     1 + encoded_len_varint(len as u64) + len
 }
 
-fn put_field(buf: &mut BytesMut, tag: u32, value: &[u8]) {
+/// Writes the key and the length of a length-delimited field.
+pub(super) fn put_prefix(buf: &mut BytesMut, tag: u32, len: usize) {
     encode_key(tag, WireType::LengthDelimited, buf);
-    encode_varint(value.len() as u64, buf);
+    encode_varint(len as u64, buf);
+}
+
+pub(super) fn put_field(buf: &mut BytesMut, tag: u32, value: &[u8]) {
+    put_prefix(buf, tag, value.len());
     buf.put_slice(value);
 }
 
@@ -116,11 +118,9 @@ fn encode_entry(type_url: TypeUrl, name: &str, version: &str, value: &[u8]) -> B
     let any_len = field_len(url.len()) + field_len(value.len());
     let body_len = field_len(version.len()) + field_len(any_len) + field_len(name.len());
     let mut buf = BytesMut::with_capacity(field_len(body_len));
-    encode_key(2, WireType::LengthDelimited, &mut buf);
-    encode_varint(body_len as u64, &mut buf);
+    put_prefix(&mut buf, 2, body_len);
     put_field(&mut buf, 1, version.as_bytes());
-    encode_key(2, WireType::LengthDelimited, &mut buf);
-    encode_varint(any_len as u64, &mut buf);
+    put_prefix(&mut buf, 2, any_len);
     put_field(&mut buf, 1, url.as_bytes());
     put_field(&mut buf, 2, value);
     put_field(&mut buf, 3, name.as_bytes());
@@ -152,7 +152,7 @@ mod tests {
         let make = |name: &str, value: &[u8]| Resource::from_any_bytes(TypeUrl::Eds, name, value).unwrap();
         assert_eq!(make("a", b"x").version(), make("b", b"x").version());
         assert_ne!(make("a", b"x").version(), make("a", b"y").version());
-        // Golden: a restart, or another replica, must give the same text.
+        // The version is pinned, because every server must compute the same one, also after a restart.
         assert_eq!(make("a", b"x").version().as_ref(), "2d711642b726b044");
         let held = ["2d711642b726b044", "2d711642b726b04401627ca9fbac32f5", "2d711642b726b045", "2d71", ""];
         assert_eq!(held.map(|version| make("a", b"x").is_version(version)), [true, true, false, false, false]);

@@ -2,11 +2,11 @@
 //! `body.rs` feeds it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::admission::{AckEvent, AdmissionError, NackEvent, NodeInfo, PeerInfo};
+use super::admission::{AckEvent, NackEvent, NodeInfo, PeerInfo};
 use super::engine::Shared;
 use super::resource::NAME_BYTES_MAX;
 use super::snapshot::Variant;
@@ -16,29 +16,10 @@ use super::wire::Response;
 use crate::{REFUSES_OLDER, TypeUrl};
 
 struct Admitted {
-    machine: DeltaStreamState,
+    state: DeltaStreamState,
     /// The variant assigned at admission.
     variant: Variant,
     record: Arc<StreamRecord>,
-}
-
-/// One slot of the stream limit, acquired before the peer is identified and released on drop.
-struct Slot(Arc<Shared>);
-
-impl Slot {
-    fn acquire(shared: &Arc<Shared>) -> Result<Self, StreamError> {
-        let slot = Self(Arc::clone(shared));
-        if shared.open.fetch_add(1, Ordering::Relaxed) >= shared.config.limits.streams_max {
-            return Err(StreamError::ResourceExhausted("too many streams".into()));
-        }
-        Ok(slot)
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Tracks whether this server's snapshot may be older than the resources a client connected with.
@@ -67,12 +48,14 @@ pub(crate) struct Session {
     opened_ms: u64,
     admitted: Option<Box<Admitted>>,
     freshness: FreshnessCheck,
-    _slot: Slot,
+    /// Counts towards the stream limit, even before the peer is identified.
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Session {
     pub(crate) fn new(shared: Arc<Shared>, peer: PeerInfo) -> Result<Self, StreamError> {
-        let _slot = Slot::acquire(&shared)?;
+        let slot = Arc::clone(&shared.slots).try_acquire_owned();
+        let _slot = slot.map_err(|_| StreamError::ResourceExhausted("too many streams".into()))?;
         let (stream, opened_ms) = (shared.next_stream(), shared.now_ms());
         Ok(Self { shared, peer, stream, opened_ms, admitted: None, freshness: FreshnessCheck::EmptyClient, _slot })
     }
@@ -98,11 +81,11 @@ impl Session {
         {
             return Err(StreamError::InvalidArgument("node.id changed on an open stream".into()));
         }
-        if let Some(reply) = admitted.machine.on_request(request, now_ms)? {
+        if let Some(reply) = admitted.state.on_request(request, now_ms)? {
             record_reply(&self.shared, &admitted.record, reply, now_ms);
         }
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
-            && (admitted.machine.differs(request) || self.client_rejects_older())
+            && (admitted.state.differs(request) || self.client_rejects_older())
         {
             self.freshness = FreshnessCheck::from_now(&self.shared);
         }
@@ -124,45 +107,34 @@ impl Session {
                 StreamError::InvalidArgument("the first request on a stream must carry a node with an id".into())
             })?;
         let node = Arc::new(NodeInfo::of(node, self.peer.clone()));
-        let variant = self.shared.config.admission.admit(&node).map_err(|denied| match denied {
-            AdmissionError::Unauthenticated(m) => StreamError::Unauthenticated(m),
-            AdmissionError::Permission(m) => StreamError::Denied(m),
-            AdmissionError::Unavailable(m) => StreamError::Unavailable(m),
-        })?;
+        let variant = self.shared.config.admission.admit(&node)?;
         let published = self.shared.current.load_full();
         let published = published.ok_or_else(|| StreamError::Unavailable("not ready".into()))?;
         let served = published.snapshot.served(&node.id, &variant).clone();
-        let machine = DeltaStreamState::new(limits.clone(), served.clone(), published, now_ms)?;
+        let state = DeltaStreamState::new(limits.clone(), served.clone(), published, now_ms)?;
         let record = self.shared.statuses.open(Arc::clone(&node), self.stream, served, now_ms);
         self.shared.config.observer.connected(&node, self.stream);
-        Ok(Admitted { machine, variant, record })
+        Ok(Admitted { state, variant, record })
     }
 
     /// Switches to the current publication, if it is newer.
     pub(crate) fn on_signal(&mut self) -> Result<(), StreamError> {
-        // Read this before the publication: the bound applies to the publication current at that time and to later
-        // ones.
+        // Read the bound before the publication, because it applies only to the current publication and later ones.
         let bound = self.shared.freshness().filter(|bound| self.stream <= bound.streams);
-        match (&mut self.admitted, self.shared.current.load_full()) {
-            (Some(admitted), Some(published)) => {
-                let served = published.snapshot.served(&admitted.record.node.id, &admitted.variant);
-                if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
-                    && admitted.machine.seq() != published.seq
-                {
-                    // There is an update that this server cannot safely send yet.
-                    self.freshness = FreshnessCheck::from_now(&self.shared);
-                }
-                admitted.machine.on_published(&published, served)?;
-                admitted.record.serve(served);
-                if self.freshness != FreshnessCheck::EmptyClient
-                    && bound.is_some_and(|bound| bound.tag <= published.tag)
-                {
-                    self.freshness = FreshnessCheck::Confirmed;
-                }
-                Ok(())
-            }
-            _ => Ok(()),
+        let (Some(admitted), Some(published)) = (&mut self.admitted, self.shared.current.load_full()) else {
+            return Ok(());
+        };
+        let served = published.snapshot.served(&admitted.record.node.id, &admitted.variant);
+        if self.freshness == (FreshnessCheck::Waiting { until_ms: None }) && admitted.state.seq() != published.seq {
+            // There is an update that this server cannot safely send yet.
+            self.freshness = FreshnessCheck::from_now(&self.shared);
         }
+        admitted.state.on_published(&published, served)?;
+        admitted.record.serve(served);
+        if self.freshness != FreshnessCheck::EmptyClient && bound.is_some_and(|bound| bound.tag <= published.tag) {
+            self.freshness = FreshnessCheck::Confirmed;
+        }
+        Ok(())
     }
 
     /// Whether the node is served an override (canary) instead of the variant it was admitted to.
@@ -182,15 +154,15 @@ impl Session {
             FreshnessCheck::Confirmed | FreshnessCheck::EmptyClient => {}
         }
         let admitted = self.admitted.as_mut()?;
-        let response = admitted.machine.next_response(now_ms);
+        let response = admitted.state.next_response(now_ms);
         let mut types = admitted.record.types();
         let mut changed = response.is_some();
         if let Some(response) = &response {
             types[response.type_url.index()].sent(response.tag, now_ms);
         }
         for type_url in TypeUrl::ALL {
-            let machine = &admitted.machine;
-            changed |= types[type_url.index()].update_state(machine.subscribed(type_url), machine.synced(type_url));
+            let state = &admitted.state;
+            changed |= types[type_url.index()].update_state(state.subscribed(type_url), state.synced(type_url));
         }
         if changed {
             self.shared.statuses.changed();
@@ -198,13 +170,13 @@ impl Session {
         response
     }
 
-    /// Milliseconds until `next_response`, [`Session::first_request_overdue`] or [`Session::freshness_timed_out`] must be called again.
+    /// Milliseconds until the session must be polled again for a withheld response or a timeout.
     pub(crate) fn deadline_in_ms(&self) -> Option<u64> {
         let now_ms = self.shared.now_ms();
         let at = match (&self.admitted, self.freshness) {
             (Some(_), FreshnessCheck::Waiting { until_ms }) => until_ms?,
             (Some(admitted), FreshnessCheck::EmptyClient | FreshnessCheck::Confirmed) => {
-                admitted.machine.deadline_ms(now_ms)?
+                admitted.state.deadline_ms(now_ms)?
             }
             (None, _) => self.first_request_by_ms(),
         };
@@ -236,11 +208,8 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if let Some(admitted) = self.admitted.take() {
-            self.shared.statuses.close(
-                self.stream,
-                self.shared.now_ms(),
-                self.shared.config.limits.disconnected_nodes_max,
-            );
+            let disconnected_max = self.shared.config.limits.disconnected_nodes_max;
+            self.shared.statuses.close(self.stream, self.shared.now_ms(), disconnected_max);
             self.shared.config.observer.disconnected(&admitted.record.node, self.stream);
         }
     }
@@ -255,7 +224,7 @@ fn record_reply(shared: &Shared, record: &StreamRecord, reply: ClientReply, at_m
             shared.config.observer.acked(event(type_url, tag));
         }
         ClientReply::Nacked { type_url, tag, message, resources } => {
-            tracing::warn!(node = %record.node.id, %type_url, tag, message, "client refused a response");
+            tracing::warn!(node = %record.node.id, %type_url, tag, message, "client rejected a response (NACK)");
             record.types()[type_url.index()].nacked(tag, at_ms, message.clone(), resources.clone());
             shared.config.observer.nacked(NackEvent { answer: event(type_url, tag), message, resources });
         }

@@ -123,10 +123,6 @@ impl Snapshot {
         self.overrides.get(node).unwrap_or(admitted)
     }
 
-    pub fn variants(&self) -> impl Iterator<Item = &Variant> {
-        self.variants.keys()
-    }
-
     /// The resources of a variant and type, by name.
     pub fn resources(&self, variant: &Variant, type_url: TypeUrl) -> impl Iterator<Item = &Arc<Resource>> {
         self.variants.get(variant).into_iter().flat_map(move |t| t[type_url.index()].resources.iter())
@@ -141,19 +137,19 @@ impl Snapshot {
         let mut done: Vec<(Arc<Table>, Arc<Table>, Arc<Table>)> = Vec::new();
         for (variant, tables) in &mut self.variants {
             let before = old.variants.get(variant).unwrap_or(&empty);
-            for (table, was) in tables.iter_mut().zip(before) {
-                let known = done.iter().find(|(new, old, _)| Arc::ptr_eq(new, table) && Arc::ptr_eq(old, was));
+            for (table, old_table) in tables.iter_mut().zip(before) {
+                let known = done.iter().find(|(new, old, _)| Arc::ptr_eq(new, table) && Arc::ptr_eq(old, old_table));
                 if let Some((_, _, reconciled)) = known {
                     *table = Arc::clone(reconciled);
                     continue;
                 }
-                let reconciled = Arc::clone(table).reconciled(was);
-                done.push((Arc::clone(table), Arc::clone(was), Arc::clone(&reconciled)));
+                let reconciled = Arc::clone(table).reconciled(old_table);
+                done.push((Arc::clone(table), Arc::clone(old_table), Arc::clone(&reconciled)));
                 *table = reconciled;
-                if !Arc::ptr_eq(table, was) {
-                    let updated = table.resources.iter().filter(|r| was.content(r.name()) != Some(r.content()));
+                if !Arc::ptr_eq(table, old_table) {
+                    let updated = table.resources.iter().filter(|r| old_table.content(r.name()) != Some(r.content()));
                     changed += updated.count();
-                    removed += was.names.iter().filter(|n| table.position(n).is_none()).count();
+                    removed += old_table.names.iter().filter(|n| table.position(n).is_none()).count();
                 }
             }
         }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::admission::NodeInfo;
+use super::engine::Progress;
 use super::snapshot::Variant;
 use crate::TypeUrl;
 
@@ -32,7 +33,7 @@ pub struct NackStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TypeStatus {
     pub type_url: TypeUrl,
-    /// Subscribed to everything, or by names.
+    /// Whether the subscription is a wildcard rather than a list of names.
     pub wildcard: bool,
     /// The newest response.
     pub sent: Option<GenerationAge>,
@@ -93,6 +94,7 @@ pub(crate) struct TypeRecord {
     acked: Option<GenerationStamp>,
     synced: Option<(u64, u64)>,
     nacked: Option<Box<Nack>>,
+    /// The number of responses, ACKs and NACKs.
     counts: [u64; 3],
 }
 
@@ -211,7 +213,7 @@ impl StatusRegistry {
     /// Records an admitted stream.
     pub(crate) fn open(&self, node: Arc<NodeInfo>, stream: u64, variant: Variant, now_ms: u64) -> Arc<StreamRecord> {
         let mut records = self.records();
-        records.disconnected.retain(|(b, _)| b.node.id != node.id);
+        records.disconnected.retain(|(other, _)| other.node.id != node.id);
         let record =
             StreamRecord { node, stream, variant: Mutex::new(variant), since_ms: now_ms, types: Mutex::default() };
         let record = Arc::new(record);
@@ -224,10 +226,10 @@ impl StatusRegistry {
         let mut records = self.records();
         let Some(record) = records.live.remove(&stream) else { return };
         self.changed();
-        if records.live.values().any(|b| b.node.id == record.node.id) {
+        if records.live.values().any(|other| other.node.id == record.node.id) {
             return;
         }
-        records.disconnected.retain(|(b, _)| b.node.id != record.node.id);
+        records.disconnected.retain(|(other, _)| other.node.id != record.node.id);
         records.disconnected.push_back((record, now_ms));
         while records.disconnected.len() > disconnected_max {
             records.disconnected.pop_front();
@@ -240,54 +242,43 @@ impl StatusRegistry {
 
     pub(crate) fn nodes(&self, now_ms: u64) -> Vec<NodeStatus> {
         let records = self.records();
-        let live = records.live.values().map(|b| b.status(now_ms));
-        let disconnected = records.disconnected.iter().map(|(b, at_ms)| NodeStatus {
+        let live = records.live.values().map(|record| record.status(now_ms));
+        let disconnected = records.disconnected.iter().map(|(record, at_ms)| NodeStatus {
             connected: false,
             age_ms: now_ms.saturating_sub(*at_ms),
-            ..b.status(now_ms)
+            ..record.status(now_ms)
         });
         let mut nodes: Vec<NodeStatus> = live.chain(disconnected).collect();
         nodes.sort_by(|a, b| (&a.node.id, a.stream).cmp(&(&b.node.id, b.stream)));
         nodes
     }
 
-    /// Among subscribers to a type whose variant passes `counts`, returns how many have publication `seq` or later, and
-    /// the ids of the rest.
-    pub(crate) fn holders(&self, of: TypeUrl, seq: u64, counts: impl Fn(&Variant) -> bool) -> (usize, Vec<String>) {
-        let (mut acked, mut outstanding) = (0, Vec::new());
+    /// Among subscribers to a type whose variant passes `included`, returns how many have publication `seq` or later,
+    /// and the ids of the rest.
+    pub(crate) fn holders(&self, type_url: TypeUrl, seq: u64, included: impl Fn(&Variant) -> bool) -> Progress {
+        let mut progress = Progress::default();
         for record in self.records().live.values() {
             let variant = record.variant.lock().unwrap_or_else(PoisonError::into_inner);
-            let held = &record.types()[of.index()];
-            if held.wildcard.is_none() || !counts(&variant) {
-                continue;
-            }
-            if held.synced.is_some_and(|(_, synced)| synced >= seq) {
-                acked += 1;
-            } else {
-                outstanding.push(record.node.id.clone());
+            let held = &record.types()[type_url.index()];
+            if held.wildcard.is_some() && included(&variant) {
+                progress.count(&record.node.id, held.synced.is_some_and(|(_, synced)| synced >= seq));
             }
         }
-        (acked, outstanding)
+        progress
     }
 
     /// Subscribers for which `is_synced` holds on every subscribed type, and the ids of the others.
-    pub(crate) fn progress(&self, is_synced: impl Fn((u64, u64)) -> bool) -> (usize, Vec<String>) {
-        let mut outstanding = Vec::new();
-        let mut acked = 0;
+    pub(crate) fn progress(&self, is_synced: impl Fn((u64, u64)) -> bool) -> Progress {
+        let mut progress = Progress::default();
         for record in self.records().live.values() {
             let types = record.types();
             let mut subscribed = types.iter().filter(|t| t.wildcard.is_some()).peekable();
-            if subscribed.peek().is_none() {
-                continue;
-            }
-            if subscribed.all(|t| t.synced.is_some_and(&is_synced)) {
-                acked += 1;
-            } else {
-                outstanding.push(record.node.id.clone());
+            if subscribed.peek().is_some() {
+                progress.count(&record.node.id, subscribed.all(|t| t.synced.is_some_and(&is_synced)));
             }
         }
-        outstanding.sort();
-        outstanding.dedup();
-        (acked, outstanding)
+        progress.outstanding.sort();
+        progress.outstanding.dedup();
+        progress
     }
 }

@@ -15,9 +15,10 @@ use std::sync::Arc;
 
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 
+use super::admission::AdmissionError;
 use super::engine::Limits;
 use super::resource::{NAME_BYTES_MAX, Resource};
-use super::snapshot::{Published, Tables, Variant};
+use super::snapshot::{Published, Variant};
 use super::subscription::{Difference, Outstanding, ResponseAllowance, Subscription};
 use super::wire::Response;
 use crate::TypeUrl;
@@ -40,6 +41,16 @@ pub enum StreamError {
     /// Admission could not identify the client.
     #[error("{0}")]
     Unauthenticated(String),
+}
+
+impl From<AdmissionError> for StreamError {
+    fn from(denied: AdmissionError) -> Self {
+        match denied {
+            AdmissionError::Unauthenticated(message) => Self::Unauthenticated(message),
+            AdmissionError::Permission(message) => Self::Denied(message),
+            AdmissionError::Unavailable(message) => Self::Unavailable(message),
+        }
+    }
 }
 
 /// The client's ACK or NACK of an outstanding response.
@@ -69,7 +80,7 @@ pub enum ClientReply {
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// How many of a refused response's resources are kept.
 const NACK_RESOURCES_MAX: usize = 16;
-/// Up to this many resources go out as frames of their own; more are joined.
+/// Up to this many resources are sent as one frame each. More are joined into a single frame.
 const FRAMES_MAX: usize = 3;
 
 /// One delta ADS stream.
@@ -107,10 +118,6 @@ impl DeltaStreamState {
         })
     }
 
-    fn tables(published: &Published, variant: &Variant) -> Option<Tables> {
-        published.snapshot.variants.get(variant).cloned()
-    }
-
     /// Switches to a newer publication and serves its `variant`. The client is sent the difference from what it has. A
     /// resource that changed twice since the last response is sent once, in its latest form.
     ///
@@ -120,7 +127,7 @@ impl DeltaStreamState {
         if published.seq <= self.published.seq {
             return Ok(());
         }
-        let tables = Self::tables(published, variant).ok_or_else(|| no_variant(variant))?;
+        let tables = published.snapshot.variants.get(variant).ok_or_else(|| no_variant(variant))?;
         self.published = Arc::clone(published);
         if self.variant != *variant {
             // Earlier ACKs applied to a different variant.
@@ -129,7 +136,7 @@ impl DeltaStreamState {
                 outstanding.complete = false;
             }
         }
-        for (subscription, table) in self.subscriptions.iter_mut().zip(&tables) {
+        for (subscription, table) in self.subscriptions.iter_mut().zip(tables) {
             if let Some(subscription) = subscription {
                 subscription.rebase(table);
             }
@@ -245,13 +252,13 @@ impl DeltaStreamState {
                 removals: !is_dependency || self.dependants_done(now_ms),
                 bytes_max: self.limits.response_bytes_max,
             };
-            let refused = if is_dependency { Vec::new() } else { self.rejected_clusters() };
+            let rejected = if is_dependency { Vec::new() } else { self.rejected_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
-            let difference = subscription.difference(allowed, |resource| uses_any(resource, &refused));
+            let difference = subscription.difference(allowed, |resource| uses_any(resource, &rejected));
             // A client waits for its first CDS response, even an empty one, which delta xDS allows. Envoy opens no
             // listener before that, and with `initial_fetch_timeout` 0 it waits forever.
-            let answer = subscription.is_unanswered() && allowed.adds && difference.complete;
-            if answer || !difference.adds.is_empty() || !difference.removed.is_empty() {
+            let first_response = subscription.is_unanswered() && allowed.adds && difference.complete;
+            if first_response || !difference.adds.is_empty() || !difference.removed.is_empty() {
                 return Some(self.send(type_url, difference));
             }
             if !subscription.pending() && !subscription.has_rejected() {

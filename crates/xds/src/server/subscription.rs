@@ -93,8 +93,11 @@ pub(crate) struct Difference {
 #[derive(Debug)]
 pub(crate) struct Subscription {
     table: Arc<Table>,
+    /// By table position: the content hash that the client holds, 0 for none, or [`UNKNOWN_VERSION`].
     held: Vec<u64>,
+    /// Positions that are subscribed by name.
     named: Bits,
+    /// Positions to send again even if unchanged.
     resend: Bits,
     wildcard: bool,
     missing: BTreeMap<Arc<str>, MissingName>,
@@ -138,7 +141,7 @@ impl Subscription {
     /// without bound. Held names are excluded: they are due for removal, and the request limit bounds how many can be
     /// claimed.
     pub(crate) fn unknown_len(&self) -> usize {
-        self.missing.values().filter(|o| !o.held).count()
+        self.missing.values().filter(|entry| !entry.held).count()
     }
 
     pub(crate) fn subscribe(&mut self, name: &str) {
@@ -166,7 +169,7 @@ impl Subscription {
                 Some(at) if (self.wildcard || self.named.get(at)) && self.held[at] == 0 => {
                     self.held[at] = UNKNOWN_VERSION
                 }
-                None if self.wildcard || self.missing.get(&entry.name).is_some_and(|o| o.named) => {
+                None if self.wildcard || self.missing.get(&entry.name).is_some_and(|missing| missing.named) => {
                     self.missing.entry(Arc::clone(&entry.name)).or_default().held = true;
                 }
                 _ => {}
@@ -181,19 +184,19 @@ impl Subscription {
             for at in 0..self.held.len() {
                 self.forget_unwanted(at);
             }
-            self.missing.retain(|_, o| o.named);
+            self.missing.retain(|_, entry| entry.named);
         } else if let Some(at) = self.table.position(name) {
-            let was = self.named.get(at);
+            let was_named = self.named.get(at);
             self.named.set(at, false);
-            if was && self.wildcard {
+            if was_named && self.wildcard {
                 // The wildcard still covers it, but the client has dropped its copy, so resend it.
                 self.resend.set(at, true);
             }
             self.forget_unwanted(at);
         } else if let Some(entry) = self.missing.get_mut(name) {
-            let was = std::mem::replace(&mut entry.named, false);
+            let was_named = std::mem::replace(&mut entry.named, false);
             // Under a wildcard, a name that was requested still needs a response, and a pending removal is still sent.
-            entry.needs_response = was && self.wildcard;
+            entry.needs_response = was_named && self.wildcard;
             if !self.wildcard || (!entry.needs_response && !entry.held) {
                 self.missing.remove(name);
             }
@@ -249,13 +252,13 @@ impl Subscription {
         let held = std::mem::replace(&mut self.held, vec![0; len]);
         let named = std::mem::replace(&mut self.named, Bits::new(len));
         let resend = std::mem::replace(&mut self.resend, Bits::new(len));
-        for (was, name) in old.names.iter().enumerate() {
+        for (old_at, name) in old.names.iter().enumerate() {
             if let Some(at) = self.table.position(name) {
-                self.held[at] = held[was];
-                self.named.set(at, named.get(was));
-                self.resend.set(at, resend.get(was));
-            } else if named.get(was) || held[was] != 0 {
-                let (named, held) = (named.get(was), held[was] != 0);
+                self.held[at] = held[old_at];
+                self.named.set(at, named.get(old_at));
+                self.resend.set(at, resend.get(old_at));
+            } else if named.get(old_at) || held[old_at] != 0 {
+                let (named, held) = (named.get(old_at), held[old_at] != 0);
                 self.missing
                     .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: false });
             }
@@ -295,11 +298,11 @@ impl Subscription {
 
     /// Whether a removal of something that the client holds waits to be sent.
     pub(crate) fn removals_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|o| o.held && !o.refused)
+        self.dirty && self.missing.values().any(|entry| entry.held && !entry.refused)
     }
 
     fn answers_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|o| o.needs_response && !o.held)
+        self.dirty && self.missing.values().any(|entry| entry.needs_response && !entry.held)
     }
 
     /// Whether anything is waiting to be sent. Caches a negative result.
@@ -315,7 +318,7 @@ impl Subscription {
     }
 
     pub(crate) fn has_rejected(&self) -> bool {
-        self.current_rejections().next().is_some() || self.missing.values().any(|o| o.refused)
+        self.current_rejections().next().is_some() || self.missing.values().any(|entry| entry.refused)
     }
 
     /// Names that the client refused and of which it has no earlier version.
@@ -411,9 +414,9 @@ impl Subscription {
     /// Records a NACK of the resources named in the error message, or of all if it names none. They are not resent
     /// until their content changes.
     ///
-    /// With `again`, the resources it does not name are resent without the rejected ones, because the client may have
+    /// With `resend_others`, the unnamed resources are resent without the rejected ones, because the client may have
     /// stopped at the first error. This terminates, since each NACK leaves fewer.
-    pub(crate) fn reject(&mut self, outstanding: &Outstanding, message: &str, again: bool) {
+    pub(crate) fn reject(&mut self, outstanding: &Outstanding, message: &str, resend_others: bool) {
         let (entries, removed) = (&outstanding.entries, &outstanding.removed);
         let names = entries.iter().map(|e| &e.name).chain(removed);
         let by_name = names.into_iter().any(|name| mentions(message, name));
@@ -426,11 +429,11 @@ impl Subscription {
                 self.rejected.insert(Arc::clone(&entry.name), rejected);
             }
         }
-        for entry in entries.iter().filter(|e| again && !affected(&e.name)) {
+        for entry in entries.iter().filter(|e| resend_others && !affected(&e.name)) {
             self.resend_held(&entry.name);
         }
         for name in removed.iter().filter(|name| affected(name)) {
-            let named = self.missing.get(name).is_some_and(|o| o.named);
+            let named = self.missing.get(name).is_some_and(|entry| entry.named);
             if self.table.position(name).is_none() && (self.wildcard || named) {
                 let entry = self.missing.entry(Arc::clone(name)).or_default();
                 (entry.held, entry.refused) = (true, true);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidegate_xds::TypeUrl::{self, Cds, Eds};
+use tidegate_xds::TypeUrl::{Cds, Eds};
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientError, ClientEvent, NodeIdentity, Update};
 use tidegate_xds::server::{FreshnessBound, PeerGeneration};
 use tokio::sync::mpsc;
@@ -31,6 +31,10 @@ async fn update(events: &mut mpsc::Receiver<ClientEvent>) -> Update {
     }
 }
 
+fn has_nack(server: &Server, message: &str) -> bool {
+    server.engine.nodes().iter().flat_map(|n| &n.types).filter_map(|t| t.nacked.as_ref()).any(|n| n.message == message)
+}
+
 fn added(update: &Update) -> Vec<(&str, &[u8])> {
     update.added.iter().map(|r| (r.name.as_str(), &r.value[..])).collect()
 }
@@ -43,12 +47,8 @@ async fn caller_acks_updates_and_changes_subscriptions() {
     let clusters = update(&mut events).await;
     assert_eq!((added(&clusters), clusters.tag), (vec![("a", &b"ca"[..])], Some(1)));
     assert_eq!(clusters.control_plane, "gate-1");
-    client.nack(&clusters.token, "not today").await.unwrap();
-    until("the NACK is recorded", || {
-        let nodes = server.engine.nodes();
-        nodes.iter().flat_map(|n| &n.types).any(|t| t.nacked.as_ref().is_some_and(|n| n.message == "not today"))
-    })
-    .await;
+    client.nack(&clusters.token, "invalid cluster").await.unwrap();
+    until("the NACK is recorded", || has_nack(&server, "invalid cluster")).await;
 
     client.subscribe(Eds, vec!["a".into()]).await.unwrap();
     let endpoints = update(&mut events).await;
@@ -66,8 +66,7 @@ async fn caller_acks_updates_and_changes_subscriptions() {
 async fn failover_resumes_with_the_known_versions() {
     let items = [(Cds, "a", "ca"), (Cds, "b", "cb")];
     let (one, two) = (server(&items).await, server(&[items[0], (Cds, "b", "newer")]).await);
-    let config = client_config(&[&one, &two], "edge");
-    let (client, mut events, _task) = AdsClient::spawn(config).unwrap();
+    let (client, mut events, _task) = AdsClient::spawn(client_config(&[&one, &two], "edge")).unwrap();
     let all = update(&mut events).await;
     assert_eq!(all.added.len(), 2);
     client.ack(&all.token).await.unwrap();
@@ -83,10 +82,8 @@ async fn failover_resumes_with_the_known_versions() {
 async fn next_server(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> usize {
     loop {
         if let ClientEvent::Connected { server, .. } = next(events).await {
-            return servers
-                .iter()
-                .position(|s| server == format!("http://{}", s.address))
-                .expect("a configured server");
+            let is_connected = |candidate: &Server| server == format!("http://{}", candidate.address);
+            return servers.iter().position(is_connected).expect("a configured server");
         }
     }
 }
@@ -96,9 +93,7 @@ async fn node_id_selects_first_server_and_failover_continues_from_it() {
     let items = [(Cds, "a", "ca")];
     let servers = [server(&items).await, server(&items).await, server(&items).await];
     let client = |id: &str| {
-        let mut config = client_config(&[&servers[0], &servers[1], &servers[2]], id);
-        config.from_first = false;
-        AdsClient::spawn(config).unwrap()
+        AdsClient::spawn(ClientConfig { from_first: false, ..client_config(&servers.each_ref(), id) }).unwrap()
     };
     let mut first_choices = [0; 3];
     for n in 0..20 {
@@ -120,8 +115,7 @@ async fn the_clients_of_a_lost_server_spread_over_all_others() {
     let servers = [server(&items).await, server(&items).await, server(&items).await];
     let mut clients = Vec::new();
     for n in 0..40 {
-        let mut config = client_config(&[&servers[0], &servers[1], &servers[2]], &format!("edge-{n}"));
-        config.connect_timeout = SOON;
+        let config = ClientConfig { connect_timeout: SOON, ..client_config(&servers.each_ref(), &format!("edge-{n}")) };
         let (client, mut events, _task) = AdsClient::spawn(config).unwrap();
         assert_eq!(next_server(&mut events, &servers).await, 0);
         clients.push((client, events));
@@ -139,29 +133,24 @@ async fn leave_delivers_the_nack_and_tries_the_next_server() {
     let (one, two) = (server(&[(Cds, "a", "old")]).await, server(&[(Cds, "a", "new")]).await);
     let (client, mut events, _task) = AdsClient::spawn(client_config(&[&one, &two], "edge")).unwrap();
     let old = update(&mut events).await;
-    client.nack(&old.token, "of yesterday").await.unwrap();
-    client.leave(&old.token, "of yesterday").await.unwrap();
+    client.nack(&old.token, "outdated").await.unwrap();
+    client.leave(&old.token, "outdated").await.unwrap();
     let left = next(&mut events).await;
-    assert!(matches!(&left, ClientEvent::Disconnected { reason, .. } if reason == "of yesterday"), "{left:?}");
+    assert!(matches!(&left, ClientEvent::Disconnected { reason, .. } if reason == "outdated"), "{left:?}");
     assert_eq!(added(&update(&mut events).await), [("a", &b"new"[..])]);
-    until("the first server records the NACK", || {
-        let nodes = one.engine.nodes();
-        !nodes[0].connected && nodes[0].types[0].nacked.as_ref().is_some_and(|n| n.message == "of yesterday")
-    })
-    .await;
+    until("the first server records the NACK", || has_nack(&one, "outdated") && !one.engine.nodes()[0].connected).await;
 }
 
 #[tokio::test]
 async fn lagging_server_withholds_stale_config_and_redirects_clients() {
     let (one, two) = (server(&[(Cds, "a", "old")]).await, server(&[(Cds, "a", "new")]).await);
     let resuming_config = |id: &str, servers: &[&Server]| {
-        let mut config = client_config(servers, id);
-        config.known = [(Cds, [("a".to_owned(), version("new"))].into())].into();
-        config
+        let known = [(Cds, [("a".to_owned(), version("new"))].into())].into();
+        ClientConfig { known, ..client_config(servers, id) }
     };
     // Another server has a generation that has not reached this one yet.
     one.engine.set_peer_generation(PeerGeneration { tag: 2, lag_persists: false });
-    let (_client, mut resuming, _task) = AdsClient::spawn(resuming_config("comes", &[&one])).unwrap();
+    let (_client, mut resuming, _task) = AdsClient::spawn(resuming_config("resuming", &[&one])).unwrap();
     until("it is connected", || one.engine.connected() == 1).await;
     let (client, mut fresh, _task) = AdsClient::spawn(client_config(&[&one, &two], "fresh")).unwrap();
     let old = update(&mut fresh).await;
@@ -171,7 +160,7 @@ async fn lagging_server_withholds_stale_config_and_redirects_clients() {
         let nodes = one.engine.nodes();
         nodes.iter().filter(|n| n.node.id == id).flat_map(|n| &n.types).filter(|t| t.sent.is_some()).count()
     };
-    assert_eq!((sent("fresh"), sent("comes")), (1, 0), "a client with resources may have newer ones");
+    assert_eq!((sent("fresh"), sent("resuming")), (1, 0), "a client with resources may have newer ones");
     one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 2).unwrap();
     assert_eq!(added(&update(&mut resuming).await), [("a", &b"newest"[..])]);
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"newest"[..])]);
@@ -214,11 +203,8 @@ async fn resuming_client_gets_nothing_until_freshness_is_confirmed() {
         assert!(matches!(&event, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{event:?}");
     };
     let (_client, mut comparing, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
-    assert_eq!(
-        update(&mut comparing).await.tag,
-        Some(1),
-        "a client that compares generations is served without confirmation"
-    );
+    let served = update(&mut comparing).await;
+    assert_eq!(served.tag, Some(1), "a client that compares generations is served without confirmation");
     let (_client, mut same, _task) = holding("old", &[]);
     let (_client, mut other, _task) = holding("new", &[]);
     is_redirected(&mut other).await;
@@ -237,10 +223,8 @@ async fn versions_seeded_from_disk_are_not_sent_again() {
     let known = [("a".to_owned(), version("ca")), ("gone".to_owned(), "1".to_owned())];
     config.known = [(Cds, known.into_iter().collect())].into_iter().collect();
     let (_client, mut events, _task) = AdsClient::spawn(config).unwrap();
-    let mut seen = Vec::new();
     let first = update(&mut events).await;
-    seen.extend(first.added.iter().map(|r| r.name.clone()));
-    seen.extend(first.removed.clone());
+    let seen: Vec<String> = first.added.into_iter().map(|r| r.name).chain(first.removed).collect();
     assert!(!seen.contains(&"a".to_owned()), "{seen:?}");
     assert!(seen.contains(&"b".to_owned()), "{seen:?}");
 }
@@ -254,11 +238,9 @@ async fn client_retries_until_a_server_is_ready() {
     let mut config = client_config(&[&late], "edge");
     config.servers.insert(0, dead);
     let (_client, mut events, _task) = AdsClient::spawn(config).unwrap();
-    let mut failures = 0;
-    while failures < 6 {
+    for _ in 0..6 {
         let event = next(&mut events).await;
         assert!(matches!(event, ClientEvent::Disconnected { .. }), "{event:?}");
-        failures += 1;
     }
     late.engine.publish(snapshot(&[(Cds, "a", "ca")]), 1).unwrap();
     assert_eq!(update(&mut events).await.added.len(), 1);
@@ -278,17 +260,13 @@ async fn client_fails_over_from_a_hung_server() {
 
 #[tokio::test]
 async fn two_hundred_light_clients_follow_a_change() {
-    let items: Vec<(TypeUrl, String)> = (0..20).map(|i| (Cds, format!("c{i}"))).collect();
-    let make = |content: &'static str| {
-        let items: Vec<Item<'_>> = items.iter().map(|(t, n)| (*t, n.as_str(), content)).collect();
-        snapshot(&items)
-    };
+    let names: Vec<String> = (0..20).map(|i| format!("c{i}")).collect();
+    let make = |content: &str| snapshot(&names.iter().map(|name| (Cds, name.as_str(), content)).collect::<Vec<_>>());
     let server = serve(config()).await;
     server.engine.publish(make("one"), 1).unwrap();
     let mut clients = Vec::new();
     for n in 0..200 {
-        let mut config = client_config(&[&server], &format!("n{n}"));
-        config.light = true;
+        let config = ClientConfig { light: true, ..client_config(&[&server], &format!("n{n}")) };
         let (client, mut events, _task) = AdsClient::spawn(config).unwrap();
         let reader = tokio::spawn(async move { while events.recv().await.is_some() {} });
         clients.push((client, reader));

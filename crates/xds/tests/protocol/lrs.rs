@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use envoy_types::pb::envoy::config::core::v3::{Address, Locality, Node, SocketAddress, address, socket_address};
+use envoy_types::pb::envoy::config::core::v3::{Address, Locality, SocketAddress, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterStats, EndpointLoadMetricStats, UpstreamEndpointStats, UpstreamLocalityStats,
 };
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{SOON, variant};
+use crate::support::{SOON, node, variant};
 
 #[derive(Debug, PartialEq)]
 enum LoadEvent {
@@ -54,12 +54,12 @@ impl Admission for DenyAll {
     }
 }
 
-async fn serve(
-    admission: Arc<dyn Admission>,
-    change: impl FnOnce(&mut LoadConfig),
-) -> (SocketAddr, mpsc::UnboundedReceiver<LoadEvent>) {
+type Events = mpsc::UnboundedReceiver<LoadEvent>;
+
+/// Starts a server that admits every node.
+async fn serve(change: impl FnOnce(&mut LoadConfig)) -> (SocketAddr, Events) {
     let (reported, events) = mpsc::unbounded_channel();
-    let mut config = LoadConfig::new(admission, Arc::new(ForwardingObserver(reported)));
+    let mut config = LoadConfig::new(Arc::new(AdmitAll(variant())), Arc::new(ForwardingObserver(reported)));
     change(&mut config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -79,8 +79,7 @@ async fn open(address: SocketAddr, first: LoadStatsRequest) -> Opened {
 }
 
 fn hello() -> LoadStatsRequest {
-    let node = Node { id: "edge-1".into(), ..Node::default() };
-    LoadStatsRequest { node: Some(node), cluster_stats: Vec::new() }
+    LoadStatsRequest { node: node("edge-1"), cluster_stats: Vec::new() }
 }
 
 fn row(region: &str, priority: u32, issued: u64, open: u64) -> UpstreamLocalityStats {
@@ -105,7 +104,7 @@ fn report(rows: Vec<UpstreamLocalityStats>) -> LoadStatsRequest {
     LoadStatsRequest { node: None, cluster_stats: vec![cluster] }
 }
 
-async fn next_event(from: &mut mpsc::UnboundedReceiver<LoadEvent>) -> LoadEvent {
+async fn next_event(from: &mut Events) -> LoadEvent {
     timeout(SOON, from.recv()).await.expect("in time").expect("an event")
 }
 
@@ -121,7 +120,7 @@ async fn end(stream: &mut Streaming<LoadStatsResponse>) -> Code {
 
 #[tokio::test]
 async fn requests_all_clusters_and_sums_priorities() {
-    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.interval = Duration::from_millis(250)).await;
+    let (address, mut events) = serve(|c| c.interval = Duration::from_millis(250)).await;
     let (out, responses) = open(address, hello()).await;
     let mut responses = responses.unwrap();
     let settings = timeout(SOON, responses.message()).await.unwrap().unwrap().unwrap();
@@ -130,18 +129,14 @@ async fn requests_all_clusters_and_sums_priorities() {
     assert_eq!((every.seconds, every.nanos), (0, 250_000_000));
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     out.send(report(vec![row("b", 1, 5, 1), row("a", 0, 1, 0), row("b", 0, 2, 3)])).await.unwrap();
-    let of = |region: &str, issued, in_progress| LocalityLoad {
-        region: region.into(),
+    let load = |name: &str, issued, in_progress| LocalityLoad {
+        region: name.into(),
         issued,
         in_progress,
-        ..LocalityLoad::default()
+        ..Default::default()
     };
-    let cluster = ClusterLoad {
-        cluster: "pay/eu".into(),
-        localities: vec![of("a", 1, 0), of("b", 7, 4)],
-        dropped: 3,
-        interval: Duration::from_millis(1500),
-    };
+    let (localities, interval) = (vec![load("a", 1, 0), load("b", 7, 4)], Duration::from_millis(1500));
+    let cluster = ClusterLoad { cluster: "pay/eu".into(), localities, dropped: 3, interval };
     assert_eq!(next_event(&mut events).await, LoadEvent::Reported("edge-1".into(), vec![cluster]));
     drop(out);
     assert_eq!(end(&mut responses).await, Code::Ok);
@@ -150,7 +145,7 @@ async fn requests_all_clusters_and_sums_priorities() {
 
 #[tokio::test]
 async fn metrics_are_summed_by_name_and_bounded() {
-    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
+    let (address, mut events) = serve(|_| ()).await;
     let (out, _responses) = open(address, hello()).await;
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let stat = |name: &str, finished, total| EndpointLoadMetricStats {
@@ -161,13 +156,9 @@ async fn metrics_are_summed_by_name_and_bounded() {
     let with = |priority, stats| UpstreamLocalityStats { load_metric_stats: stats, ..row("a", priority, 0, 0) };
     let long = "x".repeat(4_000);
     let many = (0..METRICS_MAX).map(|i| stat(&i.to_string(), 1, 0.5)).collect();
-    out.send(report(vec![
-        with(0, vec![stat("ms", 2, 30.5), stat(&long, 1, 1.0)]),
-        with(1, many),
-        with(2, vec![stat("ms", 1, f64::NAN), stat("ms", 1, f64::INFINITY), stat("ms", 1, -0.5), stat("ms", 1, 9.5)]),
-    ]))
-    .await
-    .unwrap();
+    let first = vec![stat("ms", 2, 30.5), stat(&long, 1, 1.0)];
+    let third = vec![stat("ms", 1, f64::NAN), stat("ms", 1, f64::INFINITY), stat("ms", 1, -0.5), stat("ms", 1, 9.5)];
+    out.send(report(vec![with(0, first), with(1, many), with(2, third)])).await.unwrap();
     let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let metrics = &clusters[0].localities[0].metrics;
     assert_eq!(metrics[0], MetricLoad { name: "ms".into(), finished: 3, total: 40.0 });
@@ -181,7 +172,7 @@ async fn metrics_are_summed_by_name_and_bounded() {
 
 #[tokio::test]
 async fn endpoints_are_reported_by_address_and_bounded() {
-    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.limits.endpoints_max = 3).await;
+    let (address, mut events) = serve(|c| c.limits.endpoints_max = 3).await;
     let (out, _responses) = open(address, hello()).await;
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let at = |host: &str, port: u32| {
@@ -202,14 +193,14 @@ async fn endpoints_are_reported_by_address_and_bounded() {
     let third = (1..9).map(|i| stat(at(&format!("10.0.1.{i}"), 80), 1, 0)).collect();
     out.send(report(vec![with("a", first), with("b", second), with("c", third)])).await.unwrap();
     let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
-    let of = |address: &str, issued, errors| EndpointLoad {
+    let load = |address: &str, issued, errors| EndpointLoad {
         address: address.parse().unwrap(),
         issued,
         errors,
         metrics: Vec::new(),
     };
     let reported: Vec<_> = clusters[0].localities.iter().map(|l| l.endpoints.clone()).collect();
-    assert_eq!(reported, [vec![of("10.0.0.1:80", 5, 1)], vec![of("[::1]:80", 2, 2)], vec![of("10.0.1.1:80", 1, 0)]]);
+    assert_eq!(reported, [[load("10.0.0.1:80", 5, 1)], [load("[::1]:80", 2, 2)], [load("10.0.1.1:80", 1, 0)]]);
 }
 
 /// The receiver gets each measurement from the sender exactly once.
@@ -229,7 +220,7 @@ async fn metrics_arrive_exactly_once() {
         }
     }
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
-    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
+    let (address, mut events) = serve(quick).await;
     let source = Arc::new(MetricSource(std::sync::Mutex::new((3, 60))));
     let (to, server) = tokio::sync::watch::channel(Some(format!("http://{address}")));
     let config = ClientConfig::new(vec![], NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
@@ -238,13 +229,13 @@ async fn metrics_arrive_exactly_once() {
     for expected in [(3, 60.0), (5, 860.0)] {
         while sums != expected {
             let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { continue };
-            for of in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.endpoints) {
-                let took: f64 = of.metrics.iter().map(|m| m.total).sum();
-                single = (single.0 + of.issued, single.1 + of.errors, single.2 + took);
+            for load in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.endpoints) {
+                let took: f64 = load.metrics.iter().map(|m| m.total).sum();
+                single = (single.0 + load.issued, single.1 + load.errors, single.2 + took);
             }
-            for of in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.metrics) {
-                assert_eq!(of.name, "ms");
-                sums = (sums.0 + of.finished, sums.1 + of.total);
+            for load in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.metrics) {
+                assert_eq!(load.name, "ms");
+                sums = (sums.0 + load.finished, sums.1 + load.total);
             }
             assert!(sums.0 <= expected.0, "reported twice");
         }
@@ -257,11 +248,11 @@ async fn metrics_arrive_exactly_once() {
 
 #[tokio::test]
 async fn unnamed_or_denied_node_is_rejected() {
-    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
+    let (address, mut events) = serve(|_| ()).await;
     let (_out, refused) = open(address, report(vec![])).await;
     assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
     assert!(events.try_recv().is_err());
-    let (address, mut events) = serve(Arc::new(DenyAll), |_| ()).await;
+    let (address, mut events) = serve(|c| c.admission = Arc::new(DenyAll)).await;
     let (_out, refused) = open(address, hello()).await;
     let refused = refused.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::PermissionDenied, "no such group"));
@@ -270,20 +261,18 @@ async fn unnamed_or_denied_node_is_rejected() {
 
 #[tokio::test]
 async fn limits_end_the_stream_that_breaks_them() {
-    let (address, _events) = serve(Arc::new(AdmitAll(variant())), |c| {
+    let (address, _events) = serve(|c| {
         c.limits.localities_max = 2;
         c.limits.report_bytes_max = 4_096;
         c.limits.reports_per_second = 3;
         c.limits.streams_max = 1;
     })
     .await;
-    let big = "x".repeat(900);
+
     let many = report(vec![row("a", 0, 1, 1), row("b", 0, 1, 1), row("c", 0, 1, 1)]);
-    let long = LoadStatsRequest {
-        node: None,
-        cluster_stats: vec![report(vec![row(&big, 0, 1, 1)]).cluster_stats[0].clone(); 9],
-    };
-    let other = LoadStatsRequest { node: Some(Node { id: "edge-2".into(), ..Node::default() }), cluster_stats: vec![] };
+    let mut long = report(vec![row(&"x".repeat(900), 0, 1, 1)]);
+    long.cluster_stats = vec![long.cluster_stats[0].clone(); 9];
+    let other = LoadStatsRequest { node: node("edge-2"), cluster_stats: vec![] };
     let cases = [
         (vec![many], Code::InvalidArgument),
         (vec![long], Code::OutOfRange),
@@ -304,17 +293,15 @@ async fn limits_end_the_stream_that_breaks_them() {
 
 /// Retries, because the previous stream's slot is released shortly after it ends.
 async fn open_when_free(address: SocketAddr) -> Opened {
-    timeout(SOON, async {
+    let retries = async {
         loop {
-            let opened = open(address, hello()).await;
-            if opened.1.is_ok() {
+            if let opened @ (_, Ok(_)) = open(address, hello()).await {
                 return opened;
             }
             tokio::task::yield_now().await;
         }
-    })
-    .await
-    .expect("in time")
+    };
+    timeout(SOON, retries).await.expect("in time")
 }
 
 /// Totals that the test sets.
@@ -331,14 +318,15 @@ impl LoadSource for Counts {
 }
 
 /// (issued, in progress, dropped) of the next non-empty report.
-async fn next_counts(events: &mut mpsc::UnboundedReceiver<LoadEvent>) -> (u64, u64, u64) {
+async fn next_counts(events: &mut Events) -> (u64, u64, u64) {
     loop {
         if let LoadEvent::Reported(_, clusters) = next_event(events).await
-            && let Some(of) = clusters.first()
+            && let Some(cluster) = clusters.first()
         {
-            assert!(of.interval > Duration::ZERO && of.localities.iter().all(|l| l.zone == "1"), "{of:?}");
-            let row = of.localities.first().cloned().unwrap_or_default();
-            return (row.issued, row.in_progress, of.dropped);
+            assert!(cluster.interval > Duration::ZERO, "{cluster:?}");
+            assert!(cluster.localities.iter().all(|locality| locality.zone == "1"), "{cluster:?}");
+            let row = cluster.localities.first().cloned().unwrap_or_default();
+            return (row.issued, row.in_progress, cluster.dropped);
         }
     }
 }
@@ -346,9 +334,9 @@ async fn next_counts(events: &mut mpsc::UnboundedReceiver<LoadEvent>) -> (u64, u
 #[tokio::test]
 async fn reporter_follows_server_changes_without_losing_counts() {
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
-    let (one, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
-    let (two, mut events_two) = serve(Arc::new(AdmitAll(variant())), quick).await;
-    let (dead, _) = serve(Arc::new(DenyAll), quick).await;
+    let (one, mut events) = serve(quick).await;
+    let (two, mut events_two) = serve(quick).await;
+    let (dead, _) = serve(|c| c.admission = Arc::new(DenyAll)).await;
     let counts = Arc::new(Counts::default());
     let address = |a: SocketAddr| Some(format!("http://{a}"));
     let (to, server) = tokio::sync::watch::channel(None);

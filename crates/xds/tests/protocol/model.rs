@@ -11,11 +11,11 @@ use prost::Message;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{DeltaStreamState, Limits, Published};
 
-use crate::support::{request, snapshot, variant};
+use crate::support::{request, snapshot, subscribe, unsubscribe, variant};
 
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-/// Type, name and content of everything published.
+/// The content of every published resource, by type and name.
 type PublishedContent = BTreeMap<(TypeUrl, &'static str), u8>;
 
 #[derive(Debug, Clone)]
@@ -74,7 +74,7 @@ impl ClientSubscription {
 struct Run {
     content: PublishedContent,
     published: Arc<Published>,
-    machine: DeltaStreamState,
+    state: DeltaStreamState,
     client: BTreeMap<TypeUrl, ClientSubscription>,
     limits: Limits,
     now_ms: u64,
@@ -91,8 +91,8 @@ impl Run {
     fn new(limits: Limits) -> Self {
         let content = PublishedContent::new();
         let published = publish(&content, 1);
-        let machine = DeltaStreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
-        Self { content, published, machine, client: BTreeMap::new(), limits, now_ms: 0 }
+        let state = DeltaStreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
+        Self { content, published, state, client: BTreeMap::new(), limits, now_ms: 0 }
     }
 
     fn step(&mut self, step: Step) {
@@ -106,7 +106,7 @@ impl Run {
                     };
                 }
                 self.published = publish(&self.content, self.published.seq + 1);
-                self.machine.on_published(&self.published, &variant()).unwrap();
+                self.state.on_published(&self.published, &variant()).unwrap();
             }
             Step::Subscribe(type_url, names) => self.subscribe(type_url, &names),
             Step::Unsubscribe(type_url, names) => self.unsubscribe(type_url, &names),
@@ -123,7 +123,7 @@ impl Run {
     }
 
     fn send(&mut self, request: &DeltaDiscoveryRequest) {
-        self.machine.on_request(request, self.now_ms).unwrap();
+        self.state.on_request(request, self.now_ms).unwrap();
     }
 
     fn subscribe(&mut self, type_url: TypeUrl, names: &[&str]) {
@@ -138,8 +138,7 @@ impl Run {
                 client.names.insert((*name).into());
             }
         }
-        let resource_names_subscribe = names.iter().map(|n| (*n).to_owned()).collect();
-        self.send(&DeltaDiscoveryRequest { resource_names_subscribe, ..request(type_url) });
+        self.send(&subscribe(type_url, names));
     }
 
     fn unsubscribe(&mut self, type_url: TypeUrl, names: &[&str]) {
@@ -154,8 +153,7 @@ impl Run {
         }
         let (wildcard, names_left) = (client.wildcard, client.names.clone());
         client.holds.retain(|name, _| wildcard || names_left.contains(name));
-        let resource_names_unsubscribe = names.iter().map(|n| (*n).to_owned()).collect();
-        self.send(&DeltaDiscoveryRequest { resource_names_unsubscribe, ..request(type_url) });
+        self.send(&unsubscribe(type_url, names));
     }
 
     fn answer(&mut self, type_url: TypeUrl, refuse: bool) {
@@ -177,7 +175,7 @@ impl Run {
 
     fn reconnect(&mut self) {
         let published = Arc::clone(&self.published);
-        self.machine = DeltaStreamState::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
+        self.state = DeltaStreamState::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
         let types: Vec<TypeUrl> = self.client.keys().copied().collect();
         for type_url in types {
             let client = self.client.get_mut(&type_url).unwrap();
@@ -188,28 +186,28 @@ impl Run {
                 continue;
             }
             let star = client.wildcard.then(|| "*".to_owned());
-            let first = DeltaDiscoveryRequest {
-                resource_names_subscribe: star.into_iter().chain(client.names.iter().cloned()).collect(),
-                initial_resource_versions: client.holds.clone().into_iter().collect(),
+            let resource_names_subscribe = star.into_iter().chain(client.names.iter().cloned()).collect();
+            let initial_resource_versions = client.holds.clone().into_iter().collect();
+            self.send(&DeltaDiscoveryRequest {
+                resource_names_subscribe,
+                initial_resource_versions,
                 ..request(type_url)
-            };
-            self.send(&first);
+            });
         }
     }
 
     fn drain(&mut self) {
-        while let Some(response) = self.machine.next_response(self.now_ms) {
+        while let Some(response) = self.state.next_response(self.now_ms) {
             let frames = response.frames("m");
             assert!(frames.len() <= 4, "{} frames", frames.len());
-            let message = response.message_bytes("m");
+            let message = frames.concat().split_off(5);
             assert_eq!(u32::from_be_bytes(frames[0][1..5].try_into().unwrap()) as usize, message.len());
             let response = DeltaDiscoveryResponse::decode(message.as_slice()).unwrap();
             let type_url = TypeUrl::parse(&response.type_url).unwrap();
             let client = self.client.get_mut(&type_url).expect("a type that was never asked for");
             assert!(client.outstanding.is_none(), "two responses of {type_url} at once");
             let mut seen = BTreeSet::new();
-            let named = response.resources.iter().map(|r| &r.name).chain(&response.removed_resources);
-            for name in named {
+            for name in response.resources.iter().map(|r| &r.name).chain(&response.removed_resources) {
                 assert!(seen.insert(name.clone()), "{name} twice in one response");
             }
             for resource in &response.resources {
@@ -217,8 +215,8 @@ impl Run {
                 let published = self.content.keys().any(|(t, n)| *t == type_url && *n == resource.name);
                 assert!(published, "{} is not in the newest snapshot", resource.name);
             }
-            // The protocol's "knowing when a requested resource does not exist": the client is to determine it "without
-            // waiting for a timeout". For a wildcard without resources only an empty response can say so.
+            // The protocol requires that a client learns without a timeout that a resource does not exist. For a
+            // wildcard that matches nothing, only an empty response can do that.
             assert!(!seen.is_empty() || client.unanswered, "an empty response");
             client.unanswered = false;
             client.reported_missing.extend(response.removed_resources.iter().cloned());
@@ -247,15 +245,13 @@ impl Run {
         for (type_url, client) in &self.client {
             let variant = variant();
             let table = self.published.snapshot.resources(&variant, *type_url);
-            let expected: BTreeMap<String, String> = table
-                .filter(|r| client.wants(r.name()))
-                .map(|r| (r.name().to_string(), r.version().to_string()))
-                .collect();
+            let wanted = table.filter(|r| client.wants(r.name()));
+            let expected: BTreeMap<_, _> = wanted.map(|r| (r.name().to_string(), r.version().to_string())).collect();
             assert_eq!(client.holds, expected, "{type_url}");
             assert!(!client.unanswered, "the wildcard of {type_url} was never answered");
             if client.started {
                 let newest = Some((self.published.tag, self.published.seq));
-                assert_eq!(self.machine.synced(*type_url), newest, "{type_url} counts as acked");
+                assert_eq!(self.state.synced(*type_url), newest, "{type_url} counts as acked");
                 for name in client.names.iter().filter(|n| !expected.contains_key(*n)) {
                     assert!(client.reported_missing.contains(name), "{name} was never reported missing");
                 }
@@ -264,8 +260,8 @@ impl Run {
     }
 }
 
-fn check(steps: impl IntoIterator<Item = Step>) {
-    let mut run = Run::new(Limits::default());
+fn check(limits: Limits, steps: impl IntoIterator<Item = Step>) {
+    let mut run = Run::new(limits);
     for step in steps {
         run.step(step);
     }
@@ -279,26 +275,24 @@ fn a_removal_is_never_lost() {
     let star = || Step::Subscribe(TypeUrl::Eds, vec!["*"]);
     let unsubscribe = |name| Step::Unsubscribe(TypeUrl::Eds, vec![name]);
     let ack = || Step::Ack(TypeUrl::Eds);
-    // A phantom unsubscribe, under a wildcard, of what is about to be removed.
-    check([star(), ack(), publish_c(Some(0)), publish_c(None), unsubscribe("c")]);
+    // Under a wildcard, the client unsubscribes from a name that it never requested and that is about to be removed.
+    check(Limits::default(), [star(), ack(), publish_c(Some(0)), publish_c(None), unsubscribe("c")]);
     // A removal that the client refused.
-    check([star(), ack(), publish_c(Some(0)), ack(), publish_c(None), Step::Nack(TypeUrl::Eds)]);
+    check(Limits::default(), [star(), ack(), publish_c(Some(0)), ack(), publish_c(None), Step::Nack(TypeUrl::Eds)]);
     // Unsubscribed and resubscribed while a response with the resource is in flight; removed before or after that.
-    check([publish_c(Some(0)), star(), publish_c(None), unsubscribe("*"), star()]);
-    check([publish_c(Some(0)), star(), unsubscribe("*"), star(), publish_c(None)]);
+    check(Limits::default(), [publish_c(Some(0)), star(), publish_c(None), unsubscribe("*"), star()]);
+    check(Limits::default(), [publish_c(Some(0)), star(), unsubscribe("*"), star(), publish_c(None)]);
 }
 
 #[test]
 fn nacked_removal_does_not_count_as_synced() {
     let mut run = Run::new(Limits::default());
     let publish_c = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
-    run.step(Step::Subscribe(TypeUrl::Eds, vec!["*"]));
-    run.step(Step::Ack(TypeUrl::Eds));
-    run.step(publish_c(Some(0)));
-    run.step(Step::Ack(TypeUrl::Eds));
-    run.step(publish_c(None));
-    run.step(Step::Nack(TypeUrl::Eds));
-    assert_eq!(run.machine.synced(TypeUrl::Eds), Some((20, 2)), "the removal's generation is 30");
+    let (star, ack) = (Step::Subscribe(TypeUrl::Eds, vec!["*"]), Step::Ack(TypeUrl::Eds));
+    for step in [star, ack.clone(), publish_c(Some(0)), ack, publish_c(None), Step::Nack(TypeUrl::Eds)] {
+        run.step(step);
+    }
+    assert_eq!(run.state.synced(TypeUrl::Eds), Some((20, 2)), "the removal's generation is 30");
 }
 
 proptest! {
@@ -313,10 +307,6 @@ proptest! {
         if small_responses {
             limits.response_bytes_max = 400;
         }
-        let mut run = Run::new(limits);
-        for step in steps {
-            run.step(step);
-        }
-        run.settle_and_check();
+        check(limits, steps);
     }
 }

@@ -22,22 +22,19 @@ fn edge(server: &Server, id: &str) -> (AdsClient, Events) {
 }
 
 async fn update(events: &mut Events, within: Duration) -> Option<Update> {
-    timeout(within, async {
+    let updated = async {
         loop {
-            match events.recv().await {
-                Some(ClientEvent::Update(update)) => return update,
-                Some(_) => {}
-                None => panic!("the client ended"),
+            if let ClientEvent::Update(update) = events.recv().await.expect("the client is running") {
+                return update;
             }
         }
-    })
-    .await
-    .ok()
+    };
+    timeout(within, updated).await.ok()
 }
 
 /// The shared variant, plus a canary for node `two` with different content for `b`.
 fn with_canary(items: &[Item<'_>], b: &str) -> Snapshot {
-    let (all, canary) = (variant(), Variant::new("all/trial"));
+    let (all, canary) = (variant(), Variant::new("all/canary"));
     let mut builder = Snapshot::builder();
     for (type_url, name, content) in items {
         let resource = |content: &str| Resource::from_any_bytes(*type_url, name, content.as_bytes()).unwrap();
@@ -68,10 +65,10 @@ async fn override_is_served_to_one_node_under_the_same_tag_and_reverts() {
     let canary_update = update(&mut at_two, SOON).await.expect("the difference");
     let names = |u: &Update| u.added.iter().map(|r| (r.name.clone(), r.value.to_vec())).collect::<Vec<_>>();
     assert_eq!((names(&canary_update), canary_update.tag), (vec![("b".to_owned(), b"other".to_vec())], Some(1)));
-    assert!(!synced("all/trial"), "the canary is not ACKed yet; earlier ACKs were for another variant");
+    assert!(!synced("all/canary"), "the canary is not ACKed yet; earlier ACKs were for another variant");
     assert!(update(&mut at_one, QUIET).await.is_none(), "other nodes get no update");
     two.ack(&canary_update.token).await.unwrap();
-    until("the canary is fully ACKed", || synced("all/trial")).await;
+    until("the canary is fully ACKed", || synced("all/canary")).await;
 
     server.engine.publish(snapshot(&items), 1).unwrap();
     let back = update(&mut at_two, SOON).await.expect("the previous content");

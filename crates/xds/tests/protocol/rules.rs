@@ -1,15 +1,16 @@
-//! Black-box tests of the delta xDS protocol rules. Each test name carries the rule's number in the project's list of
+//! Black-box tests of the delta xDS protocol rules. A test named `row_NN_…` checks rule NN of the project's list of
 //! xDS server rules.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use envoy_types::pb::envoy::config::core::v3::Node;
-use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
+use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryRequest};
 use tidegate_xds::TypeUrl::{Cds, Eds, Lds, Rds};
 use tidegate_xds::server::{
-    Admission, AdmissionError, ChannelObserver, Event, Limits, NodeInfo, PublishError, Resource, Snapshot, Variant,
+    Admission, AdmissionError, ChannelObserver, EngineConfig, Event, Limits, NodeInfo, PublishError, Resource,
+    Snapshot, Variant,
 };
 use tonic::Code;
 
@@ -17,40 +18,46 @@ use crate::support::*;
 
 const AB: [Item<'static>; 4] = [(Cds, "a", "ca"), (Cds, "b", "cb"), (Eds, "a", "ea"), (Eds, "b", "eb")];
 
+/// Starts a server that publishes [`AB`], and opens a stream to it as node `n`.
+async fn open_on_ab(first: DeltaDiscoveryRequest) -> (Server, RawStream) {
+    let server = server(&AB).await;
+    let raw = RawStream::open(&server, "n", first).await;
+    (server, raw)
+}
+
+/// Subscribes to the assignments `{prefix}0`, `{prefix}1` and so on.
+fn subscribe_to_many(prefix: &str, count: usize) -> DeltaDiscoveryRequest {
+    let resource_names_subscribe = (0..count).map(|i| format!("{prefix}{i}")).collect();
+    DeltaDiscoveryRequest { resource_names_subscribe, ..request(Eds) }
+}
+
 #[tokio::test]
 async fn row_01_and_16_wildcard_empty_or_star_gets_all_and_quiet_after_ack() {
     let server = server(&AB).await;
     for first in [request(Cds), subscribe(Cds, &["*"])] {
         let mut raw = RawStream::open(&server, "n", first).await;
-        let all = raw.next_of(Cds).await;
-        assert_eq!(names(&all), ["a", "b"]);
-        raw.ack(&all).await;
-        raw.quiet().await;
+        assert_eq!(names(&raw.accept(Cds).await), ["a", "b"]);
+        raw.assert_quiet().await;
     }
 }
 
 #[tokio::test]
 async fn row_02_and_03_named_subscription_gets_only_those_resources() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
-    let a = raw.next_of(Eds).await;
-    assert_eq!(names(&a), ["a"]);
-    raw.ack(&a).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a"])).await;
+    assert_eq!(names(&raw.accept(Eds).await), ["a"]);
     server.engine.publish(snapshot(&[AB[0], AB[1], AB[2], (Eds, "b", "new")]), 2).unwrap();
-    raw.quiet().await;
+    raw.assert_quiet().await;
     // An empty first request is a wildcard for clusters and listeners only.
     let mut nothing = RawStream::open(&server, "m", request(Eds)).await;
-    nothing.quiet().await;
+    nothing.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_04_13_and_17_only_the_change_is_pushed_with_new_version_nonce_and_identifier() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
-    let first = raw.next_of(Eds).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a", "b"])).await;
+    let first = raw.accept(Eds).await;
     assert_eq!(first.control_plane.as_ref().unwrap().identifier, "gate-1");
     assert_eq!(first.system_version_info, "1");
-    raw.ack(&first).await;
     server.engine.publish(snapshot(&[(Eds, "a", "new"), AB[3]]), 2).unwrap();
     let second = raw.next_of(Eds).await;
     assert_eq!(names(&second), ["a"]);
@@ -61,81 +68,68 @@ async fn row_04_13_and_17_only_the_change_is_pushed_with_new_version_nonce_and_i
 
 #[tokio::test]
 async fn row_05_and_25_nacked_resource_is_resent_only_after_a_change() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a", "b"])).await;
     let first = raw.next_of(Eds).await;
     raw.nack(&first, "bad weights").await;
-    raw.quiet().await;
-    server.engine.publish(snapshot(&[(Eds, "a", "mended"), AB[3]]), 2).unwrap();
+    raw.assert_quiet().await;
+    server.engine.publish(snapshot(&[(Eds, "a", "fixed"), AB[3]]), 2).unwrap();
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
 }
 
 #[tokio::test]
 async fn row_07_and_09_added_name_is_served_and_a_missing_one_blocks_nothing() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "nope"])).await;
-    let first = raw.next_of(Eds).await;
+    let (_server, mut raw) = open_on_ab(subscribe(Eds, &["a", "nope"])).await;
+    let first = raw.accept(Eds).await;
     assert_eq!((names(&first), &first.removed_resources[..]), (vec!["a"], &["nope".to_owned()][..]));
-    raw.ack(&first).await;
     raw.send(subscribe(Eds, &["b"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["b"]);
 }
 
 #[tokio::test]
 async fn row_08_and_21_resume_sends_only_the_difference() {
-    let server = server(&AB).await;
-    let versions = [("a", &*version("ea")), ("b", "of another time")];
-    let mut raw = RawStream::open(&server, "n", with_versions(subscribe(Eds, &["a", "b"]), &versions)).await;
+    let versions = [("a", &*version("ea")), ("b", "outdated")];
+    let (server, mut raw) = open_on_ab(with_versions(subscribe(Eds, &["a", "b"]), &versions)).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["b"]);
     let same = [("a", &*version("ea"))];
     let mut raw = RawStream::open(&server, "n", with_versions(subscribe(Eds, &["a"]), &same)).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_10_and_20_unsubscribe_stops_pushes_without_becoming_a_wildcard() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["a"])).await;
-    let first = raw.next_of(Cds).await;
-    raw.ack(&first).await;
+    let (server, mut raw) = open_on_ab(subscribe(Cds, &["a"])).await;
+    raw.accept(Cds).await;
     raw.send(unsubscribe(Cds, &["a", "phantom"])).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
     server.engine.publish(snapshot(&[(Cds, "a", "new"), AB[1]]), 2).unwrap();
-    raw.quiet().await;
+    raw.assert_quiet().await;
     raw.send(subscribe(Cds, &["b"])).await;
     assert_eq!(names(&raw.next_of(Cds).await), ["b"]);
 }
 
 #[tokio::test]
 async fn row_11_star_then_a_leaves_the_wildcard() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["*"])).await;
-    let all = raw.next_of(Cds).await;
-    raw.ack(&all).await;
-    let mut only_a = subscribe(Cds, &["a"]);
-    only_a.resource_names_unsubscribe = vec!["*".into()];
-    raw.send(only_a).await;
+    let (server, mut raw) = open_on_ab(subscribe(Cds, &["*"])).await;
+    raw.accept(Cds).await;
+    raw.send(DeltaDiscoveryRequest { resource_names_unsubscribe: vec!["*".into()], ..subscribe(Cds, &["a"]) }).await;
     server.engine.publish(snapshot(&[(Cds, "a", "new"), (Cds, "b", "new")]), 2).unwrap();
     let mut seen = Vec::new();
     loop {
-        let response = raw.next_of(Cds).await;
+        let response = raw.accept(Cds).await;
         seen.extend(names(&response).into_iter().map(str::to_owned));
-        raw.ack(&response).await;
         if response.resources.iter().any(|r| r.version == version("new")) {
             break;
         }
     }
     assert!(!seen.contains(&"b".to_owned()), "{seen:?}");
-    raw.quiet().await;
+    raw.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_12_unknown_type_does_not_kill_the_stream() {
-    let server = server(&AB).await;
-    let mut unknown = subscribe(Eds, &["x"]);
-    unknown.type_url = "type.googleapis.com/no.such.Type".into();
-    let mut raw = RawStream::open(&server, "n", unknown).await;
-    raw.quiet().await;
+    let type_url = "type.googleapis.com/no.such.Type".into();
+    let (_server, mut raw) = open_on_ab(DeltaDiscoveryRequest { type_url, ..subscribe(Eds, &["x"]) }).await;
+    raw.assert_quiet().await;
     raw.send(subscribe(Eds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
 }
@@ -145,43 +139,33 @@ async fn row_14_first_request_without_node_is_refused() {
     let server = server(&AB).await;
     for node in [None, Some(Node::default())] {
         let mut raw = RawStream::open_bare(&server).await.unwrap();
-        let mut first = request(Cds);
-        first.node = node;
-        raw.send(first).await;
+        raw.send(DeltaDiscoveryRequest { node, ..request(Cds) }).await;
         assert_eq!(raw.end().await.code(), Code::InvalidArgument);
     }
 }
 
 #[tokio::test]
 async fn row_15_node_is_sent_once_and_cannot_change() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
-    let all = raw.next_of(Cds).await;
-    raw.ack(&all).await;
+    let (_server, mut raw) = open_on_ab(request(Cds)).await;
+    raw.accept(Cds).await;
     raw.send(subscribe(Eds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
-    let mut other = subscribe(Eds, &["b"]);
-    other.node = Some(Node { id: "other".into(), ..Node::default() });
-    raw.send(other).await;
+    raw.send(DeltaDiscoveryRequest { node: node("other"), ..subscribe(Eds, &["b"]) }).await;
     assert_eq!(raw.end().await.code(), Code::InvalidArgument);
 }
 
 #[tokio::test]
 async fn row_18_missing_name_is_answered_by_removed_resources() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["nope"])).await;
-    let response = raw.next_of(Eds).await;
+    let (_server, mut raw) = open_on_ab(subscribe(Eds, &["nope"])).await;
+    let response = raw.accept(Eds).await;
     assert_eq!((response.resources.len(), &response.removed_resources[..]), (0, &["nope".to_owned()][..]));
-    raw.ack(&response).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_19_resubscribe_is_resent_though_unchanged() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
-    let first = raw.next_of(Eds).await;
-    raw.ack(&first).await;
+    let (_server, mut raw) = open_on_ab(subscribe(Eds, &["a"])).await;
+    let first = raw.accept(Eds).await;
     raw.send(subscribe(Eds, &["a"])).await;
     let again = raw.next_of(Eds).await;
     assert_eq!(again.resources, first.resources);
@@ -189,60 +173,47 @@ async fn row_19_resubscribe_is_resent_though_unchanged() {
 
 #[tokio::test]
 async fn row_22_initial_version_of_a_gone_resource_is_removed() {
-    let server = server(&AB).await;
     let known = [("a", &*version("ca")), ("b", &*version("cb")), ("gone", "1")];
-    let mut raw = RawStream::open(&server, "n", with_versions(request(Cds), &known)).await;
+    let (_server, mut raw) = open_on_ab(with_versions(request(Cds), &known)).await;
     let response = raw.next_of(Cds).await;
     assert_eq!((response.resources.len(), &response.removed_resources[..]), (0, &["gone".to_owned()][..]));
 }
 
 #[tokio::test]
 async fn row_23_subscription_with_a_stale_nonce_is_honoured() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
-    let first = raw.next_of(Eds).await;
-    raw.ack(&first).await;
-    let mut stale = subscribe(Eds, &["b"]);
-    stale.response_nonce = "bogus".into();
-    raw.send(stale).await;
+    let (_server, mut raw) = open_on_ab(subscribe(Eds, &["a"])).await;
+    raw.accept(Eds).await;
+    raw.send(DeltaDiscoveryRequest { response_nonce: "bogus".into(), ..subscribe(Eds, &["b"]) }).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["b"]);
 }
 
 #[tokio::test]
 async fn row_24_unsubscribed_name_under_a_wildcard_is_answered() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["*", "a"])).await;
-    let all = raw.next_of(Cds).await;
-    raw.ack(&all).await;
+    let (_server, mut raw) = open_on_ab(subscribe(Cds, &["*", "a"])).await;
+    raw.accept(Cds).await;
     raw.send(unsubscribe(Cds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Cds).await), ["a"]);
 }
 
 #[tokio::test]
 async fn row_27_and_28_removal_recreation_and_late_creation() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "late"])).await;
-    let first = raw.next_of(Eds).await;
-    raw.ack(&first).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a", "late"])).await;
+    raw.accept(Eds).await;
     let began = Instant::now();
     server.engine.publish(snapshot(&[AB[3]]), 2).unwrap();
-    let gone = raw.next_of(Eds).await;
+    let gone = raw.accept(Eds).await;
     assert_eq!((gone.resources.len(), &gone.removed_resources[..]), (0, &["a".to_owned()][..]));
     assert!(began.elapsed() < Duration::from_secs(1));
-    raw.ack(&gone).await;
     server.engine.publish(snapshot(&[AB[2], (Eds, "late", "here")]), 3).unwrap();
     assert_eq!(names(&raw.next_of(Eds).await), ["a", "late"]);
 }
 
 #[tokio::test]
 async fn row_29_endpoints_are_resent_when_their_cluster_changed() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
-    let clusters = raw.next_of(Cds).await;
-    raw.ack(&clusters).await;
+    let (server, mut raw) = open_on_ab(request(Cds)).await;
+    raw.accept(Cds).await;
     raw.send(subscribe(Eds, &["a", "b"])).await;
-    let endpoints = raw.next_of(Eds).await;
-    raw.ack(&endpoints).await;
+    raw.accept(Eds).await;
     server.engine.publish(snapshot(&[(Cds, "a", "new"), AB[1], AB[2], AB[3]]), 2).unwrap();
     assert_eq!(names(&raw.next_of(Cds).await), ["a"]);
     let again = raw.next_of(Eds).await;
@@ -250,18 +221,18 @@ async fn row_29_endpoints_are_resent_when_their_cluster_changed() {
     assert_eq!(again.resources[0].version, version("ea"));
 }
 
-/// A stream that has all four types of [`BASE`].
-async fn settled(server: &Server) -> RawStream {
-    let mut raw = RawStream::open(server, "n", request(Cds)).await;
+/// A server that publishes [`BASE`], and a stream that has ACKed all four types.
+async fn settled() -> (Server, RawStream) {
+    let server = server(&BASE).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     raw.send(subscribe(Eds, &["a"])).await;
     raw.send(request(Lds)).await;
     raw.send(subscribe(Rds, &["r"])).await;
     for _ in 0..4 {
-        let response = raw.next().await;
-        raw.ack(&response).await;
+        raw.accept_any().await;
     }
-    raw.quiet().await;
-    raw
+    raw.assert_quiet().await;
+    (server, raw)
 }
 
 const BASE: [Item<'static>; 4] = [(Cds, "a", "c"), (Eds, "a", "e"), (Lds, "l", "l"), (Rds, "r", "to a")];
@@ -270,53 +241,47 @@ const GROWN: [Item<'static>; 6] =
 
 #[tokio::test]
 async fn row_30_make_before_break_and_removal_reversed() {
-    let server = server(&BASE).await;
-    let mut raw = settled(&server).await;
+    let (server, mut raw) = settled().await;
     server.engine.publish(snapshot(&GROWN), 2).unwrap();
     let clusters = raw.next_of(Cds).await;
-    raw.quiet().await; // the route waits for the ACK
+    raw.assert_quiet().await; // the route waits for the ACK
     raw.send(subscribe(Eds, &["new"])).await;
     raw.ack(&clusters).await;
     let endpoints = raw.next_of(Eds).await;
     assert_eq!(names(&endpoints), ["new"]);
-    raw.quiet().await; // and for the new cluster's endpoints
+    raw.assert_quiet().await; // and for the new cluster's endpoints
     raw.ack(&endpoints).await;
-    let routes = raw.next_of(Rds).await;
-    raw.ack(&routes).await;
+    raw.accept(Rds).await;
 
     server.engine.publish(snapshot(&BASE), 3).unwrap();
     let routes = raw.next_of(Rds).await;
-    raw.quiet().await; // the cluster stays while the route that used it may still be in use
+    raw.assert_quiet().await; // the cluster stays while the route that used it may still be in use
     raw.ack(&routes).await;
     let mut removed = Vec::new();
     for _ in 0..2 {
-        let response = raw.next().await;
-        removed.extend(response.removed_resources.clone());
-        raw.ack(&response).await;
+        removed.extend(raw.accept_any().await.removed_resources);
     }
     assert_eq!(removed, ["new", "new"]);
 }
 
 #[tokio::test]
 async fn row_31_route_to_a_refused_cluster_is_never_sent() {
-    let server = server(&BASE).await;
-    let mut raw = settled(&server).await;
+    let (server, mut raw) = settled().await;
     server.engine.publish(snapshot(&GROWN), 2).unwrap();
     let clusters = raw.next_of(Cds).await;
     raw.nack(&clusters, "Error adding/updating cluster(s) new: no").await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
     // A later publication that keeps the refused cluster still holds that route, and only that one.
     let mut third = GROWN.to_vec();
     third[4] = (Lds, "l", "changed");
     server.engine.publish(snapshot(&third), 3).unwrap();
-    let listeners = raw.next_of(Lds).await;
-    raw.ack(&listeners).await;
-    raw.quiet().await;
+    raw.accept(Lds).await;
+    raw.assert_quiet().await;
     assert_eq!(server.engine.acked_by_all(3).outstanding, ["n"]);
-    third[2] = (Cds, "new", "mended");
+    third[2] = (Cds, "new", "fixed");
     server.engine.publish(snapshot(&third), 4).unwrap();
     let clusters = raw.next_of(Cds).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
     raw.ack(&clusters).await;
     assert_eq!(names(&raw.next_of(Rds).await), ["r"]);
 }
@@ -324,25 +289,20 @@ async fn row_31_route_to_a_refused_cluster_is_never_sent() {
 /// A client NACKs one of two assignments in a response. It may have stopped there, so the other is resent.
 #[tokio::test]
 async fn resources_not_named_in_a_nack_are_resent() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
-    let first = raw.next_of(Eds).await;
-    raw.ack(&first).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a", "b"])).await;
+    raw.accept(Eds).await;
     server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "bad")]), 2).unwrap();
     let both = raw.next_of(Eds).await;
     assert_eq!(names(&both), ["a", "b"]);
     raw.nack(&both, "assignment `b`: bad").await;
-    let again = raw.next_of(Eds).await;
+    let again = raw.accept(Eds).await;
     assert_eq!((names(&again), &again.resources[0].version), (vec!["a"], &version("good")));
-    raw.ack(&again).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
     assert_eq!(server.engine.acked_by_all(2).outstanding, ["n"], "the NACK is unresolved");
     let shown = server.engine.nodes()[0].types[0].nacked.as_ref().map(|n| n.message.clone());
     assert_eq!(shown.as_deref(), Some("assignment `b`: bad"), "ACKing the other resource does not clear the NACK");
-    server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "mended")]), 3).unwrap();
-    let fixed = raw.next_of(Eds).await;
-    assert_eq!(names(&fixed), ["b"]);
-    raw.ack(&fixed).await;
+    server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "fixed")]), 3).unwrap();
+    assert_eq!(names(&raw.accept(Eds).await), ["b"]);
     until("3 is acked by all", || server.engine.acked_by_all(3).acked == 1).await;
 }
 
@@ -352,15 +312,12 @@ async fn a_new_wildcard_is_answered_once_even_if_there_is_nothing() {
     let server = server(&[(Lds, "l", "l")]).await;
     for first in [request(Cds), subscribe(Cds, &["*"])] {
         let mut raw = RawStream::open(&server, "n", first).await;
-        let nothing = raw.next_of(Cds).await;
+        let nothing = raw.accept(Cds).await;
         assert_eq!((nothing.resources.len(), nothing.removed_resources.len()), (0, 0));
         assert!(!nothing.nonce.is_empty());
-        raw.ack(&nothing).await;
-        raw.quiet().await;
+        raw.assert_quiet().await;
         raw.send(request(Lds)).await;
-        let listeners = raw.next_of(Lds).await;
-        assert_eq!(names(&listeners), ["l"]);
-        raw.ack(&listeners).await;
+        assert_eq!(names(&raw.accept(Lds).await), ["l"]);
         until("acked", || server.engine.acked_by_all(1).is_complete()).await;
     }
 }
@@ -373,19 +330,13 @@ async fn removed_resources_do_not_count_towards_the_unknown_name_limit() {
     let many: Vec<String> = (0..200).map(|i| format!("n{i}")).collect();
     let held: Vec<(&str, &str)> = many.iter().map(|n| (n.as_str(), "1")).collect();
     let mut raw = RawStream::open(&server, "n", with_versions(request(Cds), &held)).await;
-    let mut by_name = with_versions(request(Eds), &held);
-    by_name.resource_names_subscribe.clone_from(&many);
-    raw.send(by_name).await;
+    raw.send(with_versions(subscribe_to_many("n", 200), &held)).await;
     let mut removed = 0;
     while removed < 400 {
-        let response = raw.next().await;
-        removed += response.removed_resources.len();
-        raw.ack(&response).await;
+        removed += raw.accept_any().await.removed_resources.len();
     }
     // Names that never existed still count.
-    let mut more = request(Eds);
-    more.resource_names_subscribe = (0..51).map(|i| format!("x{i}")).collect();
-    raw.send(more).await;
+    raw.send(subscribe_to_many("x", 51)).await;
     assert_eq!(raw.end().await.code(), Code::InvalidArgument);
 }
 
@@ -402,13 +353,12 @@ async fn silent_stream_holds_a_slot_until_it_times_out() {
     active.ack(&all).await;
     let mut next = RawStream::open(&server, "m", request(Cds)).await;
     assert_eq!(names(&next.next().await), ["a", "b"]);
-    active.quiet().await;
+    active.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_34_streams_of_one_node_are_independent() {
-    let server = server(&AB).await;
-    let mut one = RawStream::open(&server, "n", request(Cds)).await;
+    let (server, mut one) = open_on_ab(request(Cds)).await;
     let mut two = RawStream::open(&server, "n", request(Cds)).await;
     let (first, second) = (one.next().await, two.next().await);
     one.nack(&first, "no").await;
@@ -423,33 +373,28 @@ async fn row_34_streams_of_one_node_are_independent() {
 
 #[tokio::test]
 async fn row_38_changes_while_an_ack_is_outstanding_are_sent_once_in_their_latest_form() {
-    let server = server(&AB).await;
-    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
+    let (server, mut raw) = open_on_ab(subscribe(Eds, &["a"])).await;
     let first = raw.next_of(Eds).await;
     for tag in 2..52 {
         server.engine.publish(snapshot(&[(Eds, "a", &format!("v{tag}"))]), tag).unwrap();
     }
-    raw.quiet().await;
+    raw.assert_quiet().await;
     raw.ack(&first).await;
-    let last = raw.next_of(Eds).await;
+    let last = raw.accept(Eds).await;
     assert_eq!((&*last.system_version_info, &*last.resources[0].version), ("51", &*version("v51")));
-    raw.ack(&last).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
 }
 
 #[tokio::test]
 async fn row_39_and_41_restart_or_another_replica_keeps_versions() {
-    let one = server(&AB).await;
-    let mut raw = RawStream::open(&one, "n", request(Cds)).await;
+    let (one, mut raw) = open_on_ab(request(Cds)).await;
     let all = raw.next_of(Cds).await;
     let versions: Vec<(&str, &str)> = all.resources.iter().map(|r| (&*r.name, &*r.version)).collect();
     drop(one);
-    let two = server(&AB).await;
-    let mut raw = RawStream::open(&two, "n", with_versions(request(Cds), &versions)).await;
-    let nothing = raw.next_of(Cds).await;
+    let (two, mut raw) = open_on_ab(with_versions(request(Cds), &versions)).await;
+    let nothing = raw.accept(Cds).await;
     assert_eq!((nothing.resources.len(), nothing.removed_resources.len()), (0, 0));
-    raw.ack(&nothing).await;
-    raw.quiet().await;
+    raw.assert_quiet().await;
     until("it counts as acked without content", || two.engine.acked_by_all(1).acked == 1).await;
 }
 
@@ -469,7 +414,7 @@ async fn row_40_nothing_is_served_before_the_first_publication() {
 #[tokio::test]
 async fn row_42_and_43_nacks_are_shown_observed_and_cleared() {
     let (observer, mut events) = ChannelObserver::new(16);
-    let server = serve(observed(observer)).await;
+    let server = serve(EngineConfig { observer, ..config() }).await;
     server.engine.publish(snapshot(&AB), 7).unwrap();
     let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let all = raw.next().await;
@@ -486,16 +431,15 @@ async fn row_42_and_43_nacks_are_shown_observed_and_cleared() {
     assert_eq!((status.sent.unwrap().tag, status.acked, status.nacked_count), (7, None, 1));
     assert_eq!(server.engine.acked_by_all(7).outstanding, ["n"]);
 
-    server.engine.publish(snapshot(&[(Cds, "a", "mended"), AB[1]]), 8).unwrap();
-    let fixed = raw.next().await;
-    raw.ack(&fixed).await;
+    server.engine.publish(snapshot(&[(Cds, "a", "fixed"), AB[1]]), 8).unwrap();
+    raw.accept(Cds).await;
     assert!(matches!(events.recv().await, Some(Event::Acked(ack)) if ack.tag == 8));
     until("8 is acked by all", || server.engine.acked_by_all(8).is_complete()).await;
     let status = server.engine.nodes()[0].types[0].clone();
     assert_eq!((status.acked.unwrap().tag, status.synced_tag, status.nacked), (8, Some(8), None));
 
     // Nothing changes for this subscriber, but it still counts as having ACKed.
-    server.engine.publish(snapshot(&[(Cds, "a", "mended"), AB[1], (Rds, "r", "x")]), 9).unwrap();
+    server.engine.publish(snapshot(&[(Cds, "a", "fixed"), AB[1], (Rds, "r", "x")]), 9).unwrap();
     until("9 is acked by all", || server.engine.acked_by_all(9).acked == 1).await;
     drop(raw);
     assert!(matches!(events.recv().await, Some(Event::Disconnected(..))));
@@ -533,8 +477,8 @@ impl Admission for ByCluster {
     fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError> {
         assert!(node.peer.address.unwrap().ip().is_loopback());
         match node.cluster.as_str() {
-            "stranger" => Err(AdmissionError::Permission("not allowed".into())),
-            "nobody" => Err(AdmissionError::Unauthenticated("who?".into())),
+            "forbidden" => Err(AdmissionError::Permission("not allowed".into())),
+            "anonymous" => Err(AdmissionError::Unauthenticated("no certificate".into())),
             cluster => Ok(Variant::new(cluster)),
         }
     }
@@ -542,25 +486,23 @@ impl Admission for ByCluster {
 
 #[tokio::test]
 async fn row_45_admission_decides_before_anything_is_sent() {
-    let server = serve(admitting(ByCluster)).await;
+    let server = serve(EngineConfig::new("gate-1", Arc::new(ByCluster))).await;
     let mut builder = Snapshot::builder();
     for group in ["de", "us"] {
-        let name = format!("only-{group}");
-        let resource = Resource::from_any_bytes(Cds, &name, b"x").unwrap();
+        let resource = Resource::from_any_bytes(Cds, &format!("only-{group}"), b"x").unwrap();
         builder.insert(&Variant::new(group), resource);
     }
     server.engine.publish(builder.build(), 1).unwrap();
     let open = async |cluster: &str| {
         let mut raw = RawStream::open_bare(&server).await.unwrap();
-        let mut first = request(Cds);
-        first.node = Some(Node { id: "n".into(), cluster: cluster.into(), ..Node::default() });
-        raw.send(first).await;
+        let node = Some(Node { id: "n".into(), cluster: cluster.into(), ..Node::default() });
+        raw.send(DeltaDiscoveryRequest { node, ..request(Cds) }).await;
         raw
     };
     assert_eq!(names(&open("de").await.next().await), ["only-de"]);
     assert_eq!(names(&open("us").await.next().await), ["only-us"]);
-    assert_eq!(open("stranger").await.end().await.code(), Code::PermissionDenied);
-    assert_eq!(open("nobody").await.end().await.code(), Code::Unauthenticated);
+    assert_eq!(open("forbidden").await.end().await.code(), Code::PermissionDenied);
+    assert_eq!(open("anonymous").await.end().await.code(), Code::Unauthenticated);
     assert_eq!(open("no-such-group").await.end().await.code(), Code::Unavailable);
 }
 
@@ -568,9 +510,8 @@ async fn row_45_admission_decides_before_anything_is_sent() {
 async fn row_46_a_flood_of_requests_ends_its_own_stream_only() {
     let limits = Limits { requests_burst: 50, requests_per_second: 10, ..Limits::default() };
     let server = server_with(limits, &AB).await;
-    let mut other = RawStream::open(&server, "calm", subscribe(Eds, &["a"])).await;
-    let first = other.next().await;
-    other.ack(&first).await;
+    let mut other = RawStream::open(&server, "bystander", subscribe(Eds, &["a"])).await;
+    other.accept(Eds).await;
     let mut raw = RawStream::open(&server, "flood", request(Cds)).await;
     for _ in 0..1000 {
         raw.send(subscribe(Eds, &["a"])).await;
@@ -586,25 +527,20 @@ async fn row_48_shutdown_ends_streams_spread_and_refuses_new_ones() {
     let mut raws = Vec::new();
     for n in 0..8 {
         let mut raw = RawStream::open(&server, &format!("n{n}"), request(Cds)).await;
-        let all = raw.next().await;
-        raw.ack(&all).await;
+        raw.accept(Cds).await;
         raws.push(raw);
     }
     server.engine.shutdown(Duration::from_millis(800));
     assert_eq!(RawStream::open_bare(&server).await.err().unwrap().code(), Code::Unavailable);
     let began = Instant::now();
-    let ends = raws.into_iter().map(|mut raw| {
-        tokio::spawn(async move {
-            let status = raw.end().await;
-            (status.code(), began.elapsed())
-        })
-    });
-    let mut times = Vec::new();
-    for end in ends.collect::<Vec<_>>() {
-        let (code, at) = end.await.unwrap();
-        assert_eq!(code, Code::Unavailable);
-        times.push(at);
+    let mut ends = tokio::task::JoinSet::new();
+    for mut raw in raws {
+        ends.spawn(async move {
+            assert_eq!(raw.end().await.code(), Code::Unavailable);
+            began.elapsed()
+        });
     }
+    let mut times = ends.join_all().await;
     times.sort();
     assert!(times[7] - times[0] > Duration::from_millis(300), "all at once: {times:?}");
     until("all are gone", || server.engine.connected() == 0).await;
@@ -614,17 +550,10 @@ async fn row_48_shutdown_ends_streams_spread_and_refuses_new_ones() {
 async fn row_50_hostile_input_is_refused() {
     let limits = Limits { names_max: 100, unknown_names_max: 50, request_bytes_max: 100_000, ..Limits::default() };
     let server = server_with(limits, &AB).await;
-    let many = |n: usize| (0..n).map(|i| format!("n{i}")).collect::<Vec<_>>();
     let long = "x".repeat(2000);
     let mut cases = vec![subscribe(Eds, &[""]), subscribe(Eds, &[&long]), with_versions(request(Cds), &[(&long, "1")])];
-    for n in [51, 101, 100_000] {
-        let mut huge = request(Eds);
-        huge.resource_names_subscribe = many(n);
-        cases.push(huge);
-    }
-    let mut no_type = request(Eds);
-    no_type.type_url = String::new();
-    cases.push(no_type);
+    cases.extend([51, 101, 100_000].map(|count| subscribe_to_many("n", count)));
+    cases.push(DeltaDiscoveryRequest { type_url: String::new(), ..request(Eds) });
     for case in cases {
         let mut raw = RawStream::open(&server, "n", case).await;
         let status = raw.end().await;
@@ -670,20 +599,15 @@ async fn row_37_stalled_client_does_not_pin_old_publications() {
     let server = server(&AB).await;
     let mut stuck = RawStream::open(&server, "stuck", subscribe(Eds, &["a"])).await;
     let mut reader = RawStream::open(&server, "reader", subscribe(Eds, &["a"])).await;
-    let first = reader.next().await;
-    reader.ack(&first).await;
-    // It ACKs blindly, so that only flow control stops the server; 100 publications of 256 KiB overflow its window.
+    reader.accept(Eds).await;
+    // The stuck client ACKs without reading, so only flow control stops the server. 100 × 256 KiB overflow its window.
     let mut published = Vec::new();
     for tag in 2..102_u64 {
         let content = format!("{tag}{}", "x".repeat(256 << 10));
         server.engine.publish(snapshot(&[(Eds, "a", &content)]), tag).unwrap();
         published.push(Arc::downgrade(&server.engine.published().unwrap()));
-        let update = reader.next().await;
-        assert_eq!(update.system_version_info, tag.to_string());
-        reader.ack(&update).await;
-        let mut blind = request(Eds);
-        blind.response_nonce = (tag - 1).to_string();
-        stuck.send(blind).await;
+        assert_eq!(reader.accept(Eds).await.system_version_info, tag.to_string());
+        stuck.send(DeltaDiscoveryRequest { response_nonce: (tag - 1).to_string(), ..request(Eds) }).await;
     }
     let alive = || published.iter().filter(|p| p.upgrade().is_some()).count();
     until("old publications are freed", || alive() <= 3).await;

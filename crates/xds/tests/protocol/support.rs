@@ -9,9 +9,7 @@ use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{
-    Admission, AdmitAll, Engine, EngineConfig, Limits, NoObserver, Observer, Resource, Snapshot, TokioClock, Variant,
-};
+use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Limits, Resource, Snapshot, Variant};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -56,13 +54,7 @@ impl Drop for Server {
 }
 
 pub(crate) fn config() -> EngineConfig {
-    EngineConfig {
-        identifier: "gate-1".into(),
-        limits: Limits::default(),
-        clock: Arc::new(TokioClock::default()),
-        admission: Arc::new(AdmitAll(variant())),
-        observer: Arc::new(NoObserver),
-    }
+    EngineConfig::new("gate-1", Arc::new(AdmitAll(variant())))
 }
 
 pub(crate) async fn serve(config: EngineConfig) -> Server {
@@ -78,9 +70,7 @@ pub(crate) async fn serve(config: EngineConfig) -> Server {
 }
 
 pub(crate) async fn server(items: &[Item<'_>]) -> Server {
-    let server = serve(config()).await;
-    server.engine.publish(snapshot(items), 1).unwrap();
-    server
+    server_with(Limits::default(), items).await
 }
 
 pub(crate) async fn server_with(limits: Limits, items: &[Item<'_>]) -> Server {
@@ -89,12 +79,8 @@ pub(crate) async fn server_with(limits: Limits, items: &[Item<'_>]) -> Server {
     server
 }
 
-pub(crate) fn admitting(admission: impl Admission) -> EngineConfig {
-    EngineConfig { admission: Arc::new(admission), ..config() }
-}
-
-pub(crate) fn observed(observer: Arc<dyn Observer>) -> EngineConfig {
-    EngineConfig { observer, ..config() }
+pub(crate) fn node(id: &str) -> Option<Node> {
+    Some(Node { id: id.into(), ..Node::default() })
 }
 
 pub(crate) fn request(type_url: TypeUrl) -> DeltaDiscoveryRequest {
@@ -124,20 +110,17 @@ pub(crate) struct RawStream {
 
 impl RawStream {
     pub(crate) async fn open_bare(server: &Server) -> Result<Self, Status> {
-        let mut rpc = AggregatedDiscoveryServiceClient::connect(format!("http://{}", server.address))
-            .await
-            .unwrap()
-            .max_decoding_message_size(64 << 20);
+        let rpc = AggregatedDiscoveryServiceClient::connect(format!("http://{}", server.address)).await.unwrap();
+        let mut rpc = rpc.max_decoding_message_size(64 << 20);
         let (requests, outgoing) = mpsc::channel(16_384);
         let responses = rpc.delta_aggregated_resources(ReceiverStream::new(outgoing)).await?.into_inner();
         Ok(Self { requests, responses })
     }
 
     /// Opens a stream as node `id` with `first` as its first request.
-    pub(crate) async fn open(server: &Server, id: &str, mut first: DeltaDiscoveryRequest) -> Self {
+    pub(crate) async fn open(server: &Server, id: &str, first: DeltaDiscoveryRequest) -> Self {
         let mut raw = Self::open_bare(server).await.unwrap();
-        first.node = Some(Node { id: id.into(), ..Node::default() });
-        raw.send(first).await;
+        raw.send(DeltaDiscoveryRequest { node: node(id), ..first }).await;
         raw
     }
 
@@ -157,26 +140,31 @@ impl RawStream {
         response
     }
 
+    /// Receives the next response, which must be of this type, and ACKs it.
+    pub(crate) async fn accept(&mut self, type_url: TypeUrl) -> DeltaDiscoveryResponse {
+        let response = self.next_of(type_url).await;
+        self.ack(&response).await;
+        response
+    }
+
+    /// Receives the next response of any type and ACKs it.
+    pub(crate) async fn accept_any(&mut self) -> DeltaDiscoveryResponse {
+        let response = self.next().await;
+        self.ack(&response).await;
+        response
+    }
+
     pub(crate) async fn ack(&mut self, response: &DeltaDiscoveryResponse) {
-        let ack = DeltaDiscoveryRequest {
-            type_url: response.type_url.clone(),
-            response_nonce: response.nonce.clone(),
-            ..DeltaDiscoveryRequest::default()
-        };
-        self.send(ack).await;
+        self.send(reply_to(response)).await;
     }
 
     pub(crate) async fn nack(&mut self, response: &DeltaDiscoveryResponse, message: &str) {
-        let nack = DeltaDiscoveryRequest {
-            type_url: response.type_url.clone(),
-            response_nonce: response.nonce.clone(),
-            error_detail: Some(RpcStatus { code: 3, message: message.into(), ..RpcStatus::default() }),
-            ..DeltaDiscoveryRequest::default()
-        };
-        self.send(nack).await;
+        let error_detail = Some(RpcStatus { code: 3, message: message.into(), ..RpcStatus::default() });
+        self.send(DeltaDiscoveryRequest { error_detail, ..reply_to(response) }).await;
     }
 
-    pub(crate) async fn quiet(&mut self) {
+    /// Asserts that no response arrives within [`QUIET`].
+    pub(crate) async fn assert_quiet(&mut self) {
         let received = timeout(QUIET, self.responses.message()).await;
         assert!(received.is_err(), "unexpected response: {received:?}");
     }
@@ -193,14 +181,19 @@ impl RawStream {
     }
 }
 
+fn reply_to(response: &DeltaDiscoveryResponse) -> DeltaDiscoveryRequest {
+    let (type_url, response_nonce) = (response.type_url.clone(), response.nonce.clone());
+    DeltaDiscoveryRequest { type_url, response_nonce, ..DeltaDiscoveryRequest::default() }
+}
+
 pub(crate) fn names(response: &DeltaDiscoveryResponse) -> Vec<&str> {
     response.resources.iter().map(|r| r.name.as_str()).collect()
 }
 
-/// Waits until `holds` returns true. Panics with `what` on timeout.
-pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Waits until `condition` returns true. Panics with `what` on timeout.
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
