@@ -49,7 +49,7 @@ pub struct Tls {
     pub ca: String,
     /// The Envoy's certificate.
     pub certificate: String,
-    /// Its key.
+    /// The certificate's private key.
     pub key: String,
     /// Accepted server SPIFFE ids, each with whether it is a prefix match.
     pub servers: Vec<(String, bool)>,
@@ -62,7 +62,7 @@ pub struct Tls {
 pub enum Source {
     /// Delta ADS.
     Servers {
-        /// Two are advised: when a connection fails, the next is tried within a second.
+        /// List at least two. When a connection fails, the next server is tried within a second.
         servers: Vec<HostPort>,
         /// `None` means plaintext.
         tls: Option<Tls>,
@@ -88,7 +88,7 @@ pub struct BootstrapParams {
 /// The bootstrap, as `envoy -c FILE.json` reads it.
 #[must_use]
 pub fn envoy(params: &BootstrapParams) -> Value {
-    let mut all = json!({
+    let mut bootstrap = json!({
         "node": {
             "id": params.node_id,
             "cluster": params.node_cluster,
@@ -98,8 +98,8 @@ pub fn envoy(params: &BootstrapParams) -> Value {
     });
     match &params.source {
         Source::Servers { servers, tls } => {
-            all["static_resources"] = json!({ "clusters": [ads_cluster(servers, tls.as_ref())] });
-            all["dynamic_resources"] = json!({
+            bootstrap["static_resources"] = json!({ "clusters": [ads_cluster(servers, tls.as_ref())] });
+            bootstrap["dynamic_resources"] = json!({
                 "ads_config": {
                     "api_type": "DELTA_GRPC",
                     "transport_api_version": "V3",
@@ -114,7 +114,7 @@ pub fn envoy(params: &BootstrapParams) -> Value {
                 "lds_config": { "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s" },
             });
             // Load reports go to the ADS servers, which use them to detect that a drained location is empty.
-            all["cluster_manager"] = json!({
+            bootstrap["cluster_manager"] = json!({
                 "load_stats_config": {
                     "api_type": "GRPC",
                     "transport_api_version": "V3",
@@ -123,14 +123,12 @@ pub fn envoy(params: &BootstrapParams) -> Value {
             });
         }
         Source::Files(directory) => {
-            let file = |name: &str| {
-                let path = format!("{}/{name}", directory.trim_end_matches('/'));
-                json!({ "path_config_source": { "path": path }, "resource_api_version": "V3" })
-            };
-            all["dynamic_resources"] = json!({ "cds_config": file(CLUSTERS_FILE), "lds_config": file(LISTENERS_FILE) });
+            let file = |name| file_source(directory, name);
+            bootstrap["dynamic_resources"] =
+                json!({ "cds_config": file(CLUSTERS_FILE), "lds_config": file(LISTENERS_FILE) });
         }
     }
-    all
+    bootstrap
 }
 
 fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
@@ -170,8 +168,8 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
                 "@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
                 "common_tls_context": {
                     "alpn_protocols": ["h2"],
-                    "tls_certificate_sds_secret_configs": [by_file(tls, CERTIFICATE_FILE)],
-                    "validation_context_sds_secret_config": by_file(tls, CA_FILE),
+                    "tls_certificate_sds_secret_configs": [sds_secret(tls, CERTIFICATE_FILE)],
+                    "validation_context_sds_secret_config": sds_secret(tls, CA_FILE),
                 },
             },
         });
@@ -180,12 +178,14 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
 }
 
 /// Envoy reloads secrets only through SDS, so use file-based SDS.
-fn by_file(tls: &Tls, name: &str) -> Value {
-    let path = format!("{}/{name}", tls.directory.trim_end_matches('/'));
-    json!({
-        "name": name,
-        "sds_config": { "path_config_source": { "path": path }, "resource_api_version": "V3" },
-    })
+fn sds_secret(tls: &Tls, name: &str) -> Value {
+    json!({ "name": name, "sds_config": file_source(&tls.directory, name) })
+}
+
+/// A config source that reads the file `name` in `directory`.
+fn file_source(directory: &str, name: &str) -> Value {
+    let path = format!("{}/{name}", directory.trim_end_matches('/'));
+    json!({ "path_config_source": { "path": path }, "resource_api_version": "V3" })
 }
 
 /// File-based SDS resources for Envoy's certificate and trusted CAs, as (name, content).
@@ -216,8 +216,8 @@ pub fn secrets(tls: &Tls) -> [(&'static str, Value); 2] {
     ]
 }
 
-fn address(of: &HostPort) -> Value {
-    json!({ "socket_address": { "address": of.host, "port_value": of.port } })
+fn address(target: &HostPort) -> Value {
+    json!({ "socket_address": { "address": target.host, "port_value": target.port } })
 }
 
 /// The resources of one group as files for [`Source::Files`]: name and content. Write each to a temporary name and
@@ -228,14 +228,14 @@ pub fn files(resources: &GroupResources) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn clusters(resources: &GroupResources) -> DiscoveryResponse {
-    let fixed = resources.clusters.iter().map(|(name, cluster)| {
+    let static_clusters = resources.clusters.iter().map(|(name, cluster)| {
         let mut cluster = cluster.clone();
         cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(DiscoveryType::Static as i32));
         cluster.eds_cluster_config = None;
         cluster.load_assignment = resources.endpoints.iter().find(|(n, _)| n == name).map(|(_, a)| a.clone());
         cluster
     });
-    response(fixed)
+    response(static_clusters)
 }
 
 fn listeners(resources: &GroupResources) -> DiscoveryResponse {
@@ -245,7 +245,7 @@ fn listeners(resources: &GroupResources) -> DiscoveryResponse {
     }))
 }
 
-/// The listener with its routes inside, instead of by RDS.
+/// A copy of the listener with its routes inline instead of from RDS.
 fn with_routes(listener: &Listener, routes: &RouteConfiguration) -> Listener {
     let mut listener = listener.clone();
     for filter in listener.filter_chains.iter_mut().flat_map(|chain| &mut chain.filters) {
@@ -262,12 +262,7 @@ fn with_routes(listener: &Listener, routes: &RouteConfiguration) -> Listener {
     listener
 }
 
-fn response<M: Message + Name>(of: impl Iterator<Item = M>) -> DiscoveryResponse {
-    let resources = of.map(|m| any(&m)).collect();
-    DiscoveryResponse {
-        version_info: "files".to_owned(),
-        resources,
-        type_url: M::type_url(),
-        ..DiscoveryResponse::default()
-    }
+fn response<M: Message + Name>(messages: impl Iterator<Item = M>) -> DiscoveryResponse {
+    let (resources, type_url) = (messages.map(|m| any(&m)).collect(), M::type_url());
+    DiscoveryResponse { version_info: "files".to_owned(), resources, type_url, ..DiscoveryResponse::default() }
 }

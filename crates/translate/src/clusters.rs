@@ -93,18 +93,18 @@ fn balancing() -> CommonLbConfig {
 /// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
 /// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
 fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBreakers {
-    let of = &fleet.classes[class.at()];
+    let settings = &fleet.classes[class.at()];
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
-    let first = (of.service, RegionIx(0));
-    for ((_, region), count) in hosts.range(first..=(of.service, RegionIx(u16::MAX))) {
+    let first = (settings.service, RegionIx(0));
+    for ((_, region), count) in hosts.range(first..=(settings.service, RegionIx(u16::MAX))) {
         if fleet.permits(class, *region) {
             let rps = fleet.regions[region.at()].capacity.0 / 1000;
             cluster_rps = cluster_rps.saturating_add(rps);
             host_rps = host_rps.max(rps.div_ceil((*count).max(1)));
         }
     }
-    let demand_rps = of.demand.iter().fold(0_u64, |sum, d| sum.saturating_add(d.load.0)) / 1000;
+    let demand_rps = settings.demand.iter().fold(0_u64, |sum, d| sum.saturating_add(d.load.0)) / 1000;
     let limit = |value: u64, floor: u64| uint(u32::try_from(value.max(floor)).unwrap_or(u32::MAX));
     let in_flight = limit(cluster_rps.saturating_mul(2), 1024);
     let budget = RetryBudget {
@@ -121,7 +121,7 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
         track_remaining: true,
         ..Thresholds::default()
     };
-    // Connections only: the one limit that Envoy keeps per host.
+    // The connection limit is the only one that Envoy supports per host.
     let per_host = Thresholds {
         priority: RoutingPriority::Default as i32,
         max_connections: limit(host_rps.saturating_mul(2), 256),

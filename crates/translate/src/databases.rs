@@ -4,16 +4,14 @@
 //! how Envoy treats open connections and why a switch is a listener update.
 
 use crate::clusters::permitted;
-use crate::values::{address, any, ip, millis, text, tidegate, uint};
+use crate::values::{address, any, ip, lb_endpoint, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection, UpstreamConnectionOptions,
     circuit_breakers::Thresholds,
     cluster::{ClusterDiscoveryType, CommonLbConfig, DiscoveryType, DnsLookupFamily},
 };
 use envoy_types::pb::envoy::config::core::v3::TcpKeepalive;
-use envoy_types::pb::envoy::config::endpoint::v3::{
-    ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
-};
+use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints};
 use envoy_types::pb::envoy::config::listener::v3::{Filter, FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
 use envoy_types::pb::envoy::r#type::v3::Percent;
@@ -58,7 +56,7 @@ pub struct DatabaseRoute {
     pub role: Role,
     /// Where proxies listen.
     pub listen: SocketAddr,
-    /// Empty: connections are accepted and closed at once.
+    /// If this is empty, connections are accepted and closed at once.
     pub upstreams: Vec<Upstream>,
 }
 
@@ -67,11 +65,6 @@ pub struct DatabaseRoute {
 pub fn listener_name(database: &Name, role: &str) -> String {
     format!("database/{database}/{role}")
 }
-
-/// Why a fleet cannot serve a database route. The message includes a hint.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-struct RouteError(String);
 
 impl DatabaseRoute {
     #[must_use]
@@ -87,20 +80,17 @@ impl DatabaseRoute {
             let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;
             Some(format!("{member} is in {region}, where {} is not permitted; switch over", self.class))
         };
-        self.class_in(fleet).map_or_else(|error| Some(error.0), outside)
+        self.class_in(fleet).map_or_else(Some, outside)
     }
 
-    /// The class under which `fleet` serves it, or why no proxy gets it.
-    fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, RouteError> {
+    /// The route's class in `fleet`, or a message that explains why no proxy gets the route.
+    fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, String> {
         let port = self.listen.port();
         // A proxy gives the port to whichever listener comes first, and that must not cost a service its traffic.
         if let Some(service) = fleet.services.iter().find(|service| service.listener.port == port) {
-            return Err(RouteError(format!(
-                "service {} listens at port {port} too; choose another in spec.routes",
-                service.name
-            )));
+            return Err(format!("service {} also listens on port {port}; choose another in spec.routes", service.name));
         }
-        let unknown = || RouteError(format!("the fleet has no class `{}`; correct spec.class", self.class));
+        let unknown = || format!("the fleet has no class `{}`; correct spec.class", self.class);
         crate::names::class(fleet, &self.class).ok_or_else(unknown)
     }
 
@@ -129,7 +119,7 @@ impl DatabaseRoute {
         let proxy = TcpProxy {
             stat_prefix: self.name().replace('/', "_"),
             cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
-            // Off: pools keep sessions idle for longer than Envoy's hour.
+            // Disabled, because connection pools keep sessions idle for longer than Envoy's default of one hour.
             idle_timeout: millis(0),
             max_connect_attempts: uint(attempts),
             ..TcpProxy::default()
@@ -167,13 +157,9 @@ fn keepalive() -> Option<TcpKeepalive> {
 }
 
 fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream, RegionIx)]) -> Cluster {
-    let endpoint = |(upstream, region): &(&Upstream, RegionIx)| LbEndpoint {
-        host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
-            address: address(&upstream.host, upstream.port),
-            ..Endpoint::default()
-        })),
-        metadata: tidegate([(metadata::JURISDICTION, text(fleet.regions[region.at()].jurisdiction.to_string()))]),
-        ..LbEndpoint::default()
+    let endpoint = |(upstream, region): &(&Upstream, RegionIx)| {
+        let country = text(fleet.regions[region.at()].jurisdiction.to_string());
+        lb_endpoint(&upstream.host, upstream.port, String::new(), tidegate([(metadata::JURISDICTION, country)]))
     };
     let lb_endpoints = upstreams.iter().map(endpoint).collect();
     let by_name = upstreams.iter().any(|(upstream, _)| ip(&upstream.host).is_none());

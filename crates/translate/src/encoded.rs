@@ -142,7 +142,7 @@ impl Encoder {
         resolved: &ResolvedHosts,
         wanted: &BTreeMap<(ClassIx, GroupIx), &ClassSplit>,
     ) -> Result<(), EncodeError> {
-        cache.assignments.retain(|key, (split, _)| wanted.get(key).is_some_and(|now| *now == split));
+        cache.assignments.retain(|key, (split, _)| wanted.get(key).is_some_and(|wanted_split| *wanted_split == split));
         let missing = || wanted.iter().filter(|(key, _)| !cache.assignments.contains_key(key));
         let services: BTreeSet<ServiceIx> = missing().map(|((c, _), _)| fleet.classes[c.at()].service).collect();
         if services.is_empty() {
@@ -184,12 +184,12 @@ impl ResourceCache {
     /// Evicts the assignments of services with an endpoint that was removed, restored or changed address.
     fn evict_changed_endpoints(&mut self, fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) {
         let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
-        let moved = excluded.symmetric_difference(&self.excluded).filter_map(|e| fleet.endpoints.get(e.at()));
-        let mut services: BTreeSet<ServiceIx> = moved.map(|e| e.service).collect();
+        let toggled = excluded.symmetric_difference(&self.excluded).filter_map(|e| fleet.endpoints.get(e.at()));
+        let mut services: BTreeSet<ServiceIx> = toggled.map(|e| e.service).collect();
         if *resolved != self.resolved {
             let differs = |host: &str| resolved.get(host) != self.resolved.get(host);
-            let renamed = fleet.endpoints.iter().filter(|e| differs(&e.host.to_ascii_lowercase()));
-            services.extend(renamed.map(|e| e.service));
+            let readdressed = fleet.endpoints.iter().filter(|e| differs(&e.host.to_ascii_lowercase()));
+            services.extend(readdressed.map(|e| e.service));
             self.resolved.clone_from(resolved);
         }
         self.excluded = excluded;

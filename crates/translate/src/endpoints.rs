@@ -15,11 +15,11 @@
 //! are ejected, then loses it proportionally, and priority 0 spills by the same rule. The remaining hosts therefore
 //! carry at most 1.4 times their share until the servers' verdict takes over. No other health status is ever sent.
 
-use crate::values::{address, ip, text, tidegate, uint};
+use crate::values::{address, ip, lb_endpoint, text, tidegate, uint};
 use crate::{ResolvedHosts, TranslateError, names};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality, Metadata};
 use envoy_types::pb::envoy::config::endpoint::v3::{
-    ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints,
+    ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints,
     cluster_load_assignment::{Policy, policy::DropOverload},
     lb_endpoint::HostIdentifier,
 };
@@ -28,7 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, Plan, PoolAddresses, Reach, RegionIx, ServiceIx, Serving,
+    ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, Plan, PoolAddresses, Reach, Region, RegionIx, ServiceIx,
+    Serving,
 };
 use tidegate_proto::metadata;
 
@@ -46,6 +47,7 @@ pub(crate) struct EndpointsByRegion {
     pools: BTreeMap<(ClassIx, RegionIx), Vec<Pool>>,
     /// By region: the metadata of its endpoints.
     metadata: Vec<Option<Metadata>>,
+    /// By region: the metadata of its locality.
     localities: Vec<Option<Metadata>>,
 }
 
@@ -58,18 +60,16 @@ impl EndpointsByRegion {
         discovered: &Discovered,
         wanted: impl Fn(ServiceIx) -> bool,
     ) -> Result<Self, TranslateError> {
-        let locations: Vec<Option<Metadata>> = fleet
-            .regions
-            .iter()
-            .map(|r| {
-                let jurisdiction = (metadata::JURISDICTION, text(r.jurisdiction.to_string()));
-                tidegate([
-                    jurisdiction,
-                    (metadata::PROVIDER, text(fleet.providers[r.provider.at()].name.to_string())),
-                    (metadata::REGION, text(r.name.to_string())),
-                ])
-            })
-            .collect();
+        let country = |region: &Region| (metadata::JURISDICTION, text(region.jurisdiction.to_string()));
+        let location = |region: &Region| {
+            let provider = text(fleet.providers[region.provider.at()].name.to_string());
+            tidegate([
+                country(region),
+                (metadata::PROVIDER, provider),
+                (metadata::REGION, text(region.name.to_string())),
+            ])
+        };
+        let locations: Vec<Option<Metadata>> = fleet.regions.iter().map(location).collect();
         let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let mut by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
         for (i, endpoint) in fleet.endpoints.iter().enumerate() {
@@ -78,32 +78,18 @@ impl EndpointsByRegion {
             }
             let list = by_region.entry((endpoint.service, endpoint.region)).or_default();
             for (address_text, hostname) in addresses(endpoint, resolved)? {
-                list.push(LbEndpoint {
-                    metadata: locations[endpoint.region.at()].clone(),
-                    host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
-                        address: address(&address_text, endpoint.port),
-                        hostname,
-                        ..Endpoint::default()
-                    })),
-                    ..LbEndpoint::default()
-                });
+                list.push(lb_endpoint(&address_text, endpoint.port, hostname, locations[endpoint.region.at()].clone()));
             }
         }
-        let localities = fleet
-            .regions
-            .iter()
-            .map(|r| tidegate([(metadata::JURISDICTION, text(r.jurisdiction.to_string()))]))
-            .collect();
+        let localities = fleet.regions.iter().map(|region| tidegate([country(region)])).collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !excluded.contains(&e))) {
             let (Some(addresses), cluster) = (discovered.get(&fleet.pool_key(pool)), fleet.cluster_of(pool)) else {
                 continue;
             };
             for class in &fleet.placement_of(pool).classes {
-                pools
-                    .entry((*class, cluster.region))
-                    .or_default()
-                    .push((Arc::clone(addresses), cluster.reach != Reach::Pods));
+                let is_gateway = cluster.reach != Reach::Pods;
+                pools.entry((*class, cluster.region)).or_default().push((Arc::clone(addresses), is_gateway));
             }
         }
         Ok(Self { by_region, pools, metadata: locations, localities })
@@ -124,15 +110,11 @@ impl EndpointsByRegion {
         );
         for (pool, gateway) in pools {
             let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
+            // Pods get no metadata: there are many, and their locality already names the country.
+            let metadata = self.metadata[region.at()].as_ref().filter(|_| *gateway);
             hosts.extend(pool.all.iter().map(|at| LbEndpoint {
-                // Pods get no metadata: there are many, and their locality already names the country.
-                metadata: self.metadata[region.at()].as_ref().filter(|_| *gateway).cloned(),
                 load_balancing_weight: weight.and_then(uint),
-                host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
-                    address: address(&at.ip().to_string(), at.port()),
-                    ..Endpoint::default()
-                })),
-                ..LbEndpoint::default()
+                ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
             }));
         }
         hosts
@@ -154,7 +136,7 @@ fn addresses(
     };
     // A dual-stack host would become two endpoints, with twice the weight and half of it unreachable from an edge
     // without IPv6. Every edge has IPv4. Envoy's `additional_addresses` could hold both, but DNS does not say which two
-    // belong to one host, and our own edge tries only one.
+    // belong to one host, and `edge-proxy` tries only one.
     let v4 = found.iter().any(IpAddr::is_ipv4);
     let found: BTreeSet<_> = found.iter().filter(|a| a.is_ipv4() || !v4).collect();
     Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
@@ -168,7 +150,8 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
     // Envoy passes `drop_overloads` to its workers only when hosts or weights change, and would otherwise keep dropping
     // the old share. So the weights are scaled by a factor derived from the shed share, which preserves their ratios.
-    let factor = if let Serving::Routed { shed } = split.serving { 1 + u32::from(shed.get()) } else { 1 };
+    let shed_bps = if let Serving::Routed { shed } = split.serving { u32::from(shed.get()) } else { 0 };
+    let factor = 1 + shed_bps;
     let first: Vec<(RegionIx, u32)> =
         split.weights.iter().map(|w| (w.region, u32::from(w.share.get()) * factor)).collect();
     let rings = split.spill.iter().map(|ring| ring_weights(fleet, ring));
@@ -191,19 +174,16 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
             let hosts = hosts.remove(&region).unwrap_or_default();
             endpoints.push(LocalityLbEndpoints {
                 load_balancing_weight: uint(weight),
-                ..listed(fleet, locations, region, priority, hosts)
+                ..locality_endpoints(fleet, locations, region, priority, hosts)
             });
         }
     }
     for (region, mut hosts) in hosts {
         hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
-        endpoints.push(listed(fleet, locations, region, last, hosts));
+        endpoints.push(locality_endpoints(fleet, locations, region, last, hosts));
     }
-    let policy = Policy {
-        drop_overloads: shed(split.serving),
-        overprovisioning_factor: uint(OVERPROVISIONING),
-        ..Policy::default()
-    };
+    let policy =
+        Policy { drop_overloads: shed(shed_bps), overprovisioning_factor: uint(OVERPROVISIONING), ..Policy::default() };
     ClusterLoadAssignment {
         cluster_name: names::cluster(fleet, split.class),
         endpoints,
@@ -212,7 +192,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
     }
 }
 
-fn listed(
+fn locality_endpoints(
     fleet: &Fleet,
     locations: &EndpointsByRegion,
     region: RegionIx,
@@ -228,8 +208,8 @@ fn listed(
     }
 }
 
-/// Weights within a spill ring: what each region may safely carry, in basis points of the ring; at least 1, since a
-/// locality without weight gets nothing.
+/// Weights within a spill ring, in basis points and proportional to each region's safe capacity. Each is at least 1,
+/// because a locality without weight gets no traffic.
 fn ring_weights(fleet: &Fleet, ring: &[RegionIx]) -> Vec<(RegionIx, u32)> {
     let safe = |r: &RegionIx| fleet.regions[r.at()].safe_utilisation.of(fleet.regions[r.at()].capacity.0);
     let amounts: Vec<u64> = ring.iter().map(safe).collect();
@@ -242,15 +222,10 @@ fn locality(fleet: &Fleet, region: RegionIx) -> Locality {
     Locality { region: names::locality_region(fleet, region), zone: zone.unwrap_or_default(), ..Locality::default() }
 }
 
-fn shed(serving: Serving) -> Vec<DropOverload> {
-    let share = match serving {
-        Serving::Routed { shed } => shed,
-        Serving::WrongJurisdiction | Serving::NoRegion => Bps::ZERO,
-    };
-    if share == Bps::ZERO {
+fn shed(bps: u32) -> Vec<DropOverload> {
+    if bps == 0 {
         return Vec::new();
     }
-    let percent =
-        FractionalPercent { numerator: u32::from(share.get()), denominator: DenominatorType::TenThousand as i32 };
+    let percent = FractionalPercent { numerator: bps, denominator: DenominatorType::TenThousand as i32 };
     vec![DropOverload { category: SHED.to_owned(), drop_percentage: Some(percent) }]
 }

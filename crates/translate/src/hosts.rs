@@ -31,9 +31,9 @@ fn groups_without_address<K: Ord>(
         let host = endpoint.host.to_ascii_lowercase();
         let literal = endpoint.is_discovered() || endpoint.host.parse::<IpAddr>().is_ok();
         let has_address = literal || resolved.get(&host).is_some_and(|found| !found.is_empty());
-        let of = all.entry(key(endpoint)).or_default();
-        of.0 |= has_address;
-        of.1.extend((!has_address).then_some(host));
+        let (any_address, unresolved) = all.entry(key(endpoint)).or_default();
+        *any_address |= has_address;
+        unresolved.extend((!has_address).then_some(host));
     }
     let missing = all.into_iter().filter(|(_, (has_address, _))| !has_address);
     missing.map(|(key, (_, hosts))| (key, hosts.into_iter().collect::<Vec<_>>().join(", "))).collect()
@@ -56,14 +56,14 @@ pub fn validate(old: &Fleet, new: &Fleet, resolved: &ResolvedHosts) -> Result<Op
     let services =
         |fleet: &Fleet| groups_without_address(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());
     let before = services(old);
-    let fresh = services(new).into_iter().filter(|(service, _)| !before.contains_key(service));
+    let broken = services(new).into_iter().filter(|(service, _)| !before.contains_key(service));
     let errors: Vec<String> =
-        fresh.map(|(service, hosts)| format!("{service} would have no address: not resolved: {hosts}")).collect();
+        broken.map(|(service, hosts)| format!("{service} would have no address: not resolved: {hosts}")).collect();
     if !errors.is_empty() {
         return Err(errors);
     }
     let names: Vec<String> =
         groups_without_address(new, resolved, |e| e.host.to_ascii_lowercase()).into_keys().collect();
-    let note = || format!("host names that are not resolved get no request until they are: {}", names.join(", "));
-    Ok((!names.is_empty()).then(note))
+    let warning = || format!("these host names get no requests until they resolve: {}", names.join(", "));
+    Ok((!names.is_empty()).then(warning))
 }

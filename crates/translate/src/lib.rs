@@ -87,22 +87,20 @@ pub fn translate_resolved(
     let by_region = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
     let listeners = listeners::all(fleet)?;
     let clusters = clusters::all(fleet);
-    let groups = (0..fleet.groups.len()).map(GroupIx::from);
-    Ok(groups
-        .map(|group| {
-            let routed = routed_classes(fleet, plan, group);
-            let by_name = |c: &ClassIx| names::cluster(fleet, *c);
-            let mut group_clusters: Vec<_> = routed.iter().map(|c| (by_name(c), clusters[c.at()].clone())).collect();
-            group_clusters.sort_by(|a, b| a.0.cmp(&b.0));
-            GroupResources {
-                group,
-                clusters: group_clusters,
-                endpoints: assignments(fleet, plan, group, &by_region),
-                listeners: listeners.clone(),
-                routes: routes::all(fleet, plan, group),
-            }
-        })
-        .collect())
+    let for_group = |group| {
+        let (mut group_clusters, mut endpoints) = (Vec::new(), Vec::new());
+        for class in routed_classes(fleet, plan, group) {
+            let name = names::cluster(fleet, class);
+            let assignment = plan.split(class, group).map(|split| endpoints::assignment(fleet, split, &by_region));
+            endpoints.extend(assignment.map(|assignment| (name.clone(), assignment)));
+            group_clusters.push((name, clusters[class.at()].clone()));
+        }
+        group_clusters.sort_by(|a, b| a.0.cmp(&b.0));
+        endpoints.sort_by(|a, b| a.0.cmp(&b.0));
+        let routes = routes::all(fleet, plan, group);
+        GroupResources { group, clusters: group_clusters, endpoints, listeners: listeners.clone(), routes }
+    };
+    Ok((0..fleet.groups.len()).map(GroupIx::from).map(for_group).collect())
 }
 
 fn same_fleet(fleet: &Fleet, plan: &Plan) -> Result<(), TranslateError> {
@@ -112,28 +110,11 @@ fn same_fleet(fleet: &Fleet, plan: &Plan) -> Result<(), TranslateError> {
     Err(TranslateError::OtherFleet { fleet: fleet.revision.to_string(), plan: plan.fleet.to_string() })
 }
 
-fn assignments(
-    fleet: &Fleet,
-    plan: &Plan,
-    group: GroupIx,
-    by_region: &endpoints::EndpointsByRegion,
-) -> Vec<(String, ClusterLoadAssignment)> {
-    let mut all: Vec<_> = routed_classes(fleet, plan, group)
-        .into_iter()
-        .filter_map(|class| plan.split(class, group))
-        .map(|split| (names::cluster(fleet, split.class), endpoints::assignment(fleet, split, by_region)))
-        .collect();
-    all.sort_by(|a, b| a.0.cmp(&b.0));
-    all
-}
-
 /// The classes routed for `group`. A group in a jurisdiction that is not permitted gets no cluster, regardless of the
 /// plan, so its edges never learn the addresses.
 fn routed_classes(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<ClassIx> {
-    (0..fleet.classes.len())
-        .map(ClassIx::from)
-        .filter(|class| serving(fleet, plan, *class, group).is_routed())
-        .collect()
+    let classes = (0..fleet.classes.len()).map(ClassIx::from);
+    classes.filter(|class| serving(fleet, plan, *class, group) == RouteOutcome::Routed).collect()
 }
 
 /// How requests of a class are handled for a client group.
@@ -141,15 +122,10 @@ fn routed_classes(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<ClassIx> {
 pub(crate) enum RouteOutcome {
     /// Forwarded to the class's cluster.
     Routed,
-    /// 451.
+    /// Refused with 451: the class may not be served from the group's jurisdiction.
     WrongJurisdiction,
-    /// 503.
+    /// Refused with 503: no permitted region is available.
     NoLocation,
-}
-impl RouteOutcome {
-    fn is_routed(self) -> bool {
-        self == Self::Routed
-    }
 }
 
 /// A class without a split is treated as having no location (503), so a missing entry never permits traffic.

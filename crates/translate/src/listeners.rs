@@ -29,20 +29,21 @@ pub(crate) fn all(fleet: &Fleet) -> Result<Vec<(String, Listener)>, TranslateErr
     for service in &fleet.services {
         by_name.entry(names::listener(&service.listener)).or_insert(&service.listener);
     }
-    by_name.into_iter().map(|(name, of)| Ok((name, listener(of)?))).collect()
+    by_name.into_iter().map(|(name, settings)| Ok((name, listener(settings)?))).collect()
 }
 
-fn listener(of: &tidegate_domain::Listener) -> Result<Listener, TranslateError> {
-    let Some(bind) = ip(&of.address) else {
-        return Err(TranslateError::ListenerAddress { listener: of.name.to_string(), address: of.address.clone() });
+fn listener(settings: &tidegate_domain::Listener) -> Result<Listener, TranslateError> {
+    let Some(bind) = ip(&settings.address) else {
+        let (listener, address) = (settings.name.to_string(), settings.address.clone());
+        return Err(TranslateError::ListenerAddress { listener, address });
     };
     let filter = Filter {
         name: HTTP_CONNECTION_MANAGER.to_owned(),
-        config_type: Some(filter::ConfigType::TypedConfig(any(&connection_manager(of)))),
+        config_type: Some(filter::ConfigType::TypedConfig(any(&connection_manager(settings)))),
     };
     Ok(Listener {
-        name: names::listener(of),
-        address: address(&bind.to_string(), of.port),
+        name: names::listener(settings),
+        address: address(&bind.to_string(), settings.port),
         filter_chains: vec![FilterChain { filters: vec![filter], ..FilterChain::default() }],
         // Also the largest body that can be retried after a failed connection. This is Envoy's default, set explicitly.
         per_connection_buffer_limit_bytes: uint(1024 * 1024),
@@ -50,26 +51,26 @@ fn listener(of: &tidegate_domain::Listener) -> Result<Listener, TranslateError> 
     })
 }
 
-fn connection_manager(of: &tidegate_domain::Listener) -> HttpConnectionManager {
-    let yes = Some(BoolValue { value: true });
+fn connection_manager(settings: &tidegate_domain::Listener) -> HttpConnectionManager {
+    let enabled = Some(BoolValue { value: true });
     let router = HttpFilter {
         name: "envoy.filters.http.router".to_owned(),
         config_type: Some(http_filter::ConfigType::TypedConfig(any(&Router::default()))),
         ..HttpFilter::default()
     };
-    let rds = Rds { config_source: ads(), route_config_name: names::route_configuration(of) };
+    let rds = Rds { config_source: ads(), route_config_name: names::listener(settings) };
     HttpConnectionManager {
         codec_type: CodecType::Auto as i32,
-        stat_prefix: names::listener(of),
+        stat_prefix: names::listener(settings),
         route_specifier: Some(RouteSpecifier::Rds(rds)),
         http_filters: vec![router],
         server_name: "tidegate".to_owned(),
-        use_remote_address: yes,
+        use_remote_address: enabled,
         // No address counts as internal, so `x-envoy-retry-on` and similar headers are stripped from all clients.
         internal_address_config: Some(InternalAddressConfig::default()),
-        generate_request_id: yes,
-        normalize_path: yes,
-        // Slow header senders; bodies and streams are bounded by their route.
+        generate_request_id: enabled,
+        normalize_path: enabled,
+        // Limits clients that send their headers slowly. Bodies and streams are bounded by their route's timeout.
         request_headers_timeout: millis(10_000),
         local_reply_config: Some(LocalReplyConfig { mappers: vec![shed_reply()], ..LocalReplyConfig::default() }),
         ..HttpConnectionManager::default()

@@ -19,16 +19,10 @@ pub fn class(fleet: &Fleet, cluster: &str) -> Option<ClassIx> {
     service.classes.iter().copied().find(|c| fleet.classes[c.at()].name.as_str() == class)
 }
 
-/// An Envoy listener has the same name as the fleet's listener.
+/// The name of an Envoy listener and of its route configuration, which is the name of the fleet's listener.
 #[must_use]
 pub fn listener(listener: &Listener) -> String {
     listener.name.to_string()
-}
-
-/// The route configuration of a listener has the listener's name.
-#[must_use]
-pub fn route_configuration(of: &Listener) -> String {
-    listener(of)
 }
 
 /// Index of endpoints by socket address, for fast lookups from load reports.
@@ -54,10 +48,10 @@ impl EndpointAddressIndex {
                 *own = own.filter(|known| known.at() == i);
             }
         }
-        let unambiguous = |of: BTreeMap<SocketAddr, Option<EndpointIx>>| {
-            of.into_iter().filter_map(|(address, endpoint)| Some((address, endpoint?))).collect()
+        let unambiguous = |addresses: BTreeMap<SocketAddr, Option<EndpointIx>>| {
+            addresses.into_iter().filter_map(|(address, endpoint)| Some((address, endpoint?))).collect()
         };
-        let by_service = by_service.into_iter().map(|(service, of)| (service, unambiguous(of))).collect();
+        let by_service = by_service.into_iter().map(|(service, all)| (service, unambiguous(all))).collect();
         Self { revision: fleet.revision, by_service }
     }
 
@@ -82,11 +76,12 @@ pub fn locality_region(fleet: &Fleet, region: tidegate_domain::RegionIx) -> Stri
 #[must_use]
 pub fn unmatched(fleet: &Fleet, service: ServiceIx) -> Option<ClassIx> {
     use tidegate_domain::Permitted;
-    let of = &fleet.services[service.at()];
+    let service = &fleet.services[service.at()];
     let within = |a: ClassIx, b: ClassIx| match (&fleet.classes[a.at()].permitted, &fleet.classes[b.at()].permitted) {
         (_, Permitted::Anywhere) => true,
         (Permitted::Anywhere, Permitted::Only(_)) => false,
         (Permitted::Only(a), Permitted::Only(b)) => a.is_subset(b),
     };
-    of.unmatched.or_else(|| of.classes.iter().copied().find(|a| of.classes.iter().all(|b| within(*a, *b))))
+    let strictest = || service.classes.iter().copied().find(|a| service.classes.iter().all(|b| within(*a, *b)));
+    service.unmatched.or_else(strictest)
 }

@@ -71,18 +71,18 @@ impl Refusal {
 pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, RouteConfiguration)> {
     let mut by_listener: BTreeMap<String, Vec<VirtualHost>> = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate() {
-        let hosts = by_listener.entry(names::route_configuration(&service.listener)).or_default();
+        let hosts = by_listener.entry(names::listener(&service.listener)).or_default();
         hosts.extend(virtual_hosts(&ServiceRouteInputs { fleet, plan, group, service: ServiceIx::from(i) }));
     }
     let config = |(name, virtual_hosts): (String, Vec<VirtualHost>)| {
-        let of = RouteConfiguration {
+        let config = RouteConfiguration {
             name: name.clone(),
             virtual_hosts,
             // `example.org:8080` is `example.org`.
             ignore_port_in_host_matching: true,
             ..RouteConfiguration::default()
         };
-        (name, of)
+        (name, config)
     };
     by_listener.into_iter().map(config).collect()
 }
@@ -132,10 +132,10 @@ fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
     all
 }
 
-/// The header matchers of a request that claims `class` and no other; with `None`, that claims none.
+/// The header matchers of a request that claims `class` and no other class. With `None`, it claims no class.
 fn claims(by_header: &[(ClassIx, &str, &str)], class: Option<ClassIx>) -> Vec<HeaderMatcher> {
-    let matcher = |(of, name, value): &(ClassIx, &str, &str)| {
-        let wanted = Some(*of) == class;
+    let matcher = |(candidate, name, value): &(ClassIx, &str, &str)| {
+        let wanted = Some(*candidate) == class;
         // A missing header does not match another class's value.
         HeaderMatcher { invert_match: !wanted, treat_missing_header_as_empty: !wanted, ..exactly(name, value) }
     };
@@ -152,10 +152,9 @@ fn class_routes(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[Heade
             vec![refusal(inputs, Some(class), select, &name, 451, Refusal::Jurisdiction, body)]
         }
         RouteOutcome::NoLocation => {
+            let (class_name, seconds) = (inputs.fleet.class_name(class), refusal_header::RETRY_AFTER_SECONDS);
             let body = format!(
-                "503: no permitted place can serve class `{}` now. Try again in {} seconds.\n",
-                inputs.fleet.class_name(class),
-                refusal_header::RETRY_AFTER_SECONDS
+                "503: no permitted place can serve class `{class_name}` now. Try again in {seconds} seconds.\n"
             );
             vec![refusal(inputs, Some(class), select, &name, 503, Refusal::NoLocation, body)]
         }
@@ -218,11 +217,10 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
     // A cloud outage takes all its hosts, so another host in the split is likely dead too, while a location outside the
     // split rarely is. Each retry therefore goes to another priority: the split, then the spill rings in their
     // authorized order, then the split again. All of these are permitted locations.
+    let every_retry = PreviousPrioritiesConfig { update_frequency: 1 };
     let elsewhere = RetryPriority {
         name: "envoy.retry_priorities.previous_priorities".to_owned(),
-        config_type: Some(retry_priority::ConfigType::TypedConfig(any(&PreviousPrioritiesConfig {
-            update_frequency: 1,
-        }))),
+        config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
     };
     let (retry_on, per_try_timeout) = match retries {
         // Includes 500: a gray location returns it for some requests while other locations do not. If all do, the retry
@@ -276,25 +274,21 @@ fn refusal(
     reason: Refusal,
     body: String,
 ) -> Route {
-    let of = class.map(|c| inputs.fleet.class_name(c));
+    let response = DirectResponseAction { status, body: inline(body), ..DirectResponseAction::default() };
     Route {
         name: format!("{name}!{}", reason.as_str()),
         r#match: matching("/", select.to_vec()),
-        metadata: of.and_then(|c| tidegate([(metadata::CLASS, text(c))])),
+        metadata: class.and_then(|class| tidegate([(metadata::CLASS, text(inputs.fleet.class_name(class)))])),
         response_headers_to_add: reason.headers(),
-        action: Some(Action::DirectResponse(DirectResponseAction {
-            status,
-            body: inline(body),
-            ..DirectResponseAction::default()
-        })),
+        action: Some(Action::DirectResponse(response)),
         ..Route::default()
     }
 }
 
-/// `payroll.eu.safe`: `vhost.<virtual host>.route.<this>.upstream_rq_*` counts a class's requests at this edge.
+/// A prefix such as `payroll.eu.safe`. Envoy counts the route's requests in `vhost.HOST.route.PREFIX.upstream_rq_*`.
 fn stat_prefix(fleet: &Fleet, class: ClassIx, kind: &str) -> String {
-    let of = &fleet.classes[class.at()];
-    format!("{}.{}.{kind}", fleet.services[of.service.at()].name, of.name)
+    let class = &fleet.classes[class.at()];
+    format!("{}.{}.{kind}", fleet.services[class.service.at()].name, class.name)
 }
 
 fn matching(prefix: &str, headers: Vec<HeaderMatcher>) -> Option<RouteMatch> {

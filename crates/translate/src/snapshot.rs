@@ -10,7 +10,7 @@ use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, Snapsh
 #[derive(Debug, Clone, Copy)]
 pub struct CanaryPlan<'a> {
     pub edge: &'a str,
-    /// Its client group.
+    /// The edge's client group.
     pub group: &'a str,
     /// Name of the canary's variant.
     pub variant: &'a str,
@@ -106,14 +106,14 @@ impl Publisher {
         builder: &mut SnapshotBuilder,
         variant: &str,
         fleet: &Fleet,
-        of: EncodedGroup,
+        group: EncodedGroup,
     ) -> Result<(), ResourceError> {
         let variant = Variant::new(variant);
         builder.variant(&variant);
-        for resource in of.resources {
+        for resource in group.resources {
             builder.insert_shared(&variant, resource);
         }
-        for resource in databases::resources(&self.routes, fleet, of.group)? {
+        for resource in databases::resources(&self.routes, fleet, group.group)? {
             builder.insert(&variant, resource);
         }
         Ok(())

@@ -22,30 +22,33 @@ use envoy_types::pb::envoy::config::route::v3::{
     HeaderMatcher, Route, header_matcher::HeaderMatchSpecifier, route::Action, route_match::PathSpecifier,
 };
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
-use envoy_types::pb::google::protobuf::value::Kind;
+use envoy_types::pb::google::protobuf::{Value, value::Kind};
 use fixture::{AWS_DE, AZURE_NL, EDGE_DE, EDGE_US, EU, GCP_BE, GCP_US, OPEN, US_CA, fleet, plan};
 use proptest::prelude::*;
 use prost::Message;
 use tidegate_domain::{
-    Bps, ClassIx, Fleet, GroupIx, Permitted, Plan, Region, RegionIx, RegionName, ServiceIx, Serving,
+    Bps, Class, ClassIx, Endpoint, Fleet, GroupIx, Permitted, Plan, Region, RegionIx, RegionName, Service, ServiceIx,
+    Serving,
 };
 
-fn of(group: GroupIx) -> GroupResources {
-    let fleet = fleet();
-    translate(&fleet, &plan(&fleet)).expect("translates").swap_remove(group.at())
+fn translate_group(fleet: &Fleet, plan: &Plan, group: GroupIx) -> GroupResources {
+    translate(fleet, plan).expect("translates").swap_remove(group.at())
+}
+
+/// The resources of `group` for the unchanged fixture.
+fn resources_of(group: GroupIx) -> GroupResources {
+    translate_group(&fleet(), &plan(&fleet()), group)
 }
 
 fn field(metadata: Option<&Metadata>, key: &str) -> Option<String> {
-    let value = metadata?.filter_metadata.get("tidegate")?.fields.get(key)?;
+    value_text(metadata?.filter_metadata.get("tidegate")?.fields.get(key)?)
+}
+
+/// A string value, or a list of strings joined by `+`.
+fn value_text(value: &Value) -> Option<String> {
     match value.kind.as_ref()? {
         Kind::StringValue(text) => Some(text.clone()),
-        Kind::ListValue(list) => Some(
-            list.values
-                .iter()
-                .filter_map(|v| if let Some(Kind::StringValue(s)) = &v.kind { Some(s.as_str()) } else { None })
-                .collect::<Vec<_>>()
-                .join("+"),
-        ),
+        Kind::ListValue(list) => Some(list.values.iter().filter_map(value_text).collect::<Vec<_>>().join("+")),
         _ => None,
     }
 }
@@ -61,50 +64,43 @@ fn socket(endpoint: &LbEndpoint) -> String {
     }
 }
 
-fn is_draining(of: &LbEndpoint) -> bool {
-    of.health_status == HealthStatus::Draining as i32
+fn is_draining(host: &LbEndpoint) -> bool {
+    host.health_status == HealthStatus::Draining as i32
 }
 
 /// One line per locality, such as `P0 aws/eu-central-1 w=6000 DE [127.0.1.1:19000]`, then the shed share.
-fn read_assignment(of: &ClusterLoadAssignment) -> Vec<String> {
-    let mut lines: Vec<String> = of
-        .endpoints
-        .iter()
-        .map(|l| {
-            let hosts: Vec<String> = l.lb_endpoints.iter().map(socket).collect();
-            format!(
-                "P{} {} w={} {} [{}]{}",
-                l.priority,
-                l.locality.as_ref().map_or("", |x| x.region.as_str()),
-                l.load_balancing_weight.map_or(0, |w| w.value),
-                field(l.metadata.as_ref(), "jurisdiction").unwrap_or_default(),
-                hosts.join(" "),
-                if l.lb_endpoints.iter().all(is_draining) { " draining" } else { "" }
-            )
-        })
-        .collect();
-    for drop in of.policy.iter().flat_map(|p| &p.drop_overloads) {
+fn read_assignment(assignment: &ClusterLoadAssignment) -> Vec<String> {
+    let mut lines = Vec::new();
+    for locality in &assignment.endpoints {
+        let region = locality.locality.as_ref().map_or("", |name| name.region.as_str());
+        let weight = locality.load_balancing_weight.map_or(0, |weight| weight.value);
+        let country = field(locality.metadata.as_ref(), "jurisdiction").unwrap_or_default();
+        let hosts = locality.lb_endpoints.iter().map(socket).collect::<Vec<_>>().join(" ");
+        let draining = if locality.lb_endpoints.iter().all(is_draining) { " draining" } else { "" };
+        lines.push(format!("P{} {region} w={weight} {country} [{hosts}]{draining}", locality.priority));
+    }
+    for drop in assignment.policy.iter().flat_map(|p| &p.drop_overloads) {
         lines.push(format!("drop {} {}", drop.category, drop.drop_percentage.map_or(0, |p| p.numerator)));
     }
     lines
 }
 
-fn read_header(of: &HeaderMatcher) -> String {
-    let Some(HeaderMatchSpecifier::StringMatch(m)) = &of.header_match_specifier else { return "?".to_owned() };
+fn read_header(header: &HeaderMatcher) -> String {
+    let Some(HeaderMatchSpecifier::StringMatch(m)) = &header.header_match_specifier else { return "?".to_owned() };
     match &m.match_pattern {
-        Some(MatchPattern::Exact(text)) if of.invert_match => format!("{}!={text}", of.name),
-        Some(MatchPattern::Exact(text)) => format!("{}={text}", of.name),
-        Some(MatchPattern::SafeRegex(r)) => format!("{}~{}", of.name, r.regex),
+        Some(MatchPattern::Exact(text)) if header.invert_match => format!("{}!={text}", header.name),
+        Some(MatchPattern::Exact(text)) => format!("{}={text}", header.name),
+        Some(MatchPattern::SafeRegex(r)) => format!("{}~{}", header.name, r.regex),
         _ => "?".to_owned(),
     }
 }
 
-/// `payroll/eu#1.safe: / x-residency=eu :method~… -> payroll/eu retry …` per route.
-fn read_route(of: &Route) -> String {
-    let matched = of.r#match.as_ref().expect("matches");
+/// Summarises a route, such as `payroll/eu#1.safe: / x-residency=eu :method~… -> cluster 2s retry …`.
+fn read_route(route: &Route) -> String {
+    let matched = route.r#match.as_ref().expect("a match");
     let Some(PathSpecifier::Prefix(prefix)) = &matched.path_specifier else { return "?".to_owned() };
     let headers: String = matched.headers.iter().map(|h| format!(" {}", read_header(h))).collect();
-    let action = match of.action.as_ref().expect("acts") {
+    let action = match route.action.as_ref().expect("an action") {
         Action::Route(a) => {
             let retry = a.retry_policy.as_ref().map_or_else(String::new, |r| {
                 let per_try = r.per_try_timeout.map_or(0, |d| d.nanos / 1_000_000);
@@ -116,87 +112,61 @@ fn read_route(of: &Route) -> String {
         Action::DirectResponse(d) => d.status.to_string(),
         _ => "?".to_owned(),
     };
-    format!("{}: {prefix}{headers} -> {action}", of.name)
+    format!("{}: {prefix}{headers} -> {action}", route.name)
 }
 
 #[test]
 fn assignments_hold_weights_then_spill_rings() {
-    let got = of(EDGE_DE);
-    let read: Vec<(String, Vec<String>)> = got.endpoints.iter().map(|(n, a)| (n.clone(), read_assignment(a))).collect();
-    let strings = |all: &[&str]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let aws = "aws/eu-central-1";
-    let azure = "azure/westeurope";
-    assert_eq!(
-        read,
-        vec![
-            (
-                "payroll/eu".to_owned(),
-                // 127.0.1.2 is taken out by the plan.
-                strings(&[
-                    &format!("P0 {aws} w=6000 DE [127.0.1.1:19000]"),
-                    &format!("P0 {azure} w=4000 NL [127.0.2.1:19000 127.0.2.2:19000]"),
-                ])
-            ),
-            (
-                "payroll/open".to_owned(),
-                strings(&[
-                    "P0 gcp/europe-west1 w=10000 BE [127.0.4.1:19000 127.0.4.2:19000]",
-                    &format!("P1 {aws} w=5000 DE [127.0.1.1:19000]"),
-                    &format!("P1 {azure} w=5000 NL [127.0.2.1:19000 127.0.2.2:19000]"),
-                    "P2 gcp/us-east4 w=10000 US [127.0.3.1:19000 127.0.3.2:19000]",
-                ])
-            ),
-        ]
-    );
+    let [(eu_name, eu), (open_name, open)] = resources_of(EDGE_DE).endpoints.try_into().unwrap();
+    assert_eq!([eu_name, open_name], ["payroll/eu", "payroll/open"]);
+    // The plan excludes 127.0.1.2.
+    let expected = [
+        "P0 aws/eu-central-1 w=6000 DE [127.0.1.1:19000]",
+        "P0 azure/westeurope w=4000 NL [127.0.2.1:19000 127.0.2.2:19000]",
+    ];
+    assert_eq!(read_assignment(&eu), expected);
+    let expected = [
+        "P0 gcp/europe-west1 w=10000 BE [127.0.4.1:19000 127.0.4.2:19000]",
+        "P1 aws/eu-central-1 w=5000 DE [127.0.1.1:19000]",
+        "P1 azure/westeurope w=5000 NL [127.0.2.1:19000 127.0.2.2:19000]",
+        "P2 gcp/us-east4 w=10000 US [127.0.3.1:19000 127.0.3.2:19000]",
+    ];
+    assert_eq!(read_assignment(&open), expected);
 }
 
 #[test]
 fn routes_match_expected_summary() {
-    let got = of(EDGE_DE);
+    let got = resources_of(EDGE_DE);
     assert_eq!(got.routes.len(), 1);
-    let hosts: Vec<(String, Vec<String>, Vec<String>)> = got.routes[0]
-        .1
-        .virtual_hosts
-        .iter()
-        .map(|v| (v.name.clone(), v.domains.clone(), v.routes.iter().map(read_route).collect()))
-        .collect();
+    let [shared, open] = got.routes[0].1.virtual_hosts.as_slice() else { panic!("expected two virtual hosts") };
     let safe = ":method~GET|HEAD|OPTIONS";
     let any = "retry connect-failure,refused-stream,reset,5xxx2 per-try 250";
     let unsent = "retry connect-failure,refused-streamx2 per-try 0";
-    assert_eq!(
-        hosts,
-        vec![
-            (
-                "payroll".to_owned(),
-                vec!["payroll.example".to_owned()],
-                vec![
-                    format!(
-                        "payroll/eu#0.safe: /stream x-residency=eu x-residency!=us-ca {safe} -> cluster 0s idle-free"
-                    ),
-                    "payroll/eu#0.other: /stream x-residency=eu x-residency!=us-ca -> cluster 0s idle-free".to_owned(),
-                    format!("payroll/eu#1.safe: / x-residency=eu x-residency!=us-ca {safe} -> cluster 2s {any}"),
-                    format!("payroll/eu#1.other: / x-residency=eu x-residency!=us-ca -> cluster 2s {unsent}"),
-                    "payroll/us-ca!jurisdiction: / x-residency!=eu x-residency=us-ca -> 451".to_owned(),
-                    "payroll/none!no-class: / -> 451".to_owned(),
-                ]
-            ),
-            (
-                "payroll@open.example".to_owned(),
-                vec!["open.example".to_owned()],
-                vec![
-                    format!("payroll/open#0.safe: /stream {safe} -> cluster 0s idle-free"),
-                    "payroll/open#0.other: /stream -> cluster 0s idle-free".to_owned(),
-                    format!("payroll/open#1.safe: / {safe} -> cluster 2s {any}"),
-                    format!("payroll/open#1.other: / -> cluster 2s {unsent}"),
-                ]
-            ),
-        ]
-    );
+    assert_eq!(shared.name, "payroll");
+    assert_eq!(shared.domains, ["payroll.example"]);
+    let expected = [
+        format!("payroll/eu#0.safe: /stream x-residency=eu x-residency!=us-ca {safe} -> cluster 0s idle-free"),
+        "payroll/eu#0.other: /stream x-residency=eu x-residency!=us-ca -> cluster 0s idle-free".to_owned(),
+        format!("payroll/eu#1.safe: / x-residency=eu x-residency!=us-ca {safe} -> cluster 2s {any}"),
+        format!("payroll/eu#1.other: / x-residency=eu x-residency!=us-ca -> cluster 2s {unsent}"),
+        "payroll/us-ca!jurisdiction: / x-residency!=eu x-residency=us-ca -> 451".to_owned(),
+        "payroll/none!no-class: / -> 451".to_owned(),
+    ];
+    assert_eq!(shared.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
+    assert_eq!(open.name, "payroll@open.example");
+    assert_eq!(open.domains, ["open.example"]);
+    let expected = [
+        format!("payroll/open#0.safe: /stream {safe} -> cluster 0s idle-free"),
+        "payroll/open#0.other: /stream -> cluster 0s idle-free".to_owned(),
+        format!("payroll/open#1.safe: / {safe} -> cluster 2s {any}"),
+        format!("payroll/open#1.other: / -> cluster 2s {unsent}"),
+    ];
+    assert_eq!(open.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
 }
 
 #[test]
 fn refusal_carries_reason_and_retry_after() {
-    let got = of(EDGE_US);
+    let got = resources_of(EDGE_US);
     let all: Vec<&Route> = got.routes[0].1.virtual_hosts.iter().flat_map(|v| &v.routes).collect();
     let find = |name: &str| *all.iter().find(|r| r.name == name).expect(name);
     let headers = |r: &Route| -> Vec<String> {
@@ -209,10 +179,8 @@ fn refusal_carries_reason_and_retry_after() {
     };
     let wrong_country = find("payroll/eu!jurisdiction");
     assert_eq!(headers(wrong_country), ["x-tidegate-refusal: jurisdiction"]);
-    assert!(
-        body(wrong_country).contains("class `payroll/eu` may not be served from here (US). Permitted: DE, NL."),
-        "{wrong_country:?}"
-    );
+    let expected = "class `payroll/eu` may not be served from here (US). Permitted: DE, NL.";
+    assert!(body(wrong_country).contains(expected), "{wrong_country:?}");
     let none = find("payroll/open!no-place");
     assert_eq!(headers(none), ["x-tidegate-refusal: no-place", "retry-after: 5"]);
     assert_eq!(got.clusters.iter().map(|(n, _)| n.as_str()).collect::<Vec<_>>(), ["payroll/us-ca"]);
@@ -239,7 +207,7 @@ fn permitted_region_without_a_share_is_listed_last_and_draining() {
     let mut plan = plan(&fleet);
     plan.splits[0] = fixture::routed(EU, EDGE_DE, &[(AZURE_NL, 10_000)], vec![]);
     plan.splits[4] = fixture::routed(OPEN, EDGE_DE, &[(AZURE_NL, 10_000)], vec![vec![GCP_US]]);
-    let got = translate(&fleet, &plan).expect("translates").swap_remove(EDGE_DE.at());
+    let got = translate_group(&fleet, &plan, EDGE_DE);
     let azure = "azure/westeurope w=10000 NL [127.0.2.1:19000 127.0.2.2:19000]";
     let aws = "aws/eu-central-1 w=0 DE [127.0.1.1:19000] draining";
     assert_eq!(read_assignment(&got.endpoints[0].1), [format!("P0 {azure}"), format!("P1 {aws}")]);
@@ -256,15 +224,15 @@ fn permitted_region_without_a_share_is_listed_last_and_draining() {
 fn shedding_changes_only_the_assignment() {
     let fleet = fleet();
     let mut plan = plan(&fleet);
-    let before = of(EDGE_DE);
+    let before = resources_of(EDGE_DE);
     plan.splits[0].serving = Serving::Routed { shed: Bps::clamped(1250) };
-    let got = translate(&fleet, &plan).expect("translates").swap_remove(EDGE_DE.at());
+    let got = translate_group(&fleet, &plan, EDGE_DE);
     assert_eq!(read_assignment(&got.endpoints[0].1).last().map(String::as_str), Some("drop shed 1250"));
     assert_eq!((&got.clusters, &got.listeners, &got.routes), (&before.clusters, &before.listeners, &before.routes));
     assert_eq!(got.endpoints[1], before.endpoints[1]);
     // Envoy ignores a new shed share unless a weight changes with it.
-    let weight = |of: &ClusterLoadAssignment| of.endpoints[0].load_balancing_weight.map_or(0, |w| w.value);
-    assert_eq!(weight(&got.endpoints[0].1), weight(&before.endpoints[0].1) * 1251);
+    let weight = |all: &GroupResources| all.endpoints[0].1.endpoints[0].load_balancing_weight.map_or(0, |w| w.value);
+    assert_eq!(weight(&got), weight(&before) * 1251);
 }
 
 #[test]
@@ -275,46 +243,39 @@ fn fallback_class_is_configured_or_a_subset_of_every_class() {
     assert_eq!(names::unmatched(&fleet, ServiceIx(0)), Some(EU));
     fleet.services[0].unmatched = Some(OPEN);
     assert_eq!(names::unmatched(&fleet, ServiceIx(0)), Some(OPEN));
-    let got = translate(&fleet, &plan(&fleet)).expect("translates").swap_remove(EDGE_DE.at());
+    let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
     let fallback = &routes[routes.len() - 2];
     let expected = "unmatched:payroll/open#1.other: / x-residency!=eu x-residency!=us-ca -> cluster";
     assert!(fallback.starts_with(expected), "{fallback}");
-    assert_eq!(
-        routes.last().map(String::as_str),
-        Some("payroll/none!no-class: / -> 451"),
-        "a request that claims two classes"
-    );
+    assert_eq!(routes[routes.len() - 1], "payroll/none!no-class: / -> 451", "a request that claims two classes");
 }
 
 #[test]
 fn a_service_without_a_root_route_answers_404_inside_a_class() {
     let mut fleet = fleet();
     fleet.services[0].routes.truncate(1);
-    let got = translate(&fleet, &plan(&fleet)).expect("translates").swap_remove(EDGE_DE.at());
+    let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
     assert_eq!(routes[2], "payroll/eu#none!no-route: / x-residency=eu x-residency!=us-ca -> 404");
 }
 
 #[test]
 fn metadata_names_location_and_class() {
-    let got = of(EDGE_DE);
+    let got = resources_of(EDGE_DE);
     let host = &got.endpoints[0].1.endpoints[0].lb_endpoints[0];
     let read = |key: &str| field(host.metadata.as_ref(), key).unwrap_or_default();
     assert_eq!([read("jurisdiction"), read("provider"), read("region")], ["DE", "aws", "aws/eu-central-1"]);
     let eu = &got.clusters[0].1;
     assert_eq!(field(eu.metadata.as_ref(), "class").as_deref(), Some("payroll/eu"));
     assert_eq!(field(eu.metadata.as_ref(), "permitted").as_deref(), Some("DE+NL"));
-    assert_eq!(
-        field(got.clusters[1].1.metadata.as_ref(), "permitted").as_deref(),
-        Some("*"),
-        "`anywhere` is stated explicitly"
-    );
+    let open = &got.clusters[1].1;
+    assert_eq!(field(open.metadata.as_ref(), "permitted").as_deref(), Some("*"), "`anywhere` is stated explicitly");
 }
 
 #[test]
 fn cluster_settings_match_the_benchmarked_values() {
-    let (_, eu) = &of(EDGE_DE).clusters[0];
+    let (_, eu) = &resources_of(EDGE_DE).clusters[0];
     let lb = eu.common_lb_config.as_ref().expect("balancing");
     assert_eq!(lb.healthy_panic_threshold.map(|p| p.value), Some(0.0));
     assert_eq!(lb.update_merge_window.map(|d| (d.seconds, d.nanos)), Some((0, 0)));
@@ -327,14 +288,14 @@ fn cluster_settings_match_the_benchmarked_values() {
     assert!(eu.health_checks.is_empty());
 }
 
-/// Limits follow capacity: 400 req/s per permitted region, two endpoints each; floors where that is small.
+/// Each permitted region has two endpoints, and enough capacity that the minimum limits do not apply.
 #[test]
 fn circuit_breakers_follow_fleet_capacity() {
     let mut fleet = fleet();
     for region in &mut fleet.regions {
         region.capacity = tidegate_domain::MilliRps(2_000_000);
     }
-    let got = translate(&fleet, &plan(&fleet)).expect("translates").swap_remove(EDGE_DE.at());
+    let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let breakers = got.clusters[0].1.circuit_breakers.as_ref().expect("breakers");
     let all = &breakers.thresholds[0];
     assert_eq!(all.max_requests.map(|v| v.value), Some(8000), "DE and NL, 2,000 req/s each, two seconds");
@@ -343,7 +304,7 @@ fn circuit_breakers_follow_fleet_capacity() {
     assert_eq!(budget.min_retry_concurrency.map(|v| v.value), Some(150), "half a second of 300 req/s");
 }
 
-/// Translates a large fleet, of a size that is planned in 20 ms.
+/// Translates a fleet of the size that the planner handles in 20 ms.
 #[test]
 fn a_thousand_services_in_thirty_regions() {
     let mut fleet = fleet();
@@ -360,15 +321,9 @@ fn a_thousand_services_in_thirty_regions() {
     for s in 0..1000 {
         let (ix, own) = (ServiceIx::from(s), ClassIx::from(s));
         let domains = vec![format!("s{s}.example")];
-        let of =
-            tidegate_domain::Service { name: name(format!("s{s}")), domains, classes: vec![own], ..service.clone() };
-        fleet.services.push(of);
-        fleet.classes.push(tidegate_domain::Class { service: ix, ..class.clone() });
-        fleet.endpoints.extend((0..30).map(|r| tidegate_domain::Endpoint {
-            service: ix,
-            region: RegionIx(r),
-            ..endpoint.clone()
-        }));
+        fleet.services.push(Service { name: name(format!("s{s}")), domains, classes: vec![own], ..service.clone() });
+        fleet.classes.push(Class { service: ix, ..class.clone() });
+        fleet.endpoints.extend((0..30).map(|r| Endpoint { service: ix, region: RegionIx(r), ..endpoint.clone() }));
         plan.splits.push(fixture::routed(own, EDGE_DE, &weights, vec![(10..30).map(RegionIx).collect()]));
     }
     let got = translate(&fleet, &plan).expect("translates");
@@ -497,7 +452,7 @@ proptest! {
                 let mut drained = std::collections::BTreeSet::new();
                 let mut seen = std::collections::BTreeSet::new();
                 for l in &assignment.endpoints {
-                    let region = &l.locality.as_ref().expect("placed").region;
+                    let region = &l.locality.as_ref().expect("a locality").region;
                     prop_assert!(permitted.contains(region_of(&fleet, region).jurisdiction), "{region} in {name}");
                     prop_assert!(seen.insert(region.clone()), "{region} twice");
                     prop_assert!(!l.lb_endpoints.is_empty());
@@ -541,7 +496,7 @@ proptest! {
         let once = translate(&fleet, &plan).expect("translates");
         prop_assert_eq!(bytes(&once), bytes(&translate(&fleet, &plan).expect("translates")));
         for resources in &once {
-            prop_assert_eq!(&resources.listeners, &of(resources.group).listeners);
+            prop_assert_eq!(&resources.listeners, &resources_of(resources.group).listeners);
         }
     }
 }

@@ -4,6 +4,7 @@ use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
     SocketAddress, address, config_source, data_source, header_value_option::HeaderAppendAction, socket_address,
 };
+use envoy_types::pb::envoy::config::endpoint::v3::{Endpoint, LbEndpoint, lb_endpoint::HostIdentifier};
 use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32Value, Value, value::Kind};
 use prost::{Message, Name};
 use std::collections::{BTreeMap, HashMap};
@@ -30,6 +31,12 @@ pub(crate) fn address(ip: &str, port: u16) -> Option<Address> {
         ..SocketAddress::default()
     };
     Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+}
+
+/// An endpoint at `host` and `port`. `hostname` is the name that `host` was resolved from, or empty.
+pub(crate) fn lb_endpoint(host: &str, port: u16, hostname: String, metadata: Option<Metadata>) -> LbEndpoint {
+    let endpoint = Endpoint { address: address(host, port), hostname, ..Endpoint::default() };
+    LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata, ..LbEndpoint::default() }
 }
 
 /// Parses `host` as an IP address, which Envoy can bind or connect to without resolution.

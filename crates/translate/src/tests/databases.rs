@@ -43,7 +43,7 @@ fn a_route_takes_no_port_from_a_service_and_needs_its_class() {
     let clashing = DatabaseRoute { listen: "0.0.0.0:18080".parse().unwrap(), ..good.clone() };
     let classless = DatabaseRoute { class: "payroll/none".to_owned(), ..good };
     for (route, fragment) in
-        [(clashing, "service payroll listens at port 18080"), (classless, "no class `payroll/none`")]
+        [(clashing, "service payroll also listens on port 18080"), (classless, "no class `payroll/none`")]
     {
         assert_eq!(route.translate(&fleet, EDGE_DE), None);
         assert!(route.problem(&fleet).unwrap().contains(fragment));

@@ -27,13 +27,8 @@ fn with_clusters() -> Fleet {
     let clusters = [(AWS_DE, Reach::Pods), (AZURE_NL, Reach::Gateway(None)), (GCP_BE, Reach::Pods)];
     for (i, (region, reach)) in clusters.into_iter().enumerate() {
         let (name, endpoint) = (Name::new(&format!("c{i}")).unwrap(), Some(fleet.endpoints.len().into()));
-        fleet.endpoints.push(Endpoint {
-            name: name.clone(),
-            service: ServiceIx(0),
-            region,
-            host: String::new(),
-            port: 0,
-        });
+        let (service, host) = (ServiceIx(0), String::new());
+        fleet.endpoints.push(Endpoint { name: name.clone(), service, region, host, port: 0 });
         let cluster = Cluster { name, region, pods_max: 100, start_rate: 20, reach, node_autoscaling: false };
         fleet.kubernetes.clusters.push(cluster);
         fleet.kubernetes.pools.push(PodPool { placement: PlacementIx(0), cluster: i.into(), endpoint });

@@ -3,9 +3,10 @@
 
 use super::envoy::{at, envoy_installed, params};
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EU, PER_REGION, fleet, plan, routed};
-use super::live::{EnvoyProcess, http_request, launch, until};
+use super::live::{EnvoyProcess, RegionBackend, http_request, launch, send, until};
 use crate::bootstrap::{Source, envoy, files};
 use crate::translate;
+use crate::values::any;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::EdsClusterConfig;
 use envoy_types::pb::envoy::config::core::v3::{ConfigSource, PathConfigSource, config_source::ConfigSourceSpecifier};
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
@@ -14,69 +15,19 @@ use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_serv
 };
 use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use envoy_types::pb::google::protobuf::{Any, Duration as WireDuration};
-use prost::{Message, Name};
+use prost::Message;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::{BufRead, BufReader, Read};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tidegate_domain::{ClassSplit, Fleet};
 use tonic::{Request, Response, Status, Streaming};
 
 const HOST: &str = "host: payroll.example\r\nx-residency: eu\r\n";
 
-/// A region's backend. Counts requests, holds `/stream` open until `end`, and drops all connections when `dead`.
-#[derive(Default)]
-struct RegionBackend {
-    requests: AtomicUsize,
-    end: AtomicBool,
-    dead: AtomicBool,
-}
-
-impl RegionBackend {
-    fn start(self: &Arc<Self>, region: usize) -> u16 {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = listener.local_addr().expect("bound").port();
-        let backend = Arc::clone(self);
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let backend = Arc::clone(&backend);
-                std::thread::spawn(move || backend.serve(stream, region));
-            }
-        });
-        port
-    }
-
-    fn serve(&self, mut stream: TcpStream, region: usize) -> Option<()> {
-        let mut reader = BufReader::new(stream.try_clone().ok()?);
-        loop {
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                if reader.read_line(&mut head).unwrap_or(0) == 0 {
-                    return None;
-                }
-            }
-            self.requests.fetch_add(1, Ordering::SeqCst);
-            if self.dead.load(Ordering::SeqCst) {
-                return None;
-            }
-            if head.starts_with("GET /stream") {
-                stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").ok()?;
-                while !self.end.load(Ordering::SeqCst) {
-                    stream.write_all(format!("1\r\n{region}\r\n").as_bytes()).ok()?;
-                    std::thread::park_timeout(Duration::from_millis(20));
-                }
-                stream.write_all(b"0\r\n\r\n").ok()?;
-            } else {
-                stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{region}").as_bytes()).ok()?;
-            }
-        }
-    }
-}
-
-/// The newest report: number, and by region (issued, in progress) of class eu.
+/// The number of reports so far, and the newest (issued, in progress) counts of class `eu` by region.
 type Report = (usize, BTreeMap<String, (u64, u64)>);
 
 #[derive(Clone, Default)]
@@ -98,9 +49,9 @@ impl LoadReportingService for Reports {
         let (mut requests, reports) = (request.into_inner(), self.clone());
         tokio::spawn(async move {
             while let Ok(Some(report)) = requests.message().await {
-                let of = report.cluster_stats.iter().filter(|c| c.cluster_name == "payroll/eu");
+                let clusters = report.cluster_stats.iter().filter(|c| c.cluster_name == "payroll/eu");
                 let mut seen = BTreeMap::new();
-                for row in of.flat_map(|c| &c.upstream_locality_stats) {
+                for row in clusters.flat_map(|c| &c.upstream_locality_stats) {
                     let region = row.locality.clone().unwrap_or_default().region;
                     let sum: &mut (u64, u64) = seen.entry(region).or_default();
                     *sum = (sum.0 + row.total_issued_requests, sum.1 + row.total_requests_in_progress);
@@ -134,17 +85,13 @@ fn serve_reports() -> (tokio::runtime::Runtime, Reports, SocketAddr) {
     (runtime, reports, address)
 }
 
-fn write_resource_file(dir: &Path, name: &str, all: Vec<Any>) {
-    let type_url = all[0].type_url.clone();
-    let of =
-        DiscoveryResponse { version_info: "1".to_owned(), resources: all, type_url, ..DiscoveryResponse::default() };
+fn write_resource_file(dir: &Path, name: &str, resources: Vec<Any>) {
+    let type_url = resources[0].type_url.clone();
+    let response =
+        DiscoveryResponse { version_info: "1".to_owned(), resources, type_url, ..DiscoveryResponse::default() };
     let new = dir.join("new");
-    std::fs::write(&new, of.encode_to_vec()).expect("written");
+    std::fs::write(&new, response.encode_to_vec()).expect("written");
     std::fs::rename(new, dir.join(name)).expect("moved");
-}
-
-fn any<M: Message + Name>(of: &M) -> Any {
-    Any { type_url: M::type_url(), value: of.encode_to_vec() }
 }
 
 /// Puts the plan's assignments where Envoy watches, one file each.
@@ -211,7 +158,7 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
     let (aws, azure) = (&backends[AWS_DE.at()], &backends[AZURE_NL.at()]);
     let count = || aws.requests.load(Ordering::SeqCst);
 
-    let mut streams: Vec<TcpStream> = (0..8).map(|_| open(edge)).collect();
+    let mut streams: Vec<TcpStream> = (0..8).map(|_| open_stream(edge)).collect();
     let open_streams = until("streams at both", || Some(reports.next("aws/eu-central-1").1).filter(|n| *n > 0));
     publish(dir.path(), &fleet, routed(EU, EDGE_DE, &[(AZURE_NL, 10_000)], vec![]));
     until("Envoy drains it", || health_flags(admin, ports[0]).filter(|flags| flags.contains("eds")));
@@ -220,11 +167,7 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
         let (head, body) = http_request(edge, method, "/", HOST).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && body == "1", "{head} {body}");
     }
-    assert_eq!(
-        reports.next("aws/eu-central-1"),
-        (0, open_streams),
-        "the open streams are still reported, and nothing new"
-    );
+    assert_eq!(reports.next("aws/eu-central-1"), (0, open_streams), "only the open streams are reported");
     // All other hosts are dead. Neither retries nor ejection may send traffic to the draining location.
     azure.dead.store(true, Ordering::SeqCst);
     for method in ["GET", "POST"].repeat(30) {
@@ -243,26 +186,20 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
     until("nothing open is reported", || Some(()).filter(|()| reports.next("aws/eu-central-1") == (0, 0)));
     // Control: a restored location must get traffic, or the counts above prove nothing.
     publish(dir.path(), &fleet, both);
-    until("traffic to the restored location", || {
-        Some(()).filter(|()| http_request(edge, "GET", "/", HOST).is_some_and(|a| a.1 == "0"))
-    });
+    until("traffic to the restored location", || http_request(edge, "GET", "/", HOST).filter(|(_, body)| body == "0"));
     assert!(count() > before);
 }
 
 /// The status line of a response. Does not wait for the close, which Envoy delays by a second after a refusal.
 fn status(edge: SocketAddr, method: &str) -> String {
-    let mut stream = TcpStream::connect(edge).expect("connects");
-    stream.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
-    stream.write_all(format!("{method} / HTTP/1.1\r\n{HOST}content-length: 0\r\n\r\n").as_bytes()).expect("sent");
+    let stream = send(edge, &format!("{method} / HTTP/1.1\r\n{HOST}content-length: 0\r\n\r\n")).expect("sent");
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line).expect("an answer");
     line.trim_end().to_owned()
 }
 
-fn open(edge: SocketAddr) -> TcpStream {
-    let mut stream = TcpStream::connect(edge).expect("connects");
-    stream.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
-    stream.write_all(format!("GET /stream HTTP/1.1\r\n{HOST}\r\n").as_bytes()).expect("sent");
+fn open_stream(edge: SocketAddr) -> TcpStream {
+    let mut stream = send(edge, &format!("GET /stream HTTP/1.1\r\n{HOST}\r\n")).expect("sent");
     assert!(flows(&mut stream));
     stream
 }

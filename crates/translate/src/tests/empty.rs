@@ -8,18 +8,12 @@ use crate::bootstrap::{Source, envoy};
 use crate::{Encoder, ResolvedHosts};
 use std::sync::Arc;
 use tidegate_domain::{GroupIx, Serving};
-use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Limits, NoObserver, Snapshot, TokioClock, Variant};
+use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Snapshot, Variant};
 
 /// Publishes the resources of `group`. Returns the engine and its port.
 fn serve(runtime: &tokio::runtime::Runtime, all: &[crate::EncodedGroup], group: GroupIx) -> (Engine, u16) {
     let variant = Variant::new("edge-us");
-    let engine = Engine::new(EngineConfig {
-        identifier: "gate-1".to_owned(),
-        limits: Limits::default(),
-        clock: Arc::new(TokioClock::default()),
-        admission: Arc::new(AdmitAll(variant.clone())),
-        observer: Arc::new(NoObserver),
-    });
+    let engine = Engine::new(EngineConfig::new("gate-1", Arc::new(AdmitAll(variant.clone()))));
     let mut builder = Snapshot::builder();
     for resource in &all[group.at()].resources {
         builder.insert_shared(&variant, Arc::clone(resource));

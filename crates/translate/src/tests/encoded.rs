@@ -2,50 +2,43 @@
 
 use super::any_plan;
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EDGE_US, EU, OPEN, fleet, plan, routed};
-use crate::{EncodedGroup, Encoder, ResolvedHosts, translate_resolved};
+use crate::{EncodedGroup, Encoder, GroupResources, ResolvedHosts, translate_resolved};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidegate_domain::{ClassIx, EndpointIx, Fleet, GroupIx, Plan, RegionIx, ServiceIx};
+use tidegate_domain::{Class, ClassIx, Endpoint, EndpointIx, Fleet, GroupIx, Plan, RegionIx, Service, ServiceIx};
 use tidegate_xds::server::Resource;
 
-/// Type, name and version of everything, per group.
+/// The type, name and version of every resource, per group.
 type ResourceKeys = Vec<Vec<(String, String, String)>>;
 
-fn key(of: &Resource) -> (String, String, String) {
-    (of.type_url().short().to_owned(), of.name().to_string(), of.version().to_string())
+fn key(resource: &Resource) -> (String, String, String) {
+    (resource.type_url().short().to_owned(), resource.name().to_string(), resource.version().to_string())
 }
 
-fn resource_keys(all: &[EncodedGroup]) -> ResourceKeys {
-    let group = |g: &EncodedGroup| {
-        let mut keys: Vec<_> = g.resources.iter().map(|r| key(r)).collect();
-        keys.sort();
-        keys
-    };
-    all.iter().map(group).collect()
+fn sorted_keys<'a>(resources: impl Iterator<Item = &'a Resource>) -> Vec<(String, String, String)> {
+    let mut keys: Vec<_> = resources.map(key).collect();
+    keys.sort();
+    keys
+}
+
+fn resource_keys(groups: &[EncodedGroup]) -> ResourceKeys {
+    groups.iter().map(|group| sorted_keys(group.resources.iter().map(Arc::as_ref))).collect()
 }
 
 fn uncached(fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) -> Vec<Vec<Resource>> {
-    let groups = translate_resolved(fleet, plan, resolved).expect("translates");
-    groups
-        .into_iter()
-        .map(|g| {
-            let clusters = g.clusters.iter().map(|(n, m)| Resource::from_message(n, m));
-            let endpoints = g.endpoints.iter().map(|(n, m)| Resource::from_message(n, m));
-            let listeners = g.listeners.iter().map(|(n, m)| Resource::from_message(n, m));
-            let routes = g.routes.iter().map(|(n, m)| Resource::from_message(n, m));
-            clusters.chain(endpoints).chain(listeners).chain(routes).collect::<Result<_, _>>().expect("names")
-        })
-        .collect()
+    let encode = |group: &GroupResources| {
+        let clusters = group.clusters.iter().map(|(n, m)| Resource::from_message(n, m));
+        let endpoints = group.endpoints.iter().map(|(n, m)| Resource::from_message(n, m));
+        let listeners = group.listeners.iter().map(|(n, m)| Resource::from_message(n, m));
+        let routes = group.routes.iter().map(|(n, m)| Resource::from_message(n, m));
+        clusters.chain(endpoints).chain(listeners).chain(routes).collect::<Result<_, _>>().expect("valid names")
+    };
+    translate_resolved(fleet, plan, resolved).expect("translates").iter().map(encode).collect()
 }
 
 fn uncached_keys(fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) -> ResourceKeys {
-    let keys = |all: &Vec<Resource>| {
-        let mut keys: Vec<_> = all.iter().map(key).collect();
-        keys.sort();
-        keys
-    };
-    uncached(fleet, plan, resolved).iter().map(keys).collect()
+    uncached(fleet, plan, resolved).iter().map(|resources| sorted_keys(resources.iter())).collect()
 }
 
 proptest! {
@@ -95,14 +88,14 @@ fn only_what_changed_is_encoded() {
 #[test]
 fn new_fleet_revision_resets_the_cache() {
     let mut encoder = Encoder::default();
-    let (one, none) = (fleet(), ResolvedHosts::new());
-    encoder.encode(&one, &plan(&one), &none).expect("encodes");
-    let mut two = fleet();
-    two.revision.0[0] = 7;
-    two.endpoints[0].port = 1;
-    let plan = plan(&two);
-    let got = encoder.encode(&two, &plan, &none).expect("encodes");
-    assert_eq!(resource_keys(&got), uncached_keys(&two, &plan, &none));
+    let (old, none) = (fleet(), ResolvedHosts::new());
+    encoder.encode(&old, &plan(&old), &none).expect("encodes");
+    let mut new = fleet();
+    new.revision.0[0] = 7;
+    new.endpoints[0].port = 1;
+    let plan = plan(&new);
+    let got = encoder.encode(&new, &plan, &none).expect("encodes");
+    assert_eq!(resource_keys(&got), uncached_keys(&new, &plan, &none));
 }
 
 /// `count` services of one class each, across the fixture's regions, routed for both groups.
@@ -116,21 +109,12 @@ fn large(count: usize) -> (Fleet, Plan) {
         let (ix, own) = (ServiceIx::from(at), ClassIx::from(at));
         let name = tidegate_domain::Name::new(&format!("s{at}")).expect("a name");
         let host = tidegate_domain::ClassMatch::Host(format!("s{at}.example"));
-        fleet.services.push(tidegate_domain::Service {
-            name,
-            classes: vec![own],
-            domains: Vec::new(),
-            ..service.clone()
-        });
-        fleet.classes.push(tidegate_domain::Class { service: ix, matched_by: host, ..class.clone() });
-        fleet.endpoints.extend(endpoints.iter().map(|e| tidegate_domain::Endpoint { service: ix, ..e.clone() }));
+        fleet.services.push(Service { name, classes: vec![own], domains: Vec::new(), ..service.clone() });
+        fleet.classes.push(Class { service: ix, matched_by: host, ..class.clone() });
+        fleet.endpoints.extend(endpoints.iter().map(|e| Endpoint { service: ix, ..e.clone() }));
         for group in [EDGE_DE, EDGE_US] {
-            splits.push(routed(
-                own,
-                group,
-                &[(AWS_DE, 6_000), (AZURE_NL, 4_000)],
-                vec![vec![RegionIx(2)], vec![RegionIx(3)]],
-            ));
+            let spill = vec![vec![RegionIx(2)], vec![RegionIx(3)]];
+            splits.push(routed(own, group, &[(AWS_DE, 6_000), (AZURE_NL, 4_000)], spill));
         }
     }
     let plan = Plan { fleet: fleet.revision, splits, excluded_endpoints: Vec::new(), replicas: Vec::new() };
@@ -160,7 +144,7 @@ fn a_reweight_among_a_thousand_services_is_cheap() {
         assert_eq!(all.iter().map(Vec::len).sum::<usize>(), got.iter().map(|g| g.resources.len()).sum::<usize>());
         let shared =
             |group: GroupIx| got[group.at()].resources.iter().find(|r| key(r).1 == "s0/open" && key(r).0 == "EDS");
-        assert!(Arc::ptr_eq(shared(EDGE_DE).expect("there"), shared(EDGE_US).expect("there")));
+        assert!(Arc::ptr_eq(shared(EDGE_DE).unwrap(), shared(EDGE_US).unwrap()));
     }
     println!("a reweight of 1 in 1,000 services, 2 groups: {cached_time:?} cached, {uncached_time:?} from scratch");
     assert!(cached_time * 5 < uncached_time, "{cached_time:?} against {uncached_time:?}");

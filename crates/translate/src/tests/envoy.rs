@@ -38,11 +38,8 @@ pub(super) fn envoy_installed() -> bool {
 
 /// Runs `envoy --mode validate` on a file. Returns its error output on failure.
 fn validate(path: &Path) -> Result<(), String> {
-    let out = Command::new("envoy")
-        .args(["--mode", "validate", "--log-level", "warning", "-c"])
-        .arg(path)
-        .output()
-        .map_err(|e| e.to_string())?;
+    let args = ["--mode", "validate", "--log-level", "warning", "-c"];
+    let out = Command::new("envoy").args(args).arg(path).output().map_err(|e| e.to_string())?;
     if out.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&out.stderr).into_owned()) }
 }
 
@@ -74,27 +71,26 @@ fn check(name: &str, config: &Bootstrap) -> Result<(), String> {
     validate(&path)
 }
 
-/// Clusters by EDS and listeners by RDS, exactly as ADS sends them.
+/// Validates clusters that use EDS and listeners that use RDS, exactly as ADS sends them.
 #[test]
 fn envoy_accepts_the_resources_as_sent() {
     if !envoy_installed() {
         return;
     }
-    let of = resources();
-    let clusters = of.clusters.into_iter().map(|(_, c)| c).collect();
-    let listeners = of.listeners.into_iter().map(|(_, l)| l).collect();
-    let mut config = static_bootstrap(clusters, listeners);
-    let ads: Bootstrap = ads_bootstrap();
-    config.dynamic_resources = ads.dynamic_resources;
-    config.static_resources.as_mut().expect("set").clusters.extend(ads.static_resources.expect("set").clusters);
+    let sent = resources();
+    let ads = Cluster { name: "ads".to_owned(), ..Cluster::default() };
+    let clusters = sent.clusters.into_iter().map(|(_, cluster)| cluster).chain([ads]).collect();
+    let mut config = static_bootstrap(clusters, sent.listeners.into_iter().map(|(_, listener)| listener).collect());
+    config.dynamic_resources =
+        Some(bootstrap::DynamicResources { ads_config: Some(ads_source()), ..Default::default() });
     assert_eq!(check("sent", &config), Ok(()));
 }
 
-/// Minimal ADS source and cluster for validation.
-fn ads_bootstrap() -> Bootstrap {
+/// A minimal ADS source that uses the cluster `ads`.
+fn ads_source() -> ApiConfigSource {
     use envoy_types::pb::envoy::config::core::v3::{GrpcService, grpc_service};
     let grpc = grpc_service::EnvoyGrpc { cluster_name: "ads".to_owned(), ..Default::default() };
-    let source = ApiConfigSource {
+    ApiConfigSource {
         api_type: api_config_source::ApiType::DeltaGrpc as i32,
         transport_api_version: 2,
         grpc_services: vec![GrpcService {
@@ -102,11 +98,7 @@ fn ads_bootstrap() -> Bootstrap {
             ..GrpcService::default()
         }],
         ..ApiConfigSource::default()
-    };
-    let cluster = Cluster { name: "ads".to_owned(), ..Cluster::default() };
-    let mut all = static_bootstrap(vec![cluster], Vec::new());
-    all.dynamic_resources = Some(bootstrap::DynamicResources { ads_config: Some(source), ..Default::default() });
-    all
+    }
 }
 
 /// Envoy accepts the files, with assignments and routes inline, and detects an injected error.
@@ -115,9 +107,9 @@ fn envoy_accepts_the_files_and_not_a_broken_one() {
     if !envoy_installed() {
         return;
     }
-    let of = files(&resources());
-    let clusters: Vec<Cluster> = unpack(&of[0].1);
-    let listeners: Vec<Listener> = unpack(&of[1].1);
+    let contents = files(&resources());
+    let clusters: Vec<Cluster> = unpack(&contents[0].1);
+    let listeners: Vec<Listener> = unpack(&contents[1].1);
     assert_eq!(check("files", &static_bootstrap(clusters.clone(), listeners.clone())), Ok(()));
     // Control: a route to a missing cluster must be rejected, or the check proves nothing.
     let error = check("broken", &static_bootstrap(clusters[..1].to_vec(), listeners)).expect_err("one cluster is gone");

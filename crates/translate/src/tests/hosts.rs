@@ -15,11 +15,8 @@ fn location_without_any_address_is_reported() {
         endpoint.host = format!("Host-{i}.example");
     }
     let region = fleet.regions[at.at()].name.to_string();
-    let messages = unresolved_locations(&fleet, &known(&fleet, &ResolvedHosts::new()));
-    assert!(
-        messages.len() == 1 && messages[0].contains(&region) && messages[0].contains("host-0.example"),
-        "{messages:?}"
-    );
+    let [message] = unresolved_locations(&fleet, &known(&fleet, &ResolvedHosts::new())).try_into().unwrap();
+    assert!(message.contains(&region) && message.contains("host-0.example"), "{message}");
     let one: ResolvedHosts = [("host-0.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
     assert!(unresolved_locations(&fleet, &known(&fleet, &one)).is_empty(), "one address is enough");
 }
@@ -49,18 +46,18 @@ fn validation_reports_unresolved_host_names() {
     new.endpoints[0].host = "Typo.example".to_owned();
     let none = ResolvedHosts::new();
     assert_eq!(validate(&old, &old, &none), Ok(None));
-    let note = validate(&old, &new, &none).expect("others are left").expect("a note");
-    assert!(note.ends_with(": typo.example"), "{note}");
+    let warning = validate(&old, &new, &none).expect("other endpoints have addresses").expect("a warning");
+    assert!(warning.ends_with(": typo.example"), "{warning}");
     let found: ResolvedHosts = [("typo.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
     assert_eq!(validate(&old, &new, &found), Ok(None));
     for (i, endpoint) in new.endpoints.iter_mut().enumerate() {
         endpoint.host = format!("host-{i}.example");
     }
-    let errors = validate(&old, &new, &none).expect_err("nothing is left of the service");
+    let errors = validate(&old, &new, &none).expect_err("the service has no address");
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(errors[0].starts_with("payroll") && errors[0].contains("host-7.example"), "{errors:?}");
     // The service already has no address, so other changes must not be blocked on DNS.
-    assert!(validate(&new, &new, &none).is_ok_and(|note| note.is_some()));
+    assert!(validate(&new, &new, &none).is_ok_and(|warning| warning.is_some()));
 }
 
 #[test]

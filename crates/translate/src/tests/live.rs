@@ -9,6 +9,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Kills the process on drop.
@@ -28,47 +30,73 @@ pub(super) fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T 
         }
         std::thread::park_timeout(Duration::from_millis(20));
     }
-    panic!("{what} within ten seconds")
+    panic!("timed out after ten seconds waiting for {what}")
 }
 
-/// Answers every request with its region's index; returns its port.
-fn backend(region: usize) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = listener.local_addr().expect("bound").port();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || serve(stream, region));
-        }
-    });
-    port
+/// A region's backend. Counts requests, holds `/stream` open until `end`, and drops all connections when `dead`.
+#[derive(Default)]
+pub(super) struct RegionBackend {
+    pub(super) requests: AtomicUsize,
+    pub(super) end: AtomicBool,
+    pub(super) dead: AtomicBool,
 }
 
-fn serve(mut stream: TcpStream, region: usize) {
-    let mut reader = BufReader::new(stream.try_clone().expect("a second handle"));
-    loop {
-        let mut line = String::new();
-        while line != "\r\n" {
-            line.clear();
-            if reader.read_line(&mut line).unwrap_or(0) == 0 {
-                return;
+impl RegionBackend {
+    /// Serves on a free port and returns it. The body of each response is `region`.
+    pub(super) fn start(self: &Arc<Self>, region: usize) -> u16 {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let port = listener.local_addr().expect("bound").port();
+        let backend = Arc::clone(self);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let backend = Arc::clone(&backend);
+                std::thread::spawn(move || backend.serve(stream, region));
             }
-        }
-        // One write: several small ones would each wait for the other side's delayed acknowledgement.
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{region}");
-        if stream.write_all(answer.as_bytes()).is_err() {
-            return;
+        });
+        port
+    }
+
+    fn serve(&self, mut stream: TcpStream, region: usize) -> Option<()> {
+        let mut reader = BufReader::new(stream.try_clone().ok()?);
+        loop {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                if reader.read_line(&mut head).unwrap_or(0) == 0 {
+                    return None;
+                }
+            }
+            self.requests.fetch_add(1, Ordering::SeqCst);
+            if self.dead.load(Ordering::SeqCst) {
+                return None;
+            }
+            if head.starts_with("GET /stream") && !self.end.load(Ordering::SeqCst) {
+                stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").ok()?;
+                while !self.end.load(Ordering::SeqCst) {
+                    stream.write_all(format!("1\r\n{region}\r\n").as_bytes()).ok()?;
+                    std::thread::park_timeout(Duration::from_millis(20));
+                }
+                stream.write_all(b"0\r\n\r\n").ok()?;
+            } else {
+                // One write: several small ones would each wait for the other side's delayed acknowledgement.
+                stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{region}").as_bytes()).ok()?;
+            }
         }
     }
 }
 
-/// Status, headers and body of one request.
-pub(super) fn http_request(to: SocketAddr, method: &str, path: &str, headers: &str) -> Option<(String, String)> {
+/// Connects and sends `request`. Reads from the returned stream time out after five seconds.
+pub(super) fn send(to: SocketAddr, request: &str) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(to).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
-    let request = format!("{method} {path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: 0\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
+    Some(stream)
+}
+
+/// Sends one request and returns the head and the body of the response.
+pub(super) fn http_request(to: SocketAddr, method: &str, path: &str, headers: &str) -> Option<(String, String)> {
+    let request = format!("{method} {path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: 0\r\n\r\n");
     let mut all = String::new();
-    stream.read_to_string(&mut all).ok()?;
+    send(to, &request)?.read_to_string(&mut all).ok()?;
     let (head, body) = all.split_once("\r\n\r\n")?;
     Some((head.to_owned(), body.to_owned()))
 }
@@ -90,7 +118,7 @@ pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (EnvoyProcess
         .expect("starts");
     let running = EnvoyProcess(child);
     let admin: SocketAddr = until("an admin address", || std::fs::read_to_string(&admin_at).ok()?.trim().parse().ok());
-    // A listener is listed as soon as it is known: it is served once the workers run.
+    // Envoy lists a listener before its workers serve it, so also wait for a response.
     let edge = until("a listener that takes requests", || {
         let (_, body) = http_request(admin, "GET", "/listeners", "host: admin\r\n")?;
         let edge = body.lines().find_map(|line| line.strip_prefix("edge::")?.trim().parse().ok())?;
@@ -114,7 +142,7 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
         // Belgium is down: its port is bound and released at once.
         endpoint.port = match region {
             3 => TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a port").port(),
-            _ => backend(region),
+            _ => Arc::new(RegionBackend { end: true.into(), ..RegionBackend::default() }).start(region),
         };
     }
     let resources = translate(&fleet, &plan(&fleet)).expect("translates");
@@ -138,9 +166,7 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     let open = "host: open.example\r\n";
     // Priority 0 of `open` is only Belgium. Some requests fail until both its hosts are ejected; then the spill ring
     // takes over.
-    until("the spill ring", || {
-        Some(()).filter(|()| http_request(edge, "POST", "/", open).is_some_and(|a| a.0.contains(" 200")))
-    });
+    until("the spill ring", || http_request(edge, "POST", "/", open).filter(|(head, _)| head.contains(" 200")));
     for method in ["GET", "POST"].repeat(20) {
         let (head, body) = http_request(edge, method, "/", open).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && (body == "0" || body == "1"), "{head} {body}");
@@ -151,16 +177,10 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     assert!(head.starts_with("HTTP/1.1 403"), "{head}");
     let (head, _) = http_request(edge, "GET", "/stream", &upgrade).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    let refused = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
-    assert!(
-        refused.0.starts_with("HTTP/1.1 451") && refused.0.contains("x-tidegate-refusal: jurisdiction"),
-        "{refused:?}"
-    );
-    let two_classes =
-        http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n");
-    assert!(
-        two_classes.as_ref().is_some_and(|a| a.0.contains("x-tidegate-refusal: no-class")),
-        "two classes: {two_classes:?}"
-    );
+    let (head, _) = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").unwrap();
+    assert!(head.starts_with("HTTP/1.1 451") && head.contains("x-tidegate-refusal: jurisdiction"), "{head}");
+    let two_classes = "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n";
+    let (head, _) = http_request(edge, "GET", "/", two_classes).unwrap();
+    assert!(head.contains("x-tidegate-refusal: no-class"), "{head}");
     assert_eq!(resources[EDGE_US.at()].clusters.len(), 1);
 }
