@@ -1,6 +1,6 @@
 //! Read-only admin endpoints: metrics, health, readiness and the active configuration.
 
-use crate::balance::Cluster;
+use crate::balance::{Cluster, Host};
 use crate::listen::Listeners;
 use crate::shared::Shared;
 use axum::extract::State;
@@ -44,7 +44,7 @@ async fn ready(State(admin): State<Admin>) -> (StatusCode, &'static str) {
     } else if admin.shared.origin().ready {
         (StatusCode::OK, "ready\n")
     } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "no state yet: neither a server nor the disk has given one\n")
+        (StatusCode::SERVICE_UNAVAILABLE, "no configuration has been loaded from a server or from disk yet\n")
     }
 }
 
@@ -53,70 +53,62 @@ fn age_seconds(at: SystemTime) -> f64 {
 }
 
 async fn config_dump(State(admin): State<Admin>) -> Json<Value> {
-    let source = admin.shared.origin();
+    let origin = admin.shared.origin();
     let table = admin.shared.table.load_full();
     let clusters: BTreeMap<&String, Value> =
         table.clusters.iter().map(|(n, slot)| (n, cluster(&slot.load()))).collect();
-    let listeners: BTreeMap<String, String> =
-        admin.listeners.addresses().into_iter().map(|(n, a)| (n, a.to_string())).collect();
     Json(json!({
         "node": admin.node,
         "group": admin.group,
-        "server": source.server,
-        "connected": source.server.is_some(),
-        "generation": source.generation,
-        "accepted_age_seconds": source.accepted_at.map(age_seconds),
-        "booted_from_disk": source.disk_good_at.is_some(),
-        "disk_state_age_seconds": source.disk_good_at.map(age_seconds),
-        "last_refusal": source.last_refusal,
-        "ready": source.ready,
+        "server": origin.server,
+        "connected": origin.server.is_some(),
+        "generation": origin.generation,
+        "accepted_age_seconds": origin.accepted_at.map(age_seconds),
+        "booted_from_disk": origin.disk_good_at.is_some(),
+        "disk_state_age_seconds": origin.disk_good_at.map(age_seconds),
+        "last_refusal": origin.last_refusal,
+        "ready": origin.ready,
         "draining": admin.shared.draining.load(Ordering::Relaxed),
-        "listeners": listeners,
-        "unbound": source.unbound,
+        "listeners": admin.listeners.addresses(),
+        "unbound": origin.unbound,
         "routes": table.routes.keys().collect::<Vec<_>>(),
         "clusters": clusters,
         "database_routes": admin.shared.relays.dump(),
     }))
 }
 
-fn cluster(of: &Cluster) -> Value {
-    let picked: Vec<u64> =
-        of.localities.iter().zip(&of.baseline).map(|(p, b)| p.meters.picked().saturating_sub(*b)).collect();
-    let all: u64 = picked.iter().sum();
-    let wanted = of.wanted_bps();
-    let localities: Vec<Value> = of
-        .localities
-        .iter()
-        .zip(&picked)
-        .map(|(locality, picked)| {
-            let endpoints: Vec<Value> = locality
-                .hosts
-                .iter()
-                .map(|h| json!({ "address": h.address.to_string(), "in_flight": h.in_flight(), "ejected": h.is_ejected() }))
-                .collect();
-            json!({
-                "region": &*locality.region,
-                "provider": &*locality.provider,
-                "jurisdiction": locality.jurisdiction,
-                "priority": locality.priority,
-                "weight": locality.weight,
-                "wanted_bps": if locality.priority == 0 { wanted.get(&*locality.region).copied() } else { None },
-                "picked": picked,
-                "got_bps": picked * 10_000 / all.max(1),
-                "endpoints": endpoints,
-                "draining": locality.draining,
-            })
+fn cluster(cluster: &Cluster) -> Value {
+    let with_baseline = cluster.localities.iter().zip(&cluster.baseline);
+    let picked: Vec<u64> = with_baseline.map(|(l, baseline)| l.meters.picked.get().saturating_sub(*baseline)).collect();
+    let total: u64 = picked.iter().sum();
+    let wanted = cluster.wanted_bps();
+    let endpoint = |host: &Arc<Host>| {
+        let address = host.address.to_string();
+        json!({ "address": address, "in_flight": host.in_flight(), "ejected": host.is_ejected() })
+    };
+    let localities = cluster.localities.iter().zip(&picked).map(|(locality, picked)| {
+        json!({
+            "region": &*locality.region,
+            "provider": &*locality.provider,
+            "jurisdiction": locality.jurisdiction,
+            "priority": locality.priority,
+            "weight": locality.weight,
+            "wanted_bps": if locality.priority == 0 { wanted.get(&*locality.region).copied() } else { None },
+            "picked": picked,
+            "got_bps": picked * 10_000 / total.max(1),
+            "endpoints": locality.hosts.iter().map(endpoint).collect::<Value>(),
+            "draining": locality.draining,
         })
-        .collect();
+    });
     json!({
-        "class": of.spec.class,
-        "permitted": of.spec.permitted,
-        "cluster_version": of.cluster_version,
-        "assignment_version": of.assignment_version,
-        "age_seconds": age_seconds(of.since),
-        "shed_ppm": of.shed_ppm,
-        "forbidden_endpoints": of.forbidden,
-        "requests": of.runtime.requests.load(Ordering::Relaxed),
-        "places": localities,
+        "class": cluster.spec.class,
+        "permitted": cluster.spec.permitted,
+        "cluster_version": cluster.cluster_version,
+        "assignment_version": cluster.assignment_version,
+        "age_seconds": age_seconds(cluster.since),
+        "shed_ppm": cluster.shed_ppm,
+        "forbidden_endpoints": cluster.forbidden,
+        "requests": cluster.runtime.requests.load(Ordering::Relaxed),
+        "places": localities.collect::<Value>(),
     })
 }

@@ -6,7 +6,7 @@ use crate::listen::{BoundSocket, Listeners};
 use crate::lkg::StateWriter;
 use crate::model::InvalidResourceError;
 use crate::shared::Shared;
-use crate::state::{IncomingResource, State};
+use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,7 @@ pub(crate) struct Subscriber {
     pub(crate) shared: Arc<Shared>,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) state: State,
-    /// Sockets of listeners whose routes or endpoints are not known yet: nothing is accepted there until they are.
+    /// Sockets that accept no connections yet, because their listener's routes or endpoints have not arrived.
     pub(crate) waiting: Vec<BoundSocket>,
     pub(crate) writer: StateWriter,
     pub(crate) group: String,
@@ -63,31 +63,19 @@ impl Subscriber {
         let mut retries = ticks(Duration::from_millis(200));
         let mut rewrites = ticks(REWRITE_INTERVAL);
         loop {
-            let event = tokio::select! {
-                event = events.recv() => event,
-                _ = retries.tick() => {
-                    self.listen();
-                    continue;
-                }
-                _ = rewrites.tick() => {
-                    self.persist_if_confirmed();
-                    continue;
-                }
-            };
-            let Some(event) = event else { return };
-            let done = match event {
-                ClientEvent::Connected { server, .. } => {
-                    self.connected(server);
-                    Ok(())
-                }
-                ClientEvent::Disconnected { server, reason } => {
-                    self.disconnected(&server, &reason);
-                    Ok(())
-                }
-                ClientEvent::Update(update) => self.update(&client, update).await,
-            };
-            if done.is_err() {
-                return;
+            tokio::select! {
+                event = events.recv() => match event {
+                    None => return,
+                    Some(ClientEvent::Connected { server, .. }) => self.connected(server),
+                    Some(ClientEvent::Disconnected { server, reason }) => self.disconnected(&server, &reason),
+                    Some(ClientEvent::Update(update)) => {
+                        if self.update(&client, update).await.is_err() {
+                            return;
+                        }
+                    }
+                },
+                _ = retries.tick() => self.listen(),
+                _ = rewrites.tick() => self.persist_if_confirmed(),
             }
         }
     }
@@ -98,7 +86,7 @@ impl Subscriber {
         self.shared.metrics.ads_connected.set(1);
         self.server.clone_from(&server);
         self.reports_to.send_replace(Some(server.clone()));
-        self.shared.update_origin(|s| s.server = Some(server));
+        self.shared.update_origin(|origin| origin.server = Some(server));
     }
 
     fn disconnected(&mut self, server: &str, reason: &str) {
@@ -109,11 +97,11 @@ impl Subscriber {
         self.answered.clear();
         self.shared.metrics.ads_connected.set(0);
         self.reports_to.send_replace(None);
-        self.shared.update_origin(|s| s.server = None);
+        self.shared.update_origin(|origin| origin.server = None);
     }
 
-    /// Whether this connection's server has sent its initial responses, even empty ones. It answers each new wildcard,
-    /// and listeners come last except for routes.
+    /// Whether this connection's server has sent its initial responses, even empty ones. A server always answers
+    /// a new wildcard, and only routes are sent after listeners.
     fn is_confirmed(&self) -> bool {
         [TypeUrl::Cds, TypeUrl::Lds].iter().all(|t| self.answered.contains(t))
     }
@@ -144,7 +132,7 @@ impl Subscriber {
             tracing::error!(why, "retrying until the address is available");
         }
         self.shared.metrics.unbound.set(i64::try_from(unbound.len()).unwrap_or(i64::MAX));
-        self.shared.update_origin(|s| s.unbound.clone_from(&unbound));
+        self.shared.update_origin(|origin| origin.unbound.clone_from(&unbound));
         self.bind_errors = unbound;
     }
 
@@ -167,12 +155,8 @@ impl Subscriber {
         if let Some(why) = self.is_older(&update) {
             count("nack");
             self.shared.metrics.older_refused.inc();
-            tracing::error!(
-                server = self.server,
-                why,
-                "disconnecting from a server with an older state; keeping the last good state"
-            );
-            self.shared.update_origin(|s| s.last_refusal = Some(why.clone()));
+            tracing::error!(server = self.server, why, "disconnecting from a server whose state is older than ours");
+            self.shared.update_origin(|origin| origin.last_refusal = Some(why.clone()));
             client.nack(&update.token, &why).await?;
             return client.leave(&update.token, &why).await;
         }
@@ -186,7 +170,7 @@ impl Subscriber {
             count("nack");
             let why = refused.values().map(ToString::to_string).collect::<Vec<_>>().join("; ");
             tracing::error!(r#type = %type_url, why, "rejected resources from the control plane; keeping their last good versions");
-            self.shared.update_origin(|s| s.last_refusal = Some(why.clone()));
+            self.shared.update_origin(|origin| origin.last_refusal = Some(why.clone()));
             client.nack_partial(&update.token, refused.into_keys().collect(), &why).await?;
         }
         for (type_url, before) in before {
@@ -212,12 +196,8 @@ impl Subscriber {
             return None;
         }
         if accept_older {
-            tracing::warn!(
-                offered,
-                held,
-                server = self.server,
-                "accepting an older generation because of --accept-older"
-            );
+            let server = &self.server;
+            tracing::warn!(offered, held, server, "accepting an older generation because of --accept-older");
             return None;
         }
         Some(format!(
@@ -228,13 +208,8 @@ impl Subscriber {
 
     /// Applies the valid resources of a response and returns the rejected ones by name.
     fn apply(&mut self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
-        let incoming = |r: &tidegate_xds::client::AddedResource| IncomingResource {
-            name: r.name.clone(),
-            version: r.version.clone(),
-            value: r.value.clone(),
-        };
-        let added: Vec<IncomingResource> = update.added.iter().map(incoming).collect();
-        let mut change = self.state.validate(update.token.type_url, &added, &update.removed);
+        let added = &update.added;
+        let mut change = self.state.validate(update.token.type_url, added, &update.removed);
         let refused = std::mem::take(&mut change.refused);
         if !added.is_empty() && refused.len() == added.len() && update.removed.is_empty() {
             return refused;
@@ -250,12 +225,12 @@ impl Subscriber {
             metrics.ads_generation.set(i64::try_from(generation).unwrap_or(i64::MAX));
         }
         let (complete, confirmed) = (self.state.is_complete(), self.is_confirmed());
-        self.shared.update_origin(|s| {
-            s.accepted_at = Some(now);
-            s.generation = update.tag.or(s.generation);
-            s.ready |= complete;
+        self.shared.update_origin(|origin| {
+            origin.accepted_at = Some(now);
+            origin.generation = update.tag.or(origin.generation);
+            origin.ready |= complete;
             if confirmed {
-                s.disk_good_at = None;
+                origin.disk_good_at = None;
             }
         });
         if confirmed {
@@ -266,7 +241,7 @@ impl Subscriber {
     }
 }
 
-fn ticks(period: Duration) -> tokio::time::Interval {
+pub(crate) fn ticks(period: Duration) -> tokio::time::Interval {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     ticks

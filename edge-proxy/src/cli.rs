@@ -71,7 +71,7 @@ impl Args {
         }
         if !self.admin.ip().is_loopback() && !self.insecure_plaintext {
             let admin = self.admin;
-            bail!("--admin {admin}: others could read it: keep it on loopback, or pass --insecure-plaintext");
+            bail!("--admin {admin}: other hosts could read it; use a loopback address, or pass --insecure-plaintext");
         }
         let mut overrides = BTreeMap::new();
         for (name, address) in &self.listen_overrides {
@@ -114,11 +114,11 @@ mod tests {
             assert!(args(&["--server", near]).check().is_ok(), "{near}");
         }
         for far in ["http://10.0.0.1:1", "http://server.example:1", "http://127.0.0.1.example:1"] {
-            let message = args(&["--server", far]).check().err().map(|e| e.to_string()).unwrap_or_default();
+            let message = args(&["--server", far]).check().unwrap_err().to_string();
             assert!(message.contains("--insecure-plaintext"), "{far}: {message}");
             assert!(args(&["--server", far, "--insecure-plaintext"]).check().is_ok(), "{far}");
             let tls = far.replace("http", "https");
-            let message = args(&["--server", &tls]).check().err().map(|e| e.to_string()).unwrap_or_default();
+            let message = args(&["--server", &tls]).check().unwrap_err().to_string();
             assert!(message.contains("--tls-cert"), "{tls}: {message}");
             assert!(args(&["--server", &tls, "--tls-cert", "a.pem", "--tls-ca", "ca.pem"]).check().is_ok(), "{tls}");
         }
@@ -127,8 +127,7 @@ mod tests {
             assert!(args(&[&near[..], &[admin]].concat()).check().is_ok(), "{admin}");
         }
         for admin in ["0.0.0.0:9901", "10.0.0.1:9901", "[::]:9901"] {
-            let message =
-                args(&[&near[..], &[admin]].concat()).check().err().map(|e| e.to_string()).unwrap_or_default();
+            let message = args(&[&near[..], &[admin]].concat()).check().unwrap_err().to_string();
             assert!(message.contains("--admin") && message.contains("--insecure-plaintext"), "{admin}: {message}");
             assert!(args(&[&near[..], &[admin, "--insecure-plaintext"]].concat()).check().is_ok(), "{admin}");
         }

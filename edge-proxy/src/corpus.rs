@@ -6,7 +6,7 @@ mod replay;
 
 use crate::fuzzing;
 use crate::lkg::{self, SavedResource, SavedState};
-use crate::tests::resources as of;
+use crate::tests::resources as xds;
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryResponse, Resource};
 use envoy_types::pb::google::protobuf::Any;
 use prost::Message;
@@ -22,16 +22,16 @@ fn address(last: u8) -> SocketAddr {
 /// By type: name and content.
 fn resources() -> Vec<(TypeUrl, &'static str, Vec<u8>)> {
     let localities = [
-        of::at("aws/eu-central-1", "DE", 7_000, &[address(1), address(2)]),
-        of::at("gcp/europe-west3", "DE", 3_000, &[address(3)]),
-        of::TestLocality { priority: 1, ..of::at("azure/germany", "DE", 1, &[address(4)]) },
-        of::at("azure/draining", "DE", 0, &[address(5)]),
+        xds::at("aws/eu-central-1", "DE", 7_000, &[address(1), address(2)]),
+        xds::at("gcp/europe-west3", "DE", 3_000, &[address(3)]),
+        xds::TestLocality { priority: 1, ..xds::at("azure/germany", "DE", 1, &[address(4)]) },
+        xds::at("azure/draining", "DE", 0, &[address(5)]),
     ];
     vec![
-        (TypeUrl::Cds, CLASS, of::cluster(CLASS, &["DE", "NL"]).encode_to_vec()),
-        (TypeUrl::Eds, CLASS, of::assignment(CLASS, &localities, 250).encode_to_vec()),
-        (TypeUrl::Lds, "public", of::listener("public", address(9)).encode_to_vec()),
-        (TypeUrl::Rds, "public", of::routes("public", &[CLASS], &["payroll/us"], of::TIMES).encode_to_vec()),
+        (TypeUrl::Cds, CLASS, xds::cluster(CLASS, &["DE", "NL"]).encode_to_vec()),
+        (TypeUrl::Eds, CLASS, xds::assignment(CLASS, &localities, 250).encode_to_vec()),
+        (TypeUrl::Lds, "public", xds::listener("public", address(9)).encode_to_vec()),
+        (TypeUrl::Rds, "public", xds::routes("public", &[CLASS], &["payroll/us"], xds::TIMES).encode_to_vec()),
     ]
 }
 
@@ -82,8 +82,8 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     add("saved".to_owned(), 6, &saved().encode_to_vec());
     let half = SavedState { resources: saved().resources.split_off(1), ..saved() };
     add("refused-saved-half".to_owned(), 6, &half.encode_to_vec());
-    let silent = of::cluster(CLASS, &[]).encode_to_vec();
-    add("refused-cds-nowhere".to_owned(), 0, &silent);
+    let no_countries = xds::cluster(CLASS, &[]).encode_to_vec();
+    add("refused-cds-nowhere".to_owned(), 0, &no_countries);
     add("refused-response-eds".to_owned(), 4, &response(TypeUrl::Eds, "other", resources().swap_remove(1).2));
     all
 }

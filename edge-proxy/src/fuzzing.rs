@@ -7,8 +7,7 @@ use crate::lkg::{self, SavedState};
 use crate::metrics::Metrics;
 use crate::model::{self, Assignment, ClusterSpec, RequestHeaders, RetryBudget};
 use crate::shared::Shared;
-use crate::state::{IncomingResource, State};
-use bytes::Bytes;
+use crate::state::State;
 use envoy_types::pb::envoy::config::cluster::v3::Cluster as WireCluster;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
@@ -28,10 +27,10 @@ const GROUP: &str = "edge-de";
 pub fn model(data: &[u8]) -> bool {
     let Some((kind, data)) = data.split_first() else { return false };
     match kind {
-        0 => WireCluster::decode(data).is_ok_and(|of| cluster(&of.name, data)),
-        1 => ClusterLoadAssignment::decode(data).is_ok_and(|of| assignment(&of.cluster_name, data)),
-        2 => Listener::decode(data).is_ok_and(|of| model::listener(&of.name, data).is_ok()),
-        3 => RouteConfiguration::decode(data).is_ok_and(|of| routes(&of.name, data)),
+        0 => WireCluster::decode(data).is_ok_and(|message| cluster(&message.name, data)),
+        1 => ClusterLoadAssignment::decode(data).is_ok_and(|message| assignment(&message.cluster_name, data)),
+        2 => Listener::decode(data).is_ok_and(|message| model::listener(&message.name, data).is_ok()),
+        3 => RouteConfiguration::decode(data).is_ok_and(|message| routes(&message.name, data)),
         4 => response(data),
         5 => lkg::decode(data, GROUP).is_ok_and(|saved| restored(&saved)),
         6 => saved(data),
@@ -90,11 +89,11 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
 struct SampleRequest;
 
 impl RequestHeaders for SampleRequest {
-    fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
-            ":method" => Some(holds(b"GET")),
-            ":path" => Some(holds(b"/a?b")),
-            "x-residency-class" => Some(holds(b"eu") || holds(b"\xff")),
+            ":method" => Some(predicate(b"GET")),
+            ":path" => Some(predicate(b"/a?b")),
+            "x-residency-class" => Some(predicate(b"eu") || predicate(b"\xff")),
             _ => None,
         }
     }
@@ -117,21 +116,18 @@ fn routes(name: &str, data: &[u8]) -> bool {
 /// Processes `data` as the subscription would. Returns true if something was accepted and nothing rejected.
 fn response(data: &[u8]) -> bool {
     let Ok(response) = DeltaDiscoveryResponse::decode(data) else { return false };
-    let mut machine = AdsClientState::new(NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
+    let mut client = AdsClientState::new(NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
     for type_url in TypeUrl::ALL {
-        machine.subscribe(type_url, &["*".to_owned()]);
+        client.subscribe(type_url, &["*".to_owned()]);
     }
-    machine.on_connected();
-    let Some(update) = machine.on_response(response, true) else { return false };
-    let added = update.added.iter();
-    let added: Vec<IncomingResource> = added
-        .map(|r| IncomingResource { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() })
-        .collect();
-    let change = State::default().validate(update.token.type_url, &added, &update.removed);
+    client.on_connected();
+    let Some(update) = client.on_response(response, true) else { return false };
+    let added = &update.added;
+    let change = State::default().validate(update.token.type_url, added, &update.removed);
     let refused: BTreeSet<String> = change.refused.keys().cloned().collect();
     let clean = refused.is_empty();
-    machine.nack_partial(&update.token, &refused, "no".to_owned());
-    let known = machine.known(update.token.type_url);
+    client.nack_partial(&update.token, &refused, "no".to_owned());
+    let known = client.known(update.token.type_url);
     assert!(known.is_none_or(|known| known.keys().all(|name| added.iter().any(|r| r.name == *name))));
     clean && !added.is_empty()
 }
@@ -158,10 +154,8 @@ fn restored(saved: &SavedState) -> bool {
         }
     }
     let resaved = state.save(&saved.group, &saved.server, saved.generation);
-    let file = Bytes::from(lkg::encode(&resaved));
-    assert!(
-        lkg::decode(&file, &saved.group).is_ok_and(|resaved| State::restore(&resaved).is_ok()),
-        "a valid state survives saving and loading"
-    );
+    let file = lkg::encode(&resaved);
+    let reloaded = lkg::decode(&file, &saved.group);
+    assert!(reloaded.is_ok_and(|saved| State::restore(&saved).is_ok()), "a valid state survives saving and loading");
     true
 }

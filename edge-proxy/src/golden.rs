@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_xds::client::{LoadReportState, LoadSource, NodeIdentity};
 
-/// Asserts that `made` equals the golden `file`, and returns its bytes.
+/// Asserts that `actual` equals the golden `file`, and returns its bytes.
 fn golden(file: &str, actual: &[u8]) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -70,10 +70,10 @@ fn load_report_matches_golden_bytes() {
     locality.answered(&host, 20);
     locality.answered(&host, 410);
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {
-        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let mut reporter = LoadReportState::new(NodeIdentity::default());
         let settings = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };
-        machine.on_response(settings);
-        let report = machine.report(shared.totals(), Duration::from_millis(1_250));
+        reporter.on_response(settings);
+        let report = reporter.report(shared.totals(), Duration::from_millis(1_250));
         golden(file, &report.encode_to_vec());
     }
 }

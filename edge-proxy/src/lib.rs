@@ -69,7 +69,7 @@ impl Edge {
     /// Starts the edge on the current runtime. It loads the state on disk first, then subscribes to the servers.
     pub async fn start(args: &Args) -> anyhow::Result<Self> {
         let overrides = args.check()?;
-        // Another library may have installed it already; this program has only one provider.
+        // This fails only if the crypto provider is already installed, and this program has no other provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         // An edge must be able to start from its saved state even if its certificate files are invalid.
         let identity = Identity::open_or_wait(&args.tls, ComponentRole::Edge, Some(&args.group))?;
@@ -79,7 +79,10 @@ impl Edge {
         let listeners = Arc::new(Listeners::new(Arc::clone(&shared), overrides, args.reuse_port, args.threads()));
         std::fs::create_dir_all(&args.state_dir)
             .with_context(|| format!("--state-dir {}", args.state_dir.display()))?;
-        let state = boot(&args.state_dir, &args.group, &shared);
+        let state = boot(&args.state_dir, &args.group, &shared).unwrap_or_else(|error| {
+            reject_saved_state(&args.state_dir, &error.to_string());
+            State::default()
+        });
         let writer = StateWriter::start(args.state_dir.clone(), metrics).context("cannot start the state writer")?;
         let admin_socket = admin_socket(args.admin).await.with_context(|| format!("--admin {}", args.admin))?;
         let admin = admin_socket.as_ref().map_or(Ok(args.admin), TcpListener::local_addr).context("--admin")?;
@@ -106,7 +109,7 @@ impl Edge {
         }));
         let mut config = ads::client_config(args.servers.clone(), &args.node, &args.group, &state);
         config.connect = identity_connector(identity);
-        // Follows the subscription until the subscriber ends.
+        // Load reports go to whichever server the subscriber is connected to.
         let (reports_to, server) = watch::channel(None);
         let reporter = LoadReporter::spawn(config.clone(), Arc::clone(&shared) as _, server)?;
         let (client, events, task) = AdsClient::spawn(config)?;
@@ -149,7 +152,7 @@ impl Edge {
         self.subscription.abort();
         let _ = self.subscription.await;
         self.client.abort();
-        // Again: the subscription may have opened one meanwhile.
+        // Stop the listeners again, because the subscription may have opened one before it ended.
         self.listeners.stop_all();
         let finished = tokio::time::timeout(grace, self.listeners.tasks.wait()).await.is_ok();
         // Close database sessions: this edge no longer follows route changes, so it could not cut them later.
@@ -191,53 +194,36 @@ async fn bind_when_free(address: SocketAddr) -> TcpListener {
 }
 
 /// Loads and applies the state on disk, before any server has responded.
-fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
+fn boot(directory: &Path, group: &str, shared: &Shared) -> anyhow::Result<State> {
     let mut state = State::default();
-    let saved = match lkg::load(directory, group) {
-        Ok(None) => {
-            tracing::info!(directory = %directory.display(), "no state on disk; waiting for a server");
-            return state;
-        }
-        Ok(Some(saved)) => saved,
-        Err(error) => {
-            reject_saved_state(directory, &error.to_string());
-            return state;
-        }
+    let Some(saved) = lkg::load(directory, group)? else {
+        tracing::info!(directory = %directory.display(), "no state on disk; waiting for a server");
+        return Ok(state);
     };
-    match State::restore(&saved) {
-        Ok(change) => state.commit_all(change, shared),
-        Err(error) => {
-            reject_saved_state(directory, &error.to_string());
-            return state;
-        }
-    }
+    state.commit_all(State::restore(&saved)?, shared);
     let good_at = saved.good_at();
     shared.metrics.lkg_written.set(ads::unix_seconds(good_at));
     shared.metrics.from_disk.set(1);
-    shared.update_origin(|s| {
-        (s.disk_good_at, s.generation, s.ready) = (Some(good_at), saved.generation, true);
+    let (generation, server) = (saved.generation, &saved.server);
+    shared.update_origin(|origin| {
+        (origin.disk_good_at, origin.generation, origin.ready) = (Some(good_at), generation, true)
     });
-    tracing::warn!(
-        generation = saved.generation,
-        server = saved.server,
-        "serving the state on disk until a server responds"
-    );
-    state
+    tracing::warn!(generation, server, "serving the state on disk until a server responds");
+    Ok(state)
 }
 
 fn reject_saved_state(directory: &Path, why: &str) {
     match lkg::set_aside(directory) {
         Ok(aside) => {
-            tracing::error!(why, moved_to = %aside.display(), "the state on disk is refused; waiting for a server")
+            tracing::error!(why, moved_to = %aside.display(), "the state on disk is unusable; waiting for a server")
         }
-        Err(error) => tracing::error!(why, %error, "the state on disk is refused and could not be moved aside"),
+        Err(error) => tracing::error!(why, %error, "the state on disk is unusable and could not be moved aside"),
     }
 }
 
 /// Periodically readmits hosts whose ejection has expired, and detects stalls of this process.
 async fn tick(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = ads::ticks(Duration::from_millis(TICK_MS));
     loop {
         ticks.tick().await;
         let now_ms = shared.now_ms();

@@ -14,7 +14,7 @@ use pingora::proxy::{HttpProxy, http_proxy};
 use pingora::server::configuration::ServerConf;
 use pingora::services::listening::Service;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -99,9 +99,7 @@ impl Listeners {
             }
             match listen(address, self.reuse_port) {
                 Ok(listener) => bound.push(BoundSocket(spec.clone(), address, listener)),
-                Err(error) => {
-                    unbound.push(format!("listener `{}` cannot be bound to {address}: {error}", spec.name));
-                }
+                Err(error) => unbound.push(format!("listener `{}` cannot be bound to {address}: {error}", spec.name)),
             }
         }
         (bound, unbound)
@@ -118,19 +116,20 @@ impl Listeners {
                         retire(&old);
                     }
                 }
-                Err(error) => tracing::error!(listener = spec.name, %error, "could not listen"),
+                Err(error) => tracing::error!(listener = spec.name, %error, "cannot start the listener"),
             }
         }
-        let removed: Vec<String> = running.keys().filter(|n| !wanted.contains_key(*n)).cloned().collect();
-        for name in removed {
-            if let Some(old) = running.remove(&name) {
-                tracing::info!(listener = name, "no longer listening");
-                retire(&old);
+        running.retain(|name, listener| {
+            let keep = wanted.contains_key(name);
+            if !keep {
+                tracing::info!(listener = name, "stopped listening");
+                retire(listener);
             }
-        }
-        for (name, of) in running.iter() {
+            keep
+        });
+        for (name, listener) in running.iter() {
             if let Some(routes) = wanted.get(name).and_then(ListenerSpec::routes) {
-                of.routes.store(Arc::new(routes.clone()));
+                listener.routes.store(Arc::new(routes.clone()));
             }
         }
     }
@@ -148,12 +147,7 @@ impl Listeners {
         self.tasks.close();
     }
 
-    fn start(
-        &self,
-        spec: &ListenerSpec,
-        wanted: SocketAddr,
-        listener: TcpListener,
-    ) -> std::io::Result<RunningListener> {
+    fn start(&self, spec: &ListenerSpec, wanted: SocketAddr, listener: TcpListener) -> io::Result<RunningListener> {
         let bound = listener.local_addr()?;
         let routes = Arc::new(ArcSwap::from_pointee(spec.routes().cloned().unwrap_or_default()));
         let edge = ListenerProxy { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
@@ -178,7 +172,7 @@ fn retire(old: &RunningListener) {
     old.stop.send_replace(true);
 }
 
-fn listen(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener> {
+fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuse_port)?;
@@ -219,7 +213,7 @@ impl AcceptLoop {
                 Ok((socket, _)) => self.serve(socket),
                 Err(error) => {
                     // Usually out of file descriptors. The connection stays queued until one is free.
-                    tracing::warn!(%error, "could not accept");
+                    tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -238,8 +232,7 @@ impl AcceptLoop {
         for _ in 0..2 * BACKLOG {
             match listener.accept() {
                 Ok((socket, _)) => {
-                    let taken = socket.set_nonblocking(true).and_then(|()| TcpStream::from_std(socket));
-                    if let Ok(socket) = taken {
+                    if let Ok(socket) = socket.set_nonblocking(true).and_then(|()| TcpStream::from_std(socket)) {
                         self.serve(socket);
                     }
                 }

@@ -74,16 +74,11 @@ fn hash(body: &[u8]) -> String {
 
 pub(crate) fn encode(state: &SavedState) -> Vec<u8> {
     let body = state.encode_to_vec();
-    let mut all = Vec::with_capacity(body.len() + 96);
-    all.extend_from_slice(MAGIC);
-    all.extend_from_slice(hash(&body).as_bytes());
-    all.push(b'\n');
-    all.extend_from_slice(&body);
-    all
+    [MAGIC, hash(&body).as_bytes(), b"\n", &body].concat()
 }
 
-pub(crate) fn decode(all: &[u8], group: &str) -> Result<SavedState, LoadError> {
-    let rest = all.strip_prefix(MAGIC).ok_or(LoadError::Format)?;
+pub(crate) fn decode(bytes: &[u8], group: &str) -> Result<SavedState, LoadError> {
+    let rest = bytes.strip_prefix(MAGIC).ok_or(LoadError::Format)?;
     if rest.len() < 65 || rest[64] != b'\n' {
         return Err(LoadError::Format);
     }
@@ -101,7 +96,7 @@ pub(crate) fn decode(all: &[u8], group: &str) -> Result<SavedState, LoadError> {
 /// Reads the state of `group`, if there is one.
 pub(crate) fn load(directory: &Path, group: &str) -> Result<Option<SavedState>, LoadError> {
     match fs::read(directory.join(FILE)) {
-        Ok(all) => decode(&all, group).map(Some),
+        Ok(bytes) => decode(&bytes, group).map(Some),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -178,18 +173,12 @@ impl Drop for StateWriter {
     }
 }
 
+/// Waits for the next state to write. Returns `None` once the writer is closed and nothing is pending.
 fn next(pending: &(Mutex<PendingWrite>, Condvar)) -> Option<SavedState> {
     let (pending, condvar) = pending;
-    let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
-    loop {
-        if let Some(state) = pending.next.take() {
-            return Some(state);
-        }
-        if pending.closed {
-            return None;
-        }
-        pending = condvar.wait(pending).unwrap_or_else(PoisonError::into_inner);
-    }
+    let pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+    let woken = condvar.wait_while(pending, |pending| pending.next.is_none() && !pending.closed);
+    woken.unwrap_or_else(PoisonError::into_inner).next.take()
 }
 
 #[cfg(test)]

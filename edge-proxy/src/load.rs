@@ -17,9 +17,9 @@ const LOCALITIES_MAX: usize = 20_000;
 /// Cluster, region, zone.
 type Key = (String, String, String);
 
-/// Request counts by result, and the latency of successful responses.
+/// Request counts by result, and the latency of successful responses, for one endpoint or one locality.
 #[derive(Debug, Default)]
-struct Counts {
+pub(crate) struct RequestCounts {
     issued: AtomicU64,
     successful: AtomicU64,
     errors: AtomicU64,
@@ -27,7 +27,7 @@ struct Counts {
     took_ms: AtomicU64,
 }
 
-impl Counts {
+impl RequestCounts {
     fn end(&self, good: Option<bool>) {
         match good {
             Some(true) => drop(self.successful.fetch_add(1, Ordering::Relaxed)),
@@ -46,21 +46,15 @@ impl Counts {
         let finished = self.timed.load(Ordering::Acquire);
         MetricTotals { name: RESPONSE_MS, finished, total: self.took_ms.load(Ordering::Relaxed) }
     }
-}
 
-/// Counters for one endpoint of a cluster in one locality.
-#[derive(Debug, Default)]
-pub(crate) struct HostLoad(Counts);
-
-impl HostLoad {
     fn totals(&self, address: SocketAddr) -> EndpointTotals {
-        let Counts { issued, successful, errors, .. } = &self.0;
+        let Self { issued, successful, errors, .. } = self;
         EndpointTotals {
             address,
             issued: issued.load(Ordering::Relaxed),
             successful: successful.load(Ordering::Relaxed),
             errors: errors.load(Ordering::Relaxed),
-            metrics: vec![self.0.latency()],
+            metrics: vec![self.latency()],
         }
     }
 }
@@ -68,33 +62,33 @@ impl HostLoad {
 /// Counters for one cluster in one locality.
 #[derive(Debug, Default)]
 pub(crate) struct LocalityCounters {
-    all: Counts,
+    all: RequestCounts,
     ended: AtomicU64,
-    hosts: Mutex<BTreeMap<SocketAddr, Entry<HostLoad>>>,
+    hosts: Mutex<BTreeMap<SocketAddr, Entry<RequestCounts>>>,
 }
 
 impl LocalityCounters {
     /// An endpoint's counters. The same instance is returned while it is referenced.
-    pub(crate) fn host(&self, address: SocketAddr) -> Arc<HostLoad> {
+    pub(crate) fn host(&self, address: SocketAddr) -> Arc<RequestCounts> {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.entry(address).or_default().used()
     }
 
-    pub(crate) fn begin(&self, host: &HostLoad) {
+    pub(crate) fn begin(&self, host: &RequestCounts) {
         self.all.issued.fetch_add(1, Ordering::Relaxed);
-        host.0.issued.fetch_add(1, Ordering::Relaxed);
+        host.issued.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the end of a request. `good` is `None` if the client disconnected before a result.
-    pub(crate) fn end(&self, host: &HostLoad, good: Option<bool>) {
-        host.0.end(good);
+    pub(crate) fn end(&self, host: &RequestCounts, good: Option<bool>) {
+        host.end(good);
         self.all.end(good);
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the time from sending a request to the headers of a successful response.
-    pub(crate) fn answered(&self, host: &HostLoad, took_ms: u64) {
-        host.0.answered(took_ms);
+    pub(crate) fn answered(&self, host: &RequestCounts, took_ms: u64) {
+        host.answered(took_ms);
         self.all.answered(took_ms);
     }
 
@@ -219,8 +213,8 @@ mod tests {
         }
         locality.answered(&good, 30);
         let read = || {
-            let of = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors, e.metrics[0].total);
-            loads.totals()["c"][0].endpoints.iter().map(of).collect::<Vec<_>>()
+            let counts = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors, e.metrics[0].total);
+            loads.totals()["c"][0].endpoints.iter().map(counts).collect::<Vec<_>>()
         };
         let all = [(address(1), 1, 1, 0, 30), (address(2), 3, 0, 2, 0)];
         assert_eq!(read(), all);
@@ -228,13 +222,13 @@ mod tests {
         drop(bad);
         assert_eq!((read(), read()), (all.to_vec(), all[..1].to_vec()), "the final counts, once");
         drop(locality.host(address(1)));
-        assert_eq!(read(), all[..1], "the table holds it");
+        assert_eq!(read(), all[..1], "the endpoint is still referenced");
     }
 
     #[test]
     fn reused_locality_keeps_counts_and_localities_are_bounded() {
         let loads = Loads::default();
-        let host = HostLoad::default();
+        let host = RequestCounts::default();
         loads.locality("c", "aws/a", "").begin(&host);
         assert_eq!(loads.totals()["c"].len(), 1);
         let again = loads.locality("c", "aws/a", "");

@@ -1,7 +1,8 @@
 //! Prometheus metrics. Label cardinality is bounded, and no label value comes from a client.
 
 use crate::load::Loads;
-use prometheus::{Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::core::Collector;
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,12 +14,12 @@ const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 #[derive(Debug)]
 pub(crate) struct RegionMeters {
     codes: [IntCounter; 5],
-    failed: IntCounter,
-    picked: IntCounter,
+    pub(crate) failed: IntCounter,
+    pub(crate) picked: IntCounter,
     tries: IntCounter,
     active: IntGauge,
     streams: IntGauge,
-    ejections: IntCounter,
+    pub(crate) ejections: IntCounter,
     ejected_endpoints: IntGauge,
     pub(crate) wanted: IntGauge,
 }
@@ -28,15 +29,6 @@ impl RegionMeters {
         if let Some(counter) = usize::from(status / 100).checked_sub(1).and_then(|at| self.codes.get(at)) {
             counter.inc();
         }
-    }
-    pub(crate) fn failed(&self) {
-        self.failed.inc();
-    }
-    pub(crate) fn pick(&self) {
-        self.picked.inc();
-    }
-    pub(crate) fn picked(&self) -> u64 {
-        self.picked.get()
     }
     pub(crate) fn enter(&self, stream: bool) {
         self.tries.inc();
@@ -51,14 +43,12 @@ impl RegionMeters {
             self.streams.dec();
         }
     }
-    pub(crate) fn ejected(&self) {
-        self.ejections.inc();
-    }
     pub(crate) fn set_ejected(&self, count: usize) {
         self.ejected_endpoints.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 }
 
+#[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
     upstream: IntCounterVec,
@@ -96,34 +86,23 @@ pub(crate) struct Metrics {
     pub(crate) connections_refused: IntCounter,
 }
 
-impl std::fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Metrics")
-    }
-}
-
 struct MetricFactory<'a>(&'a Registry);
 
 impl MetricFactory<'_> {
+    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> prometheus::Result<M> {
+        self.0.register(Box::new(metric.clone())).map(|()| metric)
+    }
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
-        let metric = IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
-        self.0.register(Box::new(metric.clone()))?;
-        Ok(metric)
+        self.register(IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
     }
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntGaugeVec> {
-        let metric = IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
-        self.0.register(Box::new(metric.clone()))?;
-        Ok(metric)
+        self.register(IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
     }
     fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        let metric = IntCounter::new(format!("tidegate_edge_{name}"), help)?;
-        self.0.register(Box::new(metric.clone()))?;
-        Ok(metric)
+        self.register(IntCounter::new(format!("tidegate_edge_{name}"), help)?)
     }
     fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        let metric = IntGauge::new(format!("tidegate_edge_{name}"), help)?;
-        self.0.register(Box::new(metric.clone()))?;
-        Ok(metric)
+        self.register(IntGauge::new(format!("tidegate_edge_{name}"), help)?)
     }
 }
 
@@ -131,33 +110,19 @@ impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let make = MetricFactory(&registry);
-        let labels = ["class", "region"];
+        let region_counter = |name, help| make.counters(name, help, &["class", "region"]);
+        let region_gauge = |name, help| make.gauges(name, help, &["class", "region"]);
+        let code_labels = ["class", "region", "code"];
         Ok(Self {
-            upstream: make.counters(
-                "upstream_responses_total",
-                "Responses from backends.",
-                &["class", "region", "code"],
-            )?,
-            upstream_failed: make.counters("upstream_failures_total", "Attempts that got no response.", &labels)?,
-            picked: make.counters(
-                "split_picked_total",
-                "First attempts, by the region that the split chose.",
-                &labels,
-            )?,
-            tries: make.counters("upstream_tries_total", "Attempts started, including retries.", &labels)?,
-            active: make.gauges("upstream_active_requests", "Attempts in flight.", &labels)?,
-            streams: make.gauges(
-                "upstream_active_streams",
-                "Attempts in flight on routes without a timeout.",
-                &labels,
-            )?,
-            ejections: make.counters("ejections_total", "Endpoint ejections.", &labels)?,
-            ejected_endpoints: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &labels)?,
-            wanted: make.gauges(
-                "split_wanted_bps",
-                "Target traffic share from the control plane, in basis points.",
-                &labels,
-            )?,
+            upstream: make.counters("upstream_responses_total", "Responses from backends.", &code_labels)?,
+            upstream_failed: region_counter("upstream_failures_total", "Attempts that got no response.")?,
+            picked: region_counter("split_picked_total", "First attempts, by the region that the split chose.")?,
+            tries: region_counter("upstream_tries_total", "Attempts started, including retries.")?,
+            active: region_gauge("upstream_active_requests", "Attempts in flight.")?,
+            streams: region_gauge("upstream_active_streams", "Attempts in flight on routes without a timeout.")?,
+            ejections: region_counter("ejections_total", "Endpoint ejections.")?,
+            ejected_endpoints: region_gauge("ejected_endpoints", "Endpoints currently ejected.")?,
+            wanted: region_gauge("split_wanted_bps", "Target traffic share from the control plane, in basis points.")?,
             regions: Mutex::default(),
             loads: Loads::default(),
             requests: make.counters("requests_total", "Requests answered.", &["class", "code"])?,
@@ -221,10 +186,6 @@ impl Metrics {
 
     /// Renders the Prometheus text format.
     pub(crate) fn text(&self) -> String {
-        let mut out = Vec::new();
-        if TextEncoder::new().encode(&self.registry.gather(), &mut out).is_err() {
-            out.clear();
-        }
-        String::from_utf8(out).unwrap_or_default()
+        TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
     }
 }

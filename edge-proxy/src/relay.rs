@@ -29,7 +29,7 @@ struct Link {
 struct Route {
     epoch: Option<u64>,
     connect_timeout: Duration,
-    /// The first one is tried first; they rotate.
+    /// Members in the order in which they are tried. The order rotates with each session.
     links: Vec<Link>,
 }
 
@@ -65,13 +65,7 @@ impl Relays {
         }
         for (listener, route) in before {
             for Link { to: (host, port), cut, sessions } in route.links {
-                tracing::info!(
-                    listener,
-                    host,
-                    port,
-                    sessions = sessions.len(),
-                    "the route has moved: sessions are cut"
-                );
+                tracing::info!(listener, host, port, sessions = sessions.len(), "route changed; closing its sessions");
                 cut.cancel();
                 sessions.close();
                 table.ending.push(sessions);
@@ -87,7 +81,7 @@ impl Relays {
         }
     }
 
-    /// Relays `client` to the first member that takes the connection. Without one it is closed.
+    /// Relays `client` to the first member that takes the connection. If none does, `client` is closed.
     pub(crate) async fn serve(&self, listener: &str, client: TcpStream) {
         let Some(route) = self.next(listener) else { return };
         for Link { to: (host, port), cut, sessions } in &route.links {
@@ -97,7 +91,7 @@ impl Relays {
             let connect = timeout(route.connect_timeout, TcpStream::connect((host.as_str(), *port)));
             match cut.run_until_cancelled(connect).await {
                 Some(Ok(Ok(member))) => return relay(client, member, cut).await,
-                failed => tracing::debug!(listener, host, port, ?failed, "no connection to a member"),
+                failed => tracing::debug!(listener, host, port, ?failed, "cannot connect to a database member"),
             }
         }
     }
@@ -112,14 +106,17 @@ impl Relays {
     /// Each route's epoch and open sessions per member, for `/config_dump`.
     pub(crate) fn dump(&self) -> Value {
         let sessions = |link: &Link| (format!("{}:{}", link.to.0, link.to.1), link.sessions.len());
-        let one = |route: &Route| json!({ "epoch": route.epoch, "sessions": route.links.iter().map(sessions).collect::<Value>() });
-        self.table().routes.iter().map(|(name, route)| (name.clone(), one(route))).collect()
+        let describe = |route: &Route| {
+            let sessions: Value = route.links.iter().map(sessions).collect();
+            json!({ "epoch": route.epoch, "sessions": sessions })
+        };
+        self.table().routes.iter().map(|(name, route)| (name.clone(), describe(route))).collect()
     }
 }
 
 async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationToken) {
     if let Err(error) = set_keepalive(&client).and_then(|()| set_keepalive(&member)) {
-        tracing::debug!(%error, "a session runs without keepalive");
+        tracing::debug!(%error, "cannot enable TCP keepalive for a session");
     }
     tokio::select! {
         biased;

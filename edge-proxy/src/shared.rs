@@ -116,7 +116,7 @@ impl Janitor {
         // Without the thread, values are also dropped inline.
         let spawned = std::thread::Builder::new().name("janitor".into()).spawn(move || sweep(&retired));
         if let Err(error) = spawned {
-            tracing::warn!(%error, "no janitor thread");
+            tracing::warn!(%error, "cannot start the janitor thread; old routing tables will be freed inline");
         }
         Self(sender)
     }
@@ -146,9 +146,9 @@ pub(crate) struct StallDetector {
     until_ms: AtomicU64,
 }
 
-/// Tick interval.
+/// Interval between ticks of the stall detector.
 pub(crate) const TICK_MS: u64 = 100;
-/// A tick this much late means a stall.
+/// A tick that is late by more than this indicates a stall.
 const LATE_MS: u64 = 500;
 
 impl StallDetector {

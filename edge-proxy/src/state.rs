@@ -16,24 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tidegate_xds::TypeUrl;
-
-/// A resource as received.
-#[derive(Debug, Clone)]
-pub(crate) struct IncomingResource {
-    pub(crate) name: String,
-    pub(crate) version: String,
-    pub(crate) value: Bytes,
-}
-
-#[derive(Debug, Clone)]
-struct AcceptedResource {
-    version: String,
-    value: Bytes,
-}
+use tidegate_xds::client::AddedResource;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
-    held: BTreeMap<TypeUrl, BTreeMap<String, AcceptedResource>>,
+    held: BTreeMap<TypeUrl, BTreeMap<String, AddedResource>>,
     clusters: BTreeMap<String, Arc<ClusterSpec>>,
     tcp_clusters: BTreeMap<String, Arc<TcpCluster>>,
     assignments: BTreeMap<String, Arc<Assignment>>,
@@ -53,17 +40,16 @@ pub(crate) struct Change {
 
 impl State {
     /// Validates a response. The state does not change until [`State::commit`].
-    pub(crate) fn validate(&self, type_url: TypeUrl, added: &[IncomingResource], removed: &[String]) -> Change {
+    pub(crate) fn validate(&self, type_url: TypeUrl, added: &[AddedResource], removed: &[String]) -> Change {
         let mut next = self.clone();
         let (mut names, mut refused) = (BTreeSet::new(), BTreeMap::new());
-        for of in added {
-            if let Err(why) = next.add_resource(type_url, &of.name, &of.value) {
-                refused.insert(of.name.clone(), why);
+        for resource in added {
+            if let Err(why) = next.add_resource(type_url, &resource.name, &resource.value) {
+                refused.insert(resource.name.clone(), why);
                 continue;
             }
-            let held = AcceptedResource { version: of.version.clone(), value: of.value.clone() };
-            next.held.entry(type_url).or_default().insert(of.name.clone(), held);
-            names.insert(of.name.clone());
+            next.held.entry(type_url).or_default().insert(resource.name.clone(), resource.clone());
+            names.insert(resource.name.clone());
         }
         for name in removed {
             // Ignore the removal of an assignment or route configuration that a cluster or listener still references.
@@ -170,7 +156,7 @@ impl State {
         }
     }
 
-    /// The listener has its routes, and every cluster that they lead to has its endpoints.
+    /// Whether the listener has its routes, and every cluster that they lead to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
         self.listeners.get(listener).is_some_and(|listener| match &listener.kind {
@@ -181,22 +167,21 @@ impl State {
         })
     }
 
-    /// Every listener can serve.
+    /// Whether there is a listener, and every listener can serve.
     pub(crate) fn is_complete(&self) -> bool {
         !self.listeners.is_empty() && self.listeners.keys().all(|name| self.is_warm(name))
     }
 
     /// Versions by name, for resuming.
     pub(crate) fn known(&self) -> BTreeMap<TypeUrl, BTreeMap<String, String>> {
-        let versions = |held: &BTreeMap<String, AcceptedResource>| {
-            held.iter().map(|(n, h)| (n.clone(), h.version.clone())).collect()
-        };
+        let versions =
+            |held: &BTreeMap<String, AddedResource>| held.iter().map(|(n, h)| (n.clone(), h.version.clone())).collect();
         self.held.iter().map(|(type_url, held)| (*type_url, versions(held))).collect()
     }
 
     pub(crate) fn save(&self, group: &str, server: &str, generation: Option<u64>) -> SavedState {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let resource = |type_url: TypeUrl, name: &str, held: &AcceptedResource| SavedResource {
+        let resource = |type_url: TypeUrl, name: &str, held: &AddedResource| SavedResource {
             type_url: type_url.as_str().to_owned(),
             name: name.to_owned(),
             version: held.version.clone(),
@@ -222,17 +207,16 @@ impl State {
         let mut change = State::default().validate(TypeUrl::Cds, &[], &[]);
         // Clusters and listeners first, because they determine which other resources are kept.
         for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds] {
-            let of = saved.resources.iter().filter(|r| r.type_url == type_url.as_str());
-            let incoming: Vec<IncomingResource> = of
-                .map(|r| IncomingResource { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() })
-                .collect();
+            let of_type = saved.resources.iter().filter(|r| r.type_url == type_url.as_str()).cloned();
+            let incoming: Vec<_> =
+                of_type.map(|r| AddedResource { name: r.name, version: r.version, value: r.value }).collect();
             change = change.next.validate(type_url, &incoming, &[]);
             if let Some((_, why)) = change.refused.pop_first() {
                 return Err(why);
             }
         }
         if !change.next.is_complete() {
-            return Err(InvalidResourceError("the saved state is incomplete".to_owned()));
+            return model::refused("the saved state is incomplete");
         }
         Ok(change)
     }
@@ -251,19 +235,12 @@ impl State {
         let mut clusters: BTreeMap<String, Slot> = BTreeMap::new();
         for (name, spec) in &self.clusters {
             let Some(assignment) = self.assignments.get(&spec.assignment) else { continue };
-            let slot = table.clusters.get(name);
-            match slot {
-                Some(slot) if !touched(spec) => drop(clusters.insert(name.clone(), Arc::clone(slot))),
-                Some(slot) => {
-                    let old = slot.load_full();
-                    shared.swap_cluster(slot, self.build(spec, assignment, Some(&old), shared));
-                    clusters.insert(name.clone(), Arc::clone(slot));
-                }
-                None => {
-                    let cluster = self.build(spec, assignment, None, shared);
-                    clusters.insert(name.clone(), Arc::new(ArcSwap::from_pointee(cluster)));
-                }
+            let existing = table.clusters.get(name).cloned();
+            if let Some(slot) = existing.as_ref().filter(|_| touched(spec)) {
+                shared.swap_cluster(slot, self.build(spec, assignment, Some(&slot.load_full()), shared));
             }
+            let create = || Arc::new(ArcSwap::from_pointee(self.build(spec, assignment, None, shared)));
+            clusters.insert(name.clone(), existing.unwrap_or_else(create));
         }
         // A reweight alone leaves the table as it is.
         if change.type_url != TypeUrl::Eds || !clusters.keys().eq(table.clusters.keys()) {
@@ -300,11 +277,8 @@ impl State {
         let forbidden = i64::try_from(cluster.forbidden).unwrap_or(i64::MAX);
         shared.metrics.forbidden_endpoints.with_label_values(&[spec.class.as_str()]).set(forbidden);
         if cluster.forbidden > 0 {
-            tracing::error!(
-                class = spec.class,
-                endpoints = cluster.forbidden,
-                "endpoints outside the permitted countries are not used"
-            );
+            let endpoints = cluster.forbidden;
+            tracing::error!(class = spec.class, endpoints, "endpoints outside the permitted countries are not used");
         }
         cluster
     }

@@ -6,39 +6,37 @@ pub(crate) mod resources;
 
 use crate::balance::{Cluster, Outcome, PickError, SharedHealth, TriedUpstreams};
 use crate::metrics::Metrics;
-use crate::model::{self, Action, RequestHeaders, RouteTable};
+use crate::model::{self, Action, InvalidResourceError, RequestHeaders, RouteTable};
 use crate::shared::Shared;
-use crate::state::{IncomingResource, State};
+use crate::state::State;
 use proptest::prelude::*;
 use prost::Message;
-use resources as of;
+use resources as xds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tidegate_xds::TypeUrl;
+use tidegate_xds::client::AddedResource;
 
 const EU: &str = "payroll/eu";
 const US: &str = "payroll/us";
 
-fn incoming<M: Message>(name: &str, message: &M) -> IncomingResource {
-    IncomingResource { name: name.into(), version: "1".into(), value: message.encode_to_vec().into() }
+fn incoming<M: Message>(name: &str, message: &M) -> AddedResource {
+    AddedResource { name: name.into(), version: "1".into(), value: message.encode_to_vec().into() }
 }
 
 fn address(n: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], n))
 }
 
-fn build(permitted: &[&str], places: &[of::TestLocality]) -> Cluster {
-    let spec = model::cluster(EU, &of::cluster(EU, permitted).encode_to_vec()).unwrap();
-    let assignment = model::assignment(EU, &of::assignment(EU, places, 0).encode_to_vec()).unwrap();
-    Cluster::build(
-        Arc::new(spec),
-        &assignment,
-        None,
-        &SharedHealth::default(),
-        &Metrics::new().unwrap(),
-        Default::default(),
-    )
+fn build(permitted: &[&str], localities: &[xds::TestLocality]) -> Cluster {
+    build_from(permitted, &xds::assignment(EU, localities, 0))
+}
+
+fn build_from(permitted: &[&str], assignment: &impl Message) -> Cluster {
+    let spec = Arc::new(model::cluster(EU, &xds::cluster(EU, permitted).encode_to_vec()).unwrap());
+    let assignment = model::assignment(EU, &assignment.encode_to_vec()).unwrap();
+    Cluster::build(spec, &assignment, None, &SharedHealth::default(), &Metrics::new().unwrap(), Default::default())
 }
 
 fn count(cluster: &Cluster, n: usize) -> BTreeMap<String, usize> {
@@ -64,19 +62,19 @@ fn eject(cluster: &Cluster, fits: impl Fn(u16) -> bool) {
 struct TestRequest(Vec<(&'static str, &'static str)>);
 
 impl RequestHeaders for TestRequest {
-    fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         let mut values = self.0.iter().filter(|(n, _)| *n == name).map(|(_, v)| v.as_bytes()).peekable();
         values.peek()?;
-        Some(values.any(holds))
+        Some(values.any(predicate))
     }
 }
 
 fn routes() -> RouteTable {
-    model::route_table("public", &of::routes("public", &[EU, "payroll/open"], &[US], of::TIMES).encode_to_vec())
+    model::route_table("public", &xds::routes("public", &[EU, "payroll/open"], &[US], xds::TIMES).encode_to_vec())
         .unwrap()
 }
 
-/// `class path-kind` or the status of a direct answer.
+/// The class, timeout and `retry_on.reset` of the matching route, or the status and reason of a direct response.
 fn route_summary(host: &str, path: &str, headers: &[(&'static str, &'static str)]) -> String {
     match routes().find(host, path, &TestRequest(headers.to_vec())) {
         None => "none".into(),
@@ -87,19 +85,19 @@ fn route_summary(host: &str, path: &str, headers: &[(&'static str, &'static str)
 
 #[test]
 fn an_inverted_match_needs_the_header_unless_missing_counts_as_empty() {
-    for (missing_is_empty, want) in [(false, "451 no-class"), (true, "payroll/eu")] {
-        let mut of = of::routes("public", &[EU], &[], of::TIMES);
-        for route in of.virtual_hosts[0].routes.iter_mut().filter(|r| r.name.starts_with(EU)) {
+    for (missing_is_empty, expected) in [(false, "451 no-class"), (true, "payroll/eu")] {
+        let mut config = xds::routes("public", &[EU], &[], xds::TIMES);
+        for route in config.virtual_hosts[0].routes.iter_mut().filter(|r| r.name.starts_with(EU)) {
             let matcher = &mut route.r#match.as_mut().unwrap().headers[0];
             (matcher.invert_match, matcher.treat_missing_header_as_empty) = (true, missing_is_empty);
         }
-        let table = model::route_table("public", &of.encode_to_vec()).unwrap();
+        let table = model::route_table("public", &config.encode_to_vec()).unwrap();
         let got = match table.find("payroll.example", "/x", &TestRequest(vec![(":method", "POST")])) {
             Some(Action::Forward(f)) => f.class.clone(),
             Some(Action::Direct(d)) => format!("{} {}", d.status, d.headers[0].1),
             None => "none".into(),
         };
-        assert_eq!(got, want);
+        assert_eq!(got, expected);
     }
 }
 
@@ -130,33 +128,33 @@ fn requests_match_routes_in_order() {
         ("payroll.example", "/x", &[GET, class("eu,open")], "451 no-class"),
         ("other.example", "/x", &[GET, class("eu")], "none"),
     ];
-    for (host, path, headers, want) in TABLE {
-        assert_eq!(route_summary(host, path, headers), *want, "{host}{path} {headers:?}");
+    for (host, path, headers, expected) in TABLE {
+        assert_eq!(route_summary(host, path, headers), *expected, "{host}{path} {headers:?}");
     }
 }
 
 #[test]
 fn unsupported_resources_are_rejected_with_a_reason() {
-    let message = |result: Result<(), model::InvalidResourceError>| result.unwrap_err().to_string();
-    let mut routes = of::routes("public", &[EU], &[], of::TIMES);
+    let message = |result: Result<(), InvalidResourceError>| result.unwrap_err().to_string();
+    let mut routes = xds::routes("public", &[EU], &[], xds::TIMES);
     routes.virtual_hosts[0].domains = vec!["payroll.*".into()];
     let refused = model::route_table("public", &routes.encode_to_vec()).map(drop);
     assert_eq!(message(refused), "routes `public`: domain `payroll.*` has an unsupported wildcard");
-    let mut cluster = of::cluster(EU, &["DE"]);
+    let mut cluster = xds::cluster(EU, &["DE"]);
     cluster.cluster_discovery_type = None;
     let refused = model::cluster(EU, &cluster.encode_to_vec()).map(drop);
     assert_eq!(message(refused), "cluster `payroll/eu`: only endpoint discovery (EDS) is supported");
-    let refused = model::cluster(EU, &of::cluster(EU, &[]).encode_to_vec()).map(drop);
+    let refused = model::cluster(EU, &xds::cluster(EU, &[]).encode_to_vec()).map(drop);
     assert_eq!(message(refused), "cluster `payroll/eu`: the permitted countries are missing (use `*` for anywhere)");
-    let refused = model::cluster(EU, &of::cluster(EU, &["*", "DE"]).encode_to_vec()).map(drop);
+    let refused = model::cluster(EU, &xds::cluster(EU, &["*", "DE"]).encode_to_vec()).map(drop);
     assert!(message(refused).contains("cannot be combined with individual countries"));
-    assert_eq!(model::cluster(EU, &of::cluster(EU, &["*"]).encode_to_vec()).unwrap().permitted, None);
-    let mut gap = of::at("aws/eu-central-1", "DE", 1, &[address(1)]);
+    assert_eq!(model::cluster(EU, &xds::cluster(EU, &["*"]).encode_to_vec()).unwrap().permitted, None);
+    let mut gap = xds::at("aws/eu-central-1", "DE", 1, &[address(1)]);
     gap.priority = 2;
-    let refused = model::assignment(EU, &of::assignment(EU, &[gap], 0).encode_to_vec()).map(drop);
+    let refused = model::assignment(EU, &xds::assignment(EU, &[gap], 0).encode_to_vec()).map(drop);
     assert_eq!(message(refused), "assignment `payroll/eu`: priority 0 is missing below 2");
-    let mut two = of::assignment(EU, &[of::at("aws/eu-central-1", "DE", 1, &[address(1)])], 0);
-    two.endpoints[0].metadata = of::assignment(EU, &[of::at("x/y", "BE", 1, &[])], 0).endpoints[0].metadata.clone();
+    let mut two = xds::assignment(EU, &[xds::at("aws/eu-central-1", "DE", 1, &[address(1)])], 0);
+    two.endpoints[0].metadata = xds::assignment(EU, &[xds::at("x/y", "BE", 1, &[])], 0).endpoints[0].metadata.clone();
     let refused = model::assignment(EU, &two.encode_to_vec()).map(drop);
     assert!(message(refused).contains("is marked as in DE, but its locality aws/eu-central-1 is in BE"));
     assert!(message(model::listener("public", b"\xff").map(drop)).contains("not a Listener"));
@@ -165,13 +163,13 @@ fn unsupported_resources_are_rejected_with_a_reason() {
 #[test]
 fn ejected_share_moves_within_the_priority_before_spilling() {
     let ring =
-        of::TestLocality { priority: 1, ..of::at("gcp/europe-west4", "NL", 10_000, &[address(30), address(31)]) };
-    let places = [
-        of::at("aws/eu-central-1", "DE", 6_000, &[address(10), address(11), address(12)]),
-        of::at("azure/westeurope", "NL", 4_000, &[address(20), address(21), address(22)]),
+        xds::TestLocality { priority: 1, ..xds::at("gcp/europe-west4", "NL", 10_000, &[address(30), address(31)]) };
+    let localities = [
+        xds::at("aws/eu-central-1", "DE", 6_000, &[address(10), address(11), address(12)]),
+        xds::at("azure/westeurope", "NL", 4_000, &[address(20), address(21), address(22)]),
         ring,
     ];
-    let cluster = build(&["DE", "NL"], &places);
+    let cluster = build(&["DE", "NL"], &localities);
     let got = count(&cluster, 1_000);
     assert!((595..=605).contains(&got["aws/eu-central-1"]), "{got:?}");
     assert!(!got.contains_key("gcp/europe-west4"));
@@ -180,7 +178,7 @@ fn ejected_share_moves_within_the_priority_before_spilling() {
     let got = count(&cluster, 1_000);
     assert!((590..=645).contains(&got["aws/eu-central-1"]), "{got:?}");
     assert!(!got.contains_key("gcp/europe-west4"), "{got:?}");
-    // All of aws: 2 of 6 left × 1.4 = 46.7 % stay in priority 0, azure's (two of three hosts).
+    // With all of aws ejected too, two azure hosts of six remain, so 2/6 × 1.4 = 46.7 % stay in priority 0.
     eject(&cluster, |port| port < 20);
     let got = count(&cluster, 1_000);
     assert!(!got.contains_key("aws/eu-central-1"), "{got:?}");
@@ -200,41 +198,26 @@ fn ejected_share_moves_within_the_priority_before_spilling() {
 
 #[test]
 fn pick_fails_when_no_endpoint_is_permitted() {
-    let cluster = build(&["DE"], &[of::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);
+    let cluster = build(&["DE"], &[xds::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);
     assert_eq!(cluster.pick(&TriedUpstreams::default(), 0).unwrap_err(), PickError::Empty);
     assert_eq!(cluster.forbidden, 1);
-    let nowhere = build(&["DE"], &[of::at("gcp/europe-west1", "", 10_000, &[address(1)])]);
-    assert_eq!(
-        nowhere.pick(&TriedUpstreams::default(), 0).unwrap_err(),
-        PickError::Empty,
-        "an endpoint without a jurisdiction is not permitted"
-    );
+    let nowhere = build(&["DE"], &[xds::at("gcp/europe-west1", "", 10_000, &[address(1)])]);
+    let error = nowhere.pick(&TriedUpstreams::default(), 0).unwrap_err();
+    assert_eq!(error, PickError::Empty, "an endpoint without a jurisdiction is not permitted");
 }
 
 #[test]
 fn draining_endpoints_are_counted_but_never_picked() {
-    let all = [of::at("aws/a", "DE", 1, &[address(1)]), of::at("gcp/b", "NL", 0, &[address(2), address(3)])];
-    let mut mixed = of::assignment(EU, &all, 0);
+    let all = [xds::at("aws/a", "DE", 1, &[address(1)]), xds::at("gcp/b", "NL", 0, &[address(2), address(3)])];
+    let mut mixed = xds::assignment(EU, &all, 0);
     mixed.endpoints[1].priority = 1;
-    let spec = Arc::new(model::cluster(EU, &of::cluster(EU, &["DE", "NL"]).encode_to_vec()).unwrap());
-    let read = model::assignment(EU, &mixed.encode_to_vec()).unwrap();
-    let cluster = Cluster::build(
-        Arc::clone(&spec),
-        &read,
-        None,
-        &SharedHealth::default(),
-        &Metrics::new().unwrap(),
-        Default::default(),
-    );
+    let cluster = build_from(&["DE", "NL"], &mixed);
     assert_eq!(cluster.localities.iter().map(|p| (p.hosts.len(), p.draining)).collect::<Vec<_>>(), [(1, 0), (0, 2)]);
     eject(&cluster, |port| port == 1);
     let tried = TriedUpstreams { hosts: vec![address(1)], ..TriedUpstreams::default() };
     for tried in [TriedUpstreams::default(), tried] {
-        assert_eq!(
-            cluster.pick(&tried, 0).map(|(_, host)| host.address.port()),
-            Ok(1),
-            "fail-open never picks a draining endpoint"
-        );
+        let (_, host) = cluster.pick(&tried, 0).unwrap();
+        assert_eq!(host.address.port(), 1, "fail-open never picks a draining endpoint");
     }
     let alone = build(&["NL"], &all[1..]);
     assert_eq!(alone.pick(&TriedUpstreams::default(), 0).map(drop), Err(PickError::Empty));
@@ -245,12 +228,9 @@ fn draining_endpoints_are_counted_but_never_picked() {
 
 #[test]
 fn hosts_are_picked_by_their_weights() {
-    let mut weighted = of::assignment(EU, &[of::at("aws/a", "DE", 1, &[address(1), address(2)])], 0);
+    let mut weighted = xds::assignment(EU, &[xds::at("aws/a", "DE", 1, &[address(1), address(2)])], 0);
     weighted.endpoints[0].lb_endpoints[1].load_balancing_weight.get_or_insert_default().value = 9;
-    let spec = Arc::new(model::cluster(EU, &of::cluster(EU, &["DE"]).encode_to_vec()).unwrap());
-    let read = model::assignment(EU, &weighted.encode_to_vec()).unwrap();
-    let cluster =
-        Cluster::build(spec, &read, None, &SharedHealth::default(), &Metrics::new().unwrap(), Default::default());
+    let cluster = build_from(&["DE"], &weighted);
     let light =
         || (0..10_000).filter(|_| cluster.pick(&TriedUpstreams::default(), 0).unwrap().1.address.port() == 1).count();
     assert!((700..1_300).contains(&light()), "ten standard deviations");
@@ -261,26 +241,17 @@ fn hosts_are_picked_by_their_weights() {
 const COUNTRIES: [&str; 5] = ["DE", "NL", "BE", "US", ""];
 const REGIONS: [&str; 6] = ["aws/a", "aws/b", "azure/a", "azure/b", "gcp/a", "gcp/b"];
 
-fn any_localities() -> impl Strategy<Value = Vec<of::TestLocality>> {
-    // Without a weight it is draining.
+fn any_localities() -> impl Strategy<Value = Vec<xds::TestLocality>> {
+    // A locality with a weight of 0 is draining.
     let weight = prop_oneof![1 => Just(0), 4 => 1_u32..10_000];
     let locality = (0..COUNTRIES.len(), weight, 0_u32..3, 1_usize..4);
     prop::collection::vec(locality, 1..=REGIONS.len()).prop_map(|all| {
-        let mut next = 1;
-        let mut localities: Vec<of::TestLocality> = all
-            .into_iter()
-            .zip(REGIONS)
-            .map(|((country, weight, priority, hosts), region)| {
-                let endpoints: Vec<SocketAddr> = (0..hosts)
-                    .map(|_| {
-                        next += 1;
-                        address(next)
-                    })
-                    .collect();
-                of::TestLocality { priority, ..of::at(region, COUNTRIES[country], weight, &endpoints) }
-            })
-            .collect();
-        // Priorities without a gap.
+        let (mut ports, mut localities) = (2.., Vec::new());
+        for ((country, weight, priority, hosts), region) in all.into_iter().zip(REGIONS) {
+            let endpoints: Vec<SocketAddr> = ports.by_ref().take(hosts).map(address).collect();
+            localities.push(xds::TestLocality { priority, ..xds::at(region, COUNTRIES[country], weight, &endpoints) });
+        }
+        // Renumber the priorities so that there is no gap.
         let used: BTreeSet<u32> = localities.iter().map(|p| p.priority).collect();
         for locality in &mut localities {
             locality.priority = used.range(..locality.priority).count() as u32;
@@ -314,14 +285,14 @@ proptest! {
     /// endpoint that is draining.
     #[test]
     fn nothing_ever_leaves_the_permitted_countries(
-        places in any_localities(),
+        localities in any_localities(),
         permitted in prop::collection::btree_set(0..4_usize, 1..4),
-        outs in prop::collection::vec(any::<bool>(), 1..24),
+        ejections in prop::collection::vec(any::<bool>(), 1..24),
     ) {
         let permitted: Vec<&str> = permitted.into_iter().map(|c| COUNTRIES[c]).collect();
-        let allowed: BTreeSet<u16> = places.iter().filter(|p| p.weight > 0 && permitted.contains(&p.jurisdiction))
+        let allowed: BTreeSet<u16> = localities.iter().filter(|p| p.weight > 0 && permitted.contains(&p.jurisdiction))
             .flat_map(|p| &p.endpoints).map(SocketAddr::port).collect();
-        let picked = ever_picked(&build(&permitted, &places), &outs);
+        let picked = ever_picked(&build(&permitted, &localities), &ejections);
         prop_assert!(picked.is_subset(&allowed), "{picked:?} outside {allowed:?}");
         prop_assert_eq!(picked.is_empty(), allowed.is_empty());
     }
@@ -330,27 +301,24 @@ proptest! {
 /// Control: without residency rules the same run reaches forbidden locations, so the property above can fail.
 #[test]
 fn without_residency_rules_the_same_run_reaches_other_countries() {
-    let places = [
-        of::at("aws/a", "DE", 9_000, &[address(1)]),
-        of::TestLocality { priority: 1, ..of::at("gcp/a", "BE", 10_000, &[address(2)]) },
+    let localities = [
+        xds::at("aws/a", "DE", 9_000, &[address(1)]),
+        xds::TestLocality { priority: 1, ..xds::at("gcp/a", "BE", 10_000, &[address(2)]) },
     ];
-    assert_eq!(ever_picked(&build(&["DE"], &places), &[false]), BTreeSet::from([1]));
-    assert_eq!(ever_picked(&build(&["*"], &places), &[false]), BTreeSet::from([1, 2]));
+    assert_eq!(ever_picked(&build(&["DE"], &localities), &[false]), BTreeSet::from([1]));
+    assert_eq!(ever_picked(&build(&["*"], &localities), &[false]), BTreeSet::from([1, 2]));
 }
 
 #[test]
 fn retry_prefers_another_provider_then_another_endpoint_then_any() {
-    let ring = of::TestLocality { priority: 1, ..of::at("gcp/a", "NL", 10_000, &[address(5)]) };
-    let places =
-        [of::at("aws/a", "DE", 9_000, &[address(1), address(2)]), of::at("aws/b", "DE", 1_000, &[address(3)]), ring];
-    let cluster = build(&["DE", "NL"], &places);
+    let ring = xds::TestLocality { priority: 1, ..xds::at("gcp/a", "NL", 10_000, &[address(5)]) };
+    let localities =
+        [xds::at("aws/a", "DE", 9_000, &[address(1), address(2)]), xds::at("aws/b", "DE", 1_000, &[address(3)]), ring];
+    let cluster = build(&["DE", "NL"], &localities);
     for _ in 0..50 {
         let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()] };
-        assert_eq!(
-            cluster.pick(&tried, 0).unwrap().1.address,
-            address(5),
-            "another provider, though it is a spill ring"
-        );
+        let (_, host) = cluster.pick(&tried, 0).unwrap();
+        assert_eq!(host.address, address(5), "another provider is preferred, even in a spill ring");
         tried.hosts.push(address(5));
         tried.providers.push("gcp".into());
         assert!([address(2), address(3)].contains(&cluster.pick(&tried, 0).unwrap().1.address), "another endpoint");
@@ -374,11 +342,12 @@ fn retry_budget_is_enforced_and_released() {
 fn the_number_of_labels_is_bounded() {
     let metrics = Metrics::new().unwrap();
     for n in 0..10_000 {
-        metrics.region_meters(&format!("class-{n}"), "aws/a").pick();
+        metrics.region_meters(&format!("class-{n}"), "aws/a").picked.inc();
     }
     let lines = metrics.text().lines().filter(|l| l.starts_with("tidegate_edge_split_picked_total")).count();
     assert_eq!(lines, 4_001);
-    assert_eq!(metrics.region_meters("class-99999", "aws/a").picked(), 6_000, "the remaining classes share one label");
+    let overflow = metrics.region_meters("class-99999", "aws/a");
+    assert_eq!(overflow.picked.get(), 6_000, "the remaining classes share one label");
 }
 
 fn shared() -> Shared {
@@ -389,8 +358,8 @@ fn apply(
     state: &mut State,
     shared: &Shared,
     type_url: TypeUrl,
-    added: &[IncomingResource],
-) -> Result<(), model::InvalidResourceError> {
+    added: &[AddedResource],
+) -> Result<(), InvalidResourceError> {
     let mut change = state.validate(type_url, added, &[]);
     let refused = change.refused.pop_first();
     state.commit(change, shared);
@@ -399,18 +368,13 @@ fn apply(
 
 fn eu_state(shared: &Shared) -> State {
     let mut state = State::default();
-    apply(
-        &mut state,
-        shared,
-        TypeUrl::Cds,
-        &[incoming(EU, &of::cluster(EU, &["DE", "NL"])), incoming(US, &of::cluster(US, &["US"]))],
-    )
-    .unwrap();
-    let eu = of::assignment(EU, &[of::at("aws/a", "DE", 1, &[address(1)])], 0);
-    let us = of::assignment(US, &[of::at("aws/c", "US", 1, &[address(9)])], 0);
+    let clusters = [incoming(EU, &xds::cluster(EU, &["DE", "NL"])), incoming(US, &xds::cluster(US, &["US"]))];
+    apply(&mut state, shared, TypeUrl::Cds, &clusters).unwrap();
+    let eu = xds::assignment(EU, &[xds::at("aws/a", "DE", 1, &[address(1)])], 0);
+    let us = xds::assignment(US, &[xds::at("aws/c", "US", 1, &[address(9)])], 0);
     apply(&mut state, shared, TypeUrl::Eds, &[incoming(EU, &eu), incoming(US, &us)]).unwrap();
-    apply(&mut state, shared, TypeUrl::Lds, &[incoming("public", &of::listener("public", address(80)))]).unwrap();
-    apply(&mut state, shared, TypeUrl::Rds, &[incoming("public", &of::routes("public", &[EU, US], &[], of::TIMES))])
+    apply(&mut state, shared, TypeUrl::Lds, &[incoming("public", &xds::listener("public", address(80)))]).unwrap();
+    apply(&mut state, shared, TypeUrl::Rds, &[incoming("public", &xds::routes("public", &[EU, US], &[], xds::TIMES))])
         .unwrap();
     state
 }
@@ -423,7 +387,7 @@ fn reweight_swaps_one_cluster_and_keeps_host_state() {
     let (eu, us) = (table.clusters[EU].load_full(), table.clusters[US].load_full());
     eu.localities[0].hosts[0].enter();
     eject(&eu, |port| port == 1);
-    let new = of::assignment(EU, &[of::at("aws/a", "DE", 5, &[address(1), address(2)])], 0);
+    let new = xds::assignment(EU, &[xds::at("aws/a", "DE", 5, &[address(1), address(2)])], 0);
     apply(&mut state, &shared, TypeUrl::Eds, &[incoming(EU, &new)]).unwrap();
     assert!(Arc::ptr_eq(&table, &shared.table.load_full()), "the table itself stays");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
@@ -440,17 +404,16 @@ fn bad_resource_keeps_last_good_version_and_others_apply() {
     let mut state = eu_state(&shared);
     let (table, known) = (shared.table.load_full(), state.known());
     let us = table.clusters[US].load_full();
-    let good = of::assignment(EU, &[of::at("aws/a", "NL", 1, &[address(3)])], 0);
-    let bad = of::assignment(US, &[of::at("aws/d", "DE", 1, &[address(4)])], 0);
-    let newer = |name, message| IncomingResource { version: "2".into(), ..incoming(name, message) };
+    let good = xds::assignment(EU, &[xds::at("aws/a", "NL", 1, &[address(3)])], 0);
+    let bad = xds::assignment(US, &[xds::at("aws/d", "DE", 1, &[address(4)])], 0);
+    let newer = |name, message| AddedResource { version: "2".into(), ..incoming(name, message) };
     let error = apply(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
     assert!(error.to_string().contains("is in DE; class `payroll/us` is permitted in US only"), "{error}");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
     assert_eq!(table.clusters[EU].load().pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(3));
-    let versions = |of: &BTreeMap<TypeUrl, BTreeMap<String, String>>| {
-        (of[&TypeUrl::Eds][EU].clone(), of[&TypeUrl::Eds][US].clone())
-    };
-    assert_eq!((versions(&known), versions(&state.known())), (("1".into(), "1".into()), ("2".into(), "1".into())));
+    let versions =
+        |known: &BTreeMap<TypeUrl, BTreeMap<String, String>>| [EU, US].map(|name| known[&TypeUrl::Eds][name].clone());
+    assert_eq!([versions(&known), versions(&state.known())], [["1", "1"], ["2", "1"]]);
 }
 
 #[test]
@@ -481,7 +444,7 @@ fn a_saved_state_restores_to_the_same_table_and_the_same_versions() {
     assert_eq!(State::restore(&partial).unwrap_err().to_string(), "the saved state is incomplete");
     // A tampered file with a recomputed hash cannot bypass residency.
     let mut tampered = saved;
-    let bad = of::assignment(EU, &[of::at("gcp/x", "BE", 1, &[address(4)])], 0).encode_to_vec();
+    let bad = xds::assignment(EU, &[xds::at("gcp/x", "BE", 1, &[address(4)])], 0).encode_to_vec();
     for resource in tampered.resources.iter_mut().filter(|r| r.type_url == TypeUrl::Eds.as_str() && r.name == EU) {
         resource.value = bad.clone().into();
     }

@@ -86,7 +86,7 @@ const REQUEST_LATE: u8 = 4;
 /// Which timer expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExpiredTimer {
-    /// The per-try timeout for the response headers.
+    /// The response headers did not arrive within the per-try timeout.
     Head,
     /// The whole request took too long.
     Request,
@@ -132,7 +132,6 @@ impl AttemptTimers {
         self.task = Some(tokio::spawn(run));
     }
 
-    /// Whether the timers were started.
     pub(crate) fn is_started(&self) -> bool {
         self.task.is_some()
     }

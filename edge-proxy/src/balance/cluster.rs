@@ -5,7 +5,7 @@
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
 use super::silence::SilenceDetector;
-use super::{Host, Sequence, SharedHealth, random, random_below};
+use super::{Host, Sequence, SharedHealth, random_below};
 use crate::load::LocalityCounters;
 use crate::metrics::{Metrics, RegionMeters};
 use crate::model::{Assignment, ClusterSpec, RetryBudget};
@@ -41,7 +41,7 @@ pub(crate) struct BalancedLocality {
 }
 
 /// Cluster state that persists across assignments.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ClusterRuntime {
     pub(crate) requests: AtomicU32,
     pub(crate) retries: AtomicU32,
@@ -49,18 +49,6 @@ pub(crate) struct ClusterRuntime {
     pub(crate) dropped: AtomicU64,
     picks: Sequence,
     sheds: Sequence,
-}
-
-impl Default for ClusterRuntime {
-    fn default() -> Self {
-        Self {
-            requests: AtomicU32::new(0),
-            retries: AtomicU32::new(0),
-            dropped: AtomicU64::new(0),
-            picks: Sequence::starting_at(random()),
-            sheds: Sequence::starting_at(random()),
-        }
-    }
 }
 
 impl ClusterRuntime {
@@ -73,12 +61,11 @@ impl ClusterRuntime {
                 (share as u32).max(floor)
             }
         };
-        let before = self.retries.fetch_add(1, Ordering::Relaxed);
-        if before >= limit {
-            self.retries.fetch_sub(1, Ordering::Relaxed);
-            return false;
+        let reserved = self.retries.fetch_add(1, Ordering::Relaxed) < limit;
+        if !reserved {
+            self.end_retry();
         }
-        true
+        reserved
     }
 
     pub(crate) fn end_retry(&self) {
@@ -151,31 +138,32 @@ impl Cluster {
         }
         let mut forbidden = 0;
         let mut localities = Vec::new();
-        for of in &assignment.localities {
+        for locality in &assignment.localities {
             // Residency filter: a forbidden locality never becomes a candidate, whatever the server sent.
-            if !spec.permits(&of.jurisdiction) {
-                forbidden += of.endpoints.len() + of.draining;
+            if !spec.permits(&locality.jurisdiction) {
+                forbidden += locality.endpoints.len() + locality.draining;
                 continue;
             }
-            let load = metrics.loads.locality(&spec.name, &of.region, &of.zone);
+            let load = metrics.loads.locality(&spec.name, &locality.region, &locality.zone);
             let make = |a: &SocketAddr| Arc::new(Host::new(*a, health.address(*a), load.host(*a)));
-            let host = |a: &SocketAddr| Arc::clone(known.entry((of.region.clone(), *a)).or_insert_with(|| make(a)));
+            let host =
+                |a: &SocketAddr| Arc::clone(known.entry((locality.region.clone(), *a)).or_insert_with(|| make(a)));
             localities.push(BalancedLocality {
-                silence: health.site(spec.service(), &of.region),
-                region: of.region.as_str().into(),
-                provider: of.provider.as_str().into(),
-                jurisdiction: of.jurisdiction.clone(),
-                priority: of.priority,
-                weight: of.weight,
-                hosts: of.endpoints.iter().map(host).collect(),
-                host_weights: of.host_weights.clone(),
-                draining: of.draining,
+                silence: health.site(spec.service(), &locality.region),
+                region: locality.region.as_str().into(),
+                provider: locality.provider.as_str().into(),
+                jurisdiction: locality.jurisdiction.clone(),
+                priority: locality.priority,
+                weight: locality.weight,
+                hosts: locality.endpoints.iter().map(host).collect(),
+                host_weights: locality.host_weights.clone(),
+                draining: locality.draining,
                 load: Arc::clone(&load),
-                meters: metrics.region_meters(&spec.class, &of.region),
+                meters: metrics.region_meters(&spec.class, &locality.region),
             });
         }
-        let baseline = localities.iter().map(|p| p.meters.picked()).collect();
-        let runtime = old.map_or_else(|| Arc::new(ClusterRuntime::default()), |c| Arc::clone(&c.runtime));
+        let baseline = localities.iter().map(|l| l.meters.picked.get()).collect();
+        let runtime = old.map(|old| Arc::clone(&old.runtime)).unwrap_or_default();
         let (cluster_version, assignment_version) = versions;
         let cluster = Self {
             dialer: Arc::new(Dialer { timeout: spec.connect_timeout }),
@@ -201,34 +189,36 @@ impl Cluster {
     }
 
     fn compute(&self) -> EffectiveShares {
-        let usable = |p: &BalancedLocality| p.hosts.iter().filter(|h| !h.is_ejected()).count() as u64;
-        let level = |good: u64, all: u64| {
-            (good * self.overprovisioning * (FULL_PPM / 100)).checked_div(all).unwrap_or(0).min(FULL_PPM)
+        let usable = |l: &BalancedLocality| l.hosts.iter().filter(|h| !h.is_ejected()).count() as u64;
+        let health_ppm = |usable_hosts: u64, all: u64| {
+            (usable_hosts * self.overprovisioning * (FULL_PPM / 100)).checked_div(all).unwrap_or(0).min(FULL_PPM)
         };
-        let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
+        let last = self.localities.iter().map(|l| l.priority).max().unwrap_or(0);
         let mut loads = Vec::new();
-        let mut left = FULL_PPM;
+        let mut remaining = FULL_PPM;
         for priority in 0..=last {
-            let of = || self.localities.iter().filter(|p| p.priority == priority);
-            let good = of().map(usable).sum();
-            let load = level(good, of().map(|p| p.hosts.len() as u64).sum()).min(left);
-            left -= load;
+            let members = || self.localities.iter().filter(|l| l.priority == priority);
+            let usable_hosts = members().map(usable).sum();
+            let load = health_ppm(usable_hosts, members().map(|l| l.hosts.len() as u64).sum()).min(remaining);
+            remaining -= load;
             loads.push(load);
         }
         let fail_open = loads.iter().all(|l| *l == 0);
         if fail_open {
             // Use the first priority with any host. Earlier ones may have no permitted host.
-            let first = self.localities.iter().filter(|p| !p.hosts.is_empty()).map(|p| p.priority).min();
-            if let Some(load) = first.and_then(|p| loads.get_mut(usize::try_from(p).unwrap_or(usize::MAX))) {
+            let first = self.localities.iter().filter(|l| !l.hosts.is_empty()).map(|l| l.priority).min();
+            if let Some(load) =
+                first.and_then(|priority| loads.get_mut(usize::try_from(priority).unwrap_or(usize::MAX)))
+            {
                 *load = FULL_PPM;
             }
         }
-        let one = loads.iter().filter(|l| **l > 0).count() <= 1;
-        let mut live = EffectiveShares { fail_open, ejected: self.ejection_flags(), ..EffectiveShares::default() };
+        let single_priority = loads.iter().filter(|l| **l > 0).count() <= 1;
+        let mut shares = EffectiveShares { fail_open, ejected: self.ejection_flags(), ..EffectiveShares::default() };
         for (priority, load) in (0_u32..).zip(loads) {
-            let weight = |p: &BalancedLocality| {
-                let level = if fail_open { FULL_PPM } else { level(usable(p), p.hosts.len() as u64) };
-                if p.priority == priority && !p.hosts.is_empty() { u64::from(p.weight) * level } else { 0 }
+            let weight = |l: &BalancedLocality| {
+                let health_ppm = if fail_open { FULL_PPM } else { health_ppm(usable(l), l.hosts.len() as u64) };
+                if l.priority == priority && !l.hosts.is_empty() { u64::from(l.weight) * health_ppm } else { 0 }
             };
             let total: u64 = self.localities.iter().map(weight).sum();
             if load == 0 || total == 0 {
@@ -238,15 +228,15 @@ impl Cluster {
                 // A single priority keeps its exact weights; several are scaled by their loads.
                 let share = match weight(locality) {
                     0 => continue,
-                    share if one => share,
+                    share if single_priority => share,
                     share => u64::try_from(u128::from(share) * u128::from(load * SCALE / FULL_PPM) / u128::from(total))
                         .unwrap_or(0),
                 };
-                live.total += share;
-                live.ranges.push((live.total, at));
+                shares.total += share;
+                shares.ranges.push((shares.total, at));
             }
         }
-        live
+        shares
     }
 
     /// Whether this request is among those to shed.
@@ -256,19 +246,20 @@ impl Cluster {
 
     /// Picks the locality and endpoint for the next attempt.
     pub(crate) fn pick(&self, tried: &TriedUpstreams, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
-        let live = self.shares.load();
-        if live.total == 0 {
+        let shares = self.shares.load();
+        if shares.total == 0 {
             return Err(PickError::Empty);
         }
         if tried.hosts.is_empty() {
-            let at = self.runtime.picks.next_below(live.total);
-            let locality = live.ranges[live.ranges.partition_point(|(end, _)| *end <= at).min(live.ranges.len() - 1)].1;
+            let at = self.runtime.picks.next_below(shares.total);
+            let locality =
+                shares.ranges[shares.ranges.partition_point(|(end, _)| *end <= at).min(shares.ranges.len() - 1)].1;
             let silent = self.localities[locality].silence.is_silent(now_ms);
-            if !silent && let Some(host) = self.pick_host(locality, &|h| live.fail_open || !h.is_ejected()) {
+            if !silent && let Some(host) = self.pick_host(locality, &|h| shares.fail_open || !h.is_ejected()) {
                 return Ok((locality, host));
             }
         }
-        self.pick_fallback(tried, live.fail_open, now_ms)
+        self.pick_fallback(tried, shares.fail_open, now_ms)
     }
 
     /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
@@ -279,32 +270,32 @@ impl Cluster {
         fail_open: bool,
         now_ms: u64,
     ) -> Result<(usize, Arc<Host>), PickError> {
-        let fresh = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
-        let other = |p: &BalancedLocality| !tried.providers.contains(&p.provider);
-        let responsive = |p: &BalancedLocality| !p.silence.is_silent(now_ms);
+        let untried = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
+        let other_provider = |l: &BalancedLocality| !tried.providers.contains(&l.provider);
+        let responsive = |l: &BalancedLocality| !l.silence.is_silent(now_ms);
         let steps: [PickFilter<'_>; 6] = [
-            (&|p| other(p) && responsive(p), &fresh),
-            (&other, &fresh),
-            (&responsive, &fresh),
-            (&|_| true, &fresh),
+            (&|l| other_provider(l) && responsive(l), &untried),
+            (&other_provider, &untried),
+            (&responsive, &untried),
+            (&|_| true, &untried),
             (&|_| true, &|h| !tried.hosts.contains(&h.address)),
             (&|_| true, &|_| true),
         ];
-        let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
+        let last = self.localities.iter().map(|l| l.priority).max().unwrap_or(0);
         for (locality_fits, host_fits) in steps {
             for priority in 0..=last {
-                let fits = |p: &BalancedLocality| {
-                    p.priority == priority
-                        && locality_fits(p)
-                        && p.hosts.iter().any(|h| host_fits(h) && self.has_capacity(h))
+                let fits = |l: &BalancedLocality| {
+                    l.priority == priority
+                        && locality_fits(l)
+                        && l.hosts.iter().any(|h| host_fits(h) && self.has_capacity(h))
                 };
-                let total: u64 = self.localities.iter().filter(|p| fits(p)).map(|p| u64::from(p.weight)).sum();
+                let total: u64 = self.localities.iter().filter(|l| fits(l)).map(|l| u64::from(l.weight)).sum();
                 if total == 0 {
                     continue;
                 }
                 let mut at = random_below(total);
-                for (locality, of) in self.localities.iter().enumerate().filter(|(_, p)| fits(p)) {
-                    let weight = u64::from(of.weight);
+                for (locality, candidate) in self.localities.iter().enumerate().filter(|(_, l)| fits(l)) {
+                    let weight = u64::from(candidate.weight);
                     if at < weight
                         && let Some(host) = self.pick_host(locality, host_fits)
                     {
@@ -353,27 +344,25 @@ impl Cluster {
 
     /// Target shares per region, in basis points, excluding spill.
     pub(crate) fn wanted_bps(&self) -> BTreeMap<String, u32> {
-        let first = || self.localities.iter().filter(|p| p.priority == 0);
-        let total: u64 = first().map(|p| u64::from(p.weight)).sum();
-        let share = |p: &BalancedLocality| u32::try_from(u64::from(p.weight) * 10_000 / total.max(1)).unwrap_or(0);
-        first().map(|p| (p.region.to_string(), share(p))).collect()
+        let first = || self.localities.iter().filter(|l| l.priority == 0);
+        let total: u64 = first().map(|l| u64::from(l.weight)).sum();
+        let share = |l: &BalancedLocality| u32::try_from(u64::from(l.weight) * 10_000 / total.max(1)).unwrap_or(0);
+        first().map(|l| (l.region.to_string(), share(l))).collect()
     }
 
-    /// Readmits hosts whose ejection has expired. An ejection may be shared between classes, so every cluster checks
-    /// it.
+    /// Readmits hosts whose ejection has expired. Every cluster does this, because classes can share an ejection.
     pub(crate) fn tick(&self, now_ms: u64) {
-        self.localities.iter().flat_map(|p| &p.hosts).for_each(|host| host.tick(now_ms));
+        self.localities.iter().flat_map(|l| &l.hosts).for_each(|host| host.tick(now_ms));
     }
 
     /// Whether any locality has this endpoint.
     pub(crate) fn has(&self, address: SocketAddr) -> bool {
-        self.localities.iter().flat_map(|p| &p.hosts).any(|h| h.address == address)
+        self.localities.iter().flat_map(|l| &l.hosts).any(|h| h.address == address)
     }
 
     /// Recomputes the shares if the set of ejected hosts has changed. Returns whether it had.
     pub(crate) fn refresh_if_stale(&self) -> bool {
-        let out = self.ejection_flags();
-        let stale = self.shares.load().ejected != out;
+        let stale = self.shares.load().ejected != self.ejection_flags();
         if stale {
             self.refresh();
         }
@@ -381,6 +370,6 @@ impl Cluster {
     }
 
     fn ejection_flags(&self) -> Vec<bool> {
-        self.localities.iter().flat_map(|p| &p.hosts).map(|h| h.is_ejected()).collect()
+        self.localities.iter().flat_map(|l| &l.hosts).map(|h| h.is_ejected()).collect()
     }
 }

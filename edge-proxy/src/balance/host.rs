@@ -3,10 +3,10 @@
 //! It persists across assignments while the address stays in the cluster. Results from a period in which this process
 //! stalled are not recorded, since they say nothing about the endpoint.
 
-use crate::load::HostLoad;
+use crate::load::RequestCounts;
 use crate::model::Ejection;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Result of an attempt, for outlier detection.
@@ -26,24 +26,19 @@ struct Failures {
     gateway: u32,
     /// Number of consecutive ejections.
     ejections: u32,
-    returned_ms: u64,
+    readmitted_ms: u64,
     /// Just readmitted: a single failure ejects it again.
     probation: bool,
 }
 
 /// Failure counts and ejection deadline of one address.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// 0 if not ejected.
+    /// When the ejection ends, or 0 if the address is not ejected.
     ejected_until_ms: AtomicU64,
-    clean: AtomicU32,
+    /// False while there are no failures to reset, so that a success need not take the lock.
+    has_failures: AtomicBool,
     failures: Mutex<Failures>,
-}
-
-impl Default for Health {
-    fn default() -> Self {
-        Self { ejected_until_ms: AtomicU64::new(0), clean: AtomicU32::new(1), failures: Mutex::default() }
-    }
 }
 
 /// One endpoint of one cluster.
@@ -57,11 +52,11 @@ pub(crate) struct Host {
     /// class.
     common: Arc<Health>,
     /// Request counts for load reports.
-    pub(crate) load: Arc<HostLoad>,
+    pub(crate) load: Arc<RequestCounts>,
 }
 
 impl Host {
-    pub(crate) fn new(address: SocketAddr, common: Arc<Health>, load: Arc<HostLoad>) -> Self {
+    pub(crate) fn new(address: SocketAddr, common: Arc<Health>, load: Arc<RequestCounts>) -> Self {
         Self { address, in_flight: AtomicU32::new(0), own: Health::default(), common, load }
     }
 
@@ -83,10 +78,10 @@ impl Host {
 
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
-        let was = self.is_ejected();
+        let was_ejected = self.is_ejected();
         let own = self.own.record(outcome, rules, now_ms);
         let common = self.common.record(outcome, rules, now_ms);
-        !was && (own || common)
+        !was_ejected && (own || common)
     }
 
     /// Readmits the host once its ejection has expired.
@@ -102,14 +97,14 @@ impl Health {
     }
 
     fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
-        if outcome == Outcome::Good && self.clean.load(Ordering::Relaxed) == 1 {
+        if outcome == Outcome::Good && !self.has_failures.load(Ordering::Relaxed) {
             return false;
         }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome {
             Outcome::Good => {
                 (failures.server, failures.gateway, failures.probation) = (0, 0, false);
-                self.clean.store(1, Ordering::Relaxed);
+                self.has_failures.store(false, Ordering::Relaxed);
                 return false;
             }
             Outcome::ServerError => {
@@ -121,7 +116,7 @@ impl Health {
                 failures.gateway += 1;
             }
         }
-        self.clean.store(0, Ordering::Relaxed);
+        self.has_failures.store(true, Ordering::Relaxed);
         let over = |count: u32, limit: Option<u32>| limit.is_some_and(|l| count >= l || failures.probation);
         if self.is_ejected()
             || !(over(failures.server, rules.consecutive_5xx) || over(failures.gateway, rules.consecutive_gateway))
@@ -130,7 +125,7 @@ impl Health {
         }
         // Each full interval since readmission reduces the ejection count by one.
         let interval = u64::try_from(rules.interval.as_millis()).unwrap_or(u64::MAX).max(1);
-        let decay = now_ms.saturating_sub(failures.returned_ms) / interval;
+        let decay = now_ms.saturating_sub(failures.readmitted_ms) / interval;
         failures.ejections = failures.ejections.saturating_sub(u32::try_from(decay).unwrap_or(u32::MAX)) + 1;
         let duration = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
         let until = now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
@@ -145,8 +140,8 @@ impl Health {
             return;
         }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        (failures.probation, failures.returned_ms) = (true, now_ms);
-        self.clean.store(0, Ordering::Relaxed);
+        (failures.probation, failures.readmitted_ms) = (true, now_ms);
+        self.has_failures.store(true, Ordering::Relaxed);
         self.ejected_until_ms.store(0, Ordering::Relaxed);
     }
 }
@@ -179,7 +174,7 @@ mod tests {
         assert!(!host.record(Outcome::Gateway, &rules(), 0));
         assert!(!host.record(Outcome::ServerError, &rules(), 0));
         assert!(host.record(Outcome::Gateway, &rules(), 0), "the third of any kind");
-        assert!(!host.record(Outcome::Gateway, &rules(), 0), "once");
+        assert!(!host.record(Outcome::Gateway, &rules(), 0), "an ejection is reported only once");
     }
 
     #[test]

@@ -13,12 +13,14 @@ const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 #[derive(Debug)]
 pub(crate) struct Sequence(AtomicU64);
 
-impl Sequence {
-    /// Takes an arbitrary start, so that edges started together are not in lockstep.
-    pub(crate) fn starting_at(start: u64) -> Self {
-        Self(AtomicU64::new(start))
+impl Default for Sequence {
+    /// Starts at a random position, so that edges started together are not in lockstep.
+    fn default() -> Self {
+        Self(AtomicU64::new(super::random()))
     }
+}
 
+impl Sequence {
     /// The next position in `0..total`; 0 when `total` is 0.
     pub(crate) fn next_below(&self, total: u64) -> u64 {
         let at = self.0.fetch_add(STEP, Ordering::Relaxed);
@@ -39,23 +41,23 @@ mod tests {
             n in 1_u64..20_000,
         ) {
             let total: u64 = weights.iter().sum();
-            let sequence = Sequence::starting_at(start);
+            let sequence = Sequence(AtomicU64::new(start));
             let mut got = vec![0_u64; weights.len()];
             for _ in 0..n {
                 let mut at = sequence.next_below(total);
-                let place = weights.iter().position(|w| { let here = at < *w; at = at.saturating_sub(*w); here });
-                got[place.expect("within the total")] += 1;
+                let index = weights.iter().position(|w| { let here = at < *w; at = at.saturating_sub(*w); here });
+                got[index.expect("within the total")] += 1;
             }
             for (got, weight) in got.iter().zip(&weights) {
-                let want = n as f64 * *weight as f64 / total as f64;
-                prop_assert!((*got as f64 - want).abs() <= 8.0, "{got} instead of {want} of {n}");
+                let expected = n as f64 * *weight as f64 / total as f64;
+                prop_assert!((*got as f64 - expected).abs() <= 8.0, "{got} instead of {expected} of {n}");
             }
         }
     }
 
     #[test]
     fn every_fifth_request_is_spread_as_evenly_as_all() {
-        let sequence = Sequence::starting_at(7);
+        let sequence = Sequence(AtomicU64::new(7));
         let mut hits = 0;
         for n in 0..50_000 {
             let at = sequence.next_below(10_000);

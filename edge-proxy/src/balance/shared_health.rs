@@ -21,8 +21,8 @@ pub(crate) struct SharedHealth {
 }
 
 impl SharedHealth {
-    pub(crate) fn address(&self, of: SocketAddr) -> Arc<Health> {
-        get_or_create(&self.addresses, of)
+    pub(crate) fn address(&self, address: SocketAddr) -> Arc<Health> {
+        get_or_create(&self.addresses, address)
     }
 
     pub(crate) fn site(&self, service: &str, region: &str) -> Arc<SilenceDetector> {

@@ -4,25 +4,24 @@
 //! plane sends only DRAINING, and an error is better than partial support). Draining endpoints are counted but never
 //! picked, whatever their locality's weight.
 
-use super::{InvalidResourceError, refused, text};
+use super::{InvalidResourceError, decode, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
 };
 use envoy_types::pb::envoy::r#type::v3::fractional_percent::DenominatorType;
-use prost::Message;
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
 /// One locality (a region) in one priority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Locality {
-    /// `aws/us-east-1`
+    /// The full region name, such as `aws/us-east-1`.
     pub(crate) region: String,
     pub(crate) zone: String,
-    /// `aws`; empty if not specified.
+    /// The provider, such as `aws`; empty if not specified.
     pub(crate) provider: String,
-    /// `US`; empty if not specified.
+    /// The country, such as `US`; empty if not specified.
     pub(crate) jurisdiction: String,
     pub(crate) priority: u32,
     pub(crate) weight: u32,
@@ -46,19 +45,15 @@ pub(crate) struct Assignment {
 }
 
 pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, InvalidResourceError> {
-    let of = ClusterLoadAssignment::decode(value)
-        .map_err(|e| InvalidResourceError(format!("assignment `{name}`: not a ClusterLoadAssignment: {e}")))?;
-    if of.cluster_name != name {
-        return refused(format!("assignment `{name}`: the resource is named `{}`", of.cluster_name));
+    let message: ClusterLoadAssignment = decode("assignment", name, value)?;
+    if message.cluster_name != name {
+        return refused(format!("assignment `{name}`: the resource is named `{}`", message.cluster_name));
     }
-    let mut localities = of
-        .endpoints
-        .iter()
-        .filter(|l| {
-            l.load_balancing_weight.as_ref().is_some_and(|w| w.value > 0) || l.lb_endpoints.iter().any(is_draining)
-        })
-        .map(|l| locality(name, l))
-        .collect::<Result<Vec<_>, _>>()?;
+    let is_used = |listed: &&LocalityLbEndpoints| {
+        listed.load_balancing_weight.is_some_and(|w| w.value > 0) || listed.lb_endpoints.iter().any(is_draining)
+    };
+    let mut localities =
+        message.endpoints.iter().filter(is_used).map(|l| locality(name, l)).collect::<Result<Vec<_>, _>>()?;
     localities.sort_by_key(|l| l.priority);
     let mut next = 0;
     for locality in &localities {
@@ -67,34 +62,33 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
         }
         next = next.max(locality.priority + 1);
     }
-    let policy = of.policy.unwrap_or_default();
+    let policy = message.policy.unwrap_or_default();
     let overprovisioning = policy.overprovisioning_factor.map_or(140, |v| v.value).clamp(100, 10_000);
     let mut shed_ppm = 0_u32;
     for drop in &policy.drop_overloads {
         let Some(share) = &drop.drop_percentage else { continue };
-        let per = match DenominatorType::try_from(share.denominator) {
+        let ppm_per_unit = match DenominatorType::try_from(share.denominator) {
             Ok(DenominatorType::Hundred) => 10_000,
             Ok(DenominatorType::TenThousand) => 100,
             Ok(DenominatorType::Million) => 1,
             Err(_) => return refused(format!("assignment `{name}`: the share to drop has an unknown denominator")),
         };
         // Envoy accepts only one category. If there are several, apply them in sequence.
-        let left = 1_000_000 - shed_ppm;
-        let share = u64::from(share.numerator).saturating_mul(per).min(1_000_000);
-        shed_ppm += u32::try_from(u64::from(left) * share / 1_000_000).unwrap_or(left);
+        let remaining = 1_000_000 - shed_ppm;
+        let share = u64::from(share.numerator).saturating_mul(ppm_per_unit).min(1_000_000);
+        shed_ppm += u32::try_from(u64::from(remaining) * share / 1_000_000).unwrap_or(remaining);
     }
     Ok(Assignment { localities, shed_ppm, overprovisioning })
 }
 
-fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {
-    let (region, zone) = of.locality.as_ref().map(|l| (l.region.clone(), l.zone.clone())).unwrap_or_default();
-    let locality_jurisdiction = text(of.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
+fn locality(name: &str, message: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {
+    let (region, zone) = message.locality.as_ref().map(|l| (l.region.clone(), l.zone.clone())).unwrap_or_default();
+    let mut jurisdiction = text(message.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
     let mut provider = String::new();
-    let mut jurisdiction = locality_jurisdiction.clone();
     let mut draining = 0;
     let mut host_weights = Vec::new();
-    let mut endpoints = Vec::with_capacity(of.lb_endpoints.len());
-    for endpoint in &of.lb_endpoints {
+    let mut endpoints = Vec::with_capacity(message.lb_endpoints.len());
+    for endpoint in &message.lb_endpoints {
         let address = endpoint_address(name, endpoint)?;
         let declared = text(endpoint.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
         if jurisdiction.is_empty() {
@@ -113,12 +107,8 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidRes
             draining += 1;
             continue;
         }
-        if endpoint.health_status != HealthStatus::Unknown as i32
-            && endpoint.health_status != HealthStatus::Healthy as i32
-        {
-            return refused(format!(
-                "assignment `{name}`: endpoint {address} has a health status that is not supported"
-            ));
+        if ![HealthStatus::Unknown as i32, HealthStatus::Healthy as i32].contains(&endpoint.health_status) {
+            return refused(format!("assignment `{name}`: endpoint {address} has a health status that is unsupported"));
         }
         endpoints.push(address);
         host_weights.push(endpoint.load_balancing_weight.as_ref().map_or(1, |w| w.value.max(1)));
@@ -129,26 +119,17 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidRes
     if host_weights.iter().all(|weight| *weight == host_weights[0]) {
         host_weights = Vec::new();
     }
-    let weight = of.load_balancing_weight.as_ref().map_or(0, |w| w.value);
-    Ok(Locality {
-        region,
-        zone,
-        provider,
-        jurisdiction,
-        priority: of.priority,
-        weight,
-        endpoints,
-        host_weights,
-        draining,
-    })
+    let weight = message.load_balancing_weight.as_ref().map_or(0, |w| w.value);
+    let priority = message.priority;
+    Ok(Locality { region, zone, provider, jurisdiction, priority, weight, endpoints, host_weights, draining })
 }
 
-fn is_draining(of: &LbEndpoint) -> bool {
-    of.health_status == HealthStatus::Draining as i32
+fn is_draining(endpoint: &LbEndpoint) -> bool {
+    endpoint.health_status == HealthStatus::Draining as i32
 }
 
-fn endpoint_address(name: &str, of: &LbEndpoint) -> Result<SocketAddr, InvalidResourceError> {
-    let Some(HostIdentifier::Endpoint(endpoint)) = &of.host_identifier else {
+fn endpoint_address(name: &str, listed: &LbEndpoint) -> Result<SocketAddr, InvalidResourceError> {
+    let Some(HostIdentifier::Endpoint(endpoint)) = &listed.host_identifier else {
         return refused(format!("assignment `{name}`: named endpoints are not supported"));
     };
     socket_address(endpoint.address.as_ref()).ok_or_else(|| {
@@ -157,8 +138,8 @@ fn endpoint_address(name: &str, of: &LbEndpoint) -> Result<SocketAddr, InvalidRe
 }
 
 /// An Envoy address that is an IP and a port.
-pub(super) fn socket_address(of: Option<&envoy_types::pb::envoy::config::core::v3::Address>) -> Option<SocketAddr> {
-    let Some(address::Address::SocketAddress(socket)) = &of?.address else { return None };
+pub(super) fn socket_address(target: Option<&envoy_types::pb::envoy::config::core::v3::Address>) -> Option<SocketAddr> {
+    let Some(address::Address::SocketAddress(socket)) = &target?.address else { return None };
     let Some(socket_address::PortSpecifier::PortValue(port)) = socket.port_specifier else { return None };
     Some(SocketAddr::new(socket.address.parse().ok()?, u16::try_from(port).ok()?))
 }

@@ -2,14 +2,13 @@
 //!
 //! Absent fields get Envoy's documented defaults. Only EDS clusters are accepted.
 
-use super::{InvalidResourceError, duration, field, refused, text};
+use super::{InvalidResourceError, decode, duration, field, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
     cluster::{ClusterDiscoveryType, DiscoveryType},
 };
 use envoy_types::pb::envoy::config::core::v3::RoutingPriority;
 use envoy_types::pb::google::protobuf::{UInt32Value, value::Kind};
-use prost::Message;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tidegate_proto::metadata;
@@ -29,7 +28,7 @@ pub(crate) struct Ejection {
 /// How many retries may be in flight.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum RetryBudget {
-    /// A share of what is in flight, in percent, and never below a floor.
+    /// A percentage of the requests in flight, but at least `floor`.
     Share {
         percent: f64,
         floor: u32,
@@ -67,40 +66,39 @@ impl ClusterSpec {
 }
 
 pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidResourceError> {
-    let of =
-        Cluster::decode(value).map_err(|e| InvalidResourceError(format!("cluster `{name}`: not a Cluster: {e}")))?;
-    if of.name != name {
-        return refused(format!("cluster `{name}`: the resource is named `{}`", of.name));
+    let cluster: Cluster = decode("cluster", name, value)?;
+    if cluster.name != name {
+        return refused(format!("cluster `{name}`: the resource is named `{}`", cluster.name));
     }
-    let eds =
-        matches!(of.cluster_discovery_type, Some(ClusterDiscoveryType::Type(t)) if t == DiscoveryType::Eds as i32);
-    if !eds {
+    if cluster.cluster_discovery_type != Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)) {
         return refused(format!("cluster `{name}`: only endpoint discovery (EDS) is supported"));
     }
-    if of.transport_socket.is_some() || !of.transport_socket_matches.is_empty() {
+    if cluster.transport_socket.is_some() || !cluster.transport_socket_matches.is_empty() {
         return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
-    let permitted = permitted(name, &of)?;
-    let assignment = of.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
-    let (requests_max, per_host_max, budget) = limits(of.circuit_breakers.as_ref());
+    let permitted = permitted(name, &cluster)?;
+    let assignment = cluster.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
+    let (requests_max, per_host_max, budget) = limits(cluster.circuit_breakers.as_ref());
     Ok(ClusterSpec {
-        class: text(of.metadata.as_ref(), metadata::CLASS).unwrap_or_else(|| name.to_owned()),
+        class: text(cluster.metadata.as_ref(), metadata::CLASS).unwrap_or_else(|| name.to_owned()),
         permitted,
-        connect_timeout: duration(of.connect_timeout.as_ref())
-            .filter(|d| !d.is_zero())
-            .unwrap_or(Duration::from_secs(5)),
-        ejection: of.outlier_detection.as_ref().map(ejection),
+        connect_timeout: connect_timeout(&cluster),
+        ejection: cluster.outlier_detection.as_ref().map(ejection),
         requests_max,
         per_host_max,
         budget,
         assignment: assignment.unwrap_or_else(|| name.to_owned()),
-        name: of.name,
+        name: cluster.name,
     })
 }
 
-pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
+pub(super) fn connect_timeout(cluster: &Cluster) -> Duration {
+    duration(cluster.connect_timeout.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(5))
+}
+
+pub(super) fn permitted(name: &str, cluster: &Cluster) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
     // A missing field must not mean "anywhere", or losing it would permit every country.
-    let Some(value) = field(of.metadata.as_ref(), metadata::PERMITTED) else {
+    let Some(value) = field(cluster.metadata.as_ref(), metadata::PERMITTED) else {
         return refused(format!("cluster `{name}`: the permitted countries are missing (use `*` for anywhere)"));
     };
     let Some(Kind::ListValue(list)) = &value.kind else {
@@ -122,41 +120,37 @@ pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<Stri
     Ok(None)
 }
 
-fn value(of: Option<&UInt32Value>, default: u32) -> u32 {
-    of.map_or(default, |v| v.value)
+fn value_or(wrapper: Option<UInt32Value>, default: u32) -> u32 {
+    wrapper.map_or(default, |wrapper| wrapper.value)
 }
 
-fn ejection(of: &OutlierDetection) -> Ejection {
-    let enforced = |enforcing: u32, count: u32| (enforcing > 0 && count > 0).then_some(count);
-    let base = duration(of.base_ejection_time.as_ref()).unwrap_or(Duration::from_secs(30));
+fn ejection(config: &OutlierDetection) -> Ejection {
+    // A rule is off if its enforcement percentage or its threshold is 0. Envoy's default threshold is 5.
+    let rule = |enforcing: u32, threshold| Some(value_or(threshold, 5)).filter(|count| enforcing > 0 && *count > 0);
+    let enforcing_gateway = value_or(config.enforcing_consecutive_gateway_failure, 0);
+    let base = duration(config.base_ejection_time.as_ref()).unwrap_or(Duration::from_secs(30));
     Ejection {
-        consecutive_5xx: enforced(
-            value(of.enforcing_consecutive_5xx.as_ref(), 100),
-            value(of.consecutive_5xx.as_ref(), 5),
-        ),
-        consecutive_gateway: enforced(
-            value(of.enforcing_consecutive_gateway_failure.as_ref(), 0),
-            value(of.consecutive_gateway_failure.as_ref(), 5),
-        ),
-        interval: duration(of.interval.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(10)),
+        consecutive_5xx: rule(value_or(config.enforcing_consecutive_5xx, 100), config.consecutive_5xx),
+        consecutive_gateway: rule(enforcing_gateway, config.consecutive_gateway_failure),
+        interval: duration(config.interval.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(10)),
         base,
-        max_duration: duration(of.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),
+        max_duration: duration(config.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),
     }
 }
 
-fn limits(of: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
+fn limits(breakers: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
     let default = RoutingPriority::Default as i32;
-    let cluster = of.and_then(|b| b.thresholds.iter().find(|t| t.priority == default));
-    let per_host = of.and_then(|b| b.per_host_thresholds.iter().find(|t| t.priority == default));
+    let cluster = breakers.and_then(|b| b.thresholds.iter().find(|t| t.priority == default));
+    let per_host = breakers.and_then(|b| b.per_host_thresholds.iter().find(|t| t.priority == default));
     let budget = match cluster.and_then(|t| t.retry_budget.as_ref()) {
         Some(budget) => RetryBudget::Share {
             percent: budget.budget_percent.as_ref().map_or(20.0, |p| p.value),
-            floor: value(budget.min_retry_concurrency.as_ref(), 3),
+            floor: value_or(budget.min_retry_concurrency, 3),
         },
-        None => RetryBudget::Fixed(value(cluster.and_then(|t| t.max_retries.as_ref()), 3)),
+        None => RetryBudget::Fixed(value_or(cluster.and_then(|t| t.max_retries), 3)),
     };
-    let requests = value(cluster.and_then(|t| t.max_requests.as_ref()), 1024);
+    let requests = value_or(cluster.and_then(|t| t.max_requests), 1024);
     // A connection carries one request at a time, so a connection limit is also a request limit.
-    let host = value(per_host.and_then(|t| t.max_connections.as_ref()), u32::MAX);
+    let host = value_or(per_host.and_then(|t| t.max_connections), u32::MAX);
     (requests, host, budget)
 }

@@ -3,13 +3,13 @@
 //! Rejects TLS and any filter that the edge does not implement.
 
 use super::assignment::socket_address;
-use super::{InvalidResourceError, refused, text};
+use super::{InvalidResourceError, decode, refused, text};
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, http_connection_manager::RouteSpecifier,
 };
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
-use prost::{Message, Name};
+use prost::Name;
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
@@ -48,8 +48,7 @@ impl ListenerSpec {
 }
 
 fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<ListenerKind, InvalidResourceError> {
-    let proxy = TcpProxy::decode(config)
-        .map_err(|e| InvalidResourceError(format!("listener `{name}`: not a TcpProxy: {e}")))?;
+    let proxy: TcpProxy = decode("listener", name, config)?;
     let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier, proxy.tunneling_config) else {
         return refused(format!("listener `{name}`: only plain TCP to one cluster is supported"));
     };
@@ -59,15 +58,14 @@ fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<ListenerKind, I
 }
 
 pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, InvalidResourceError> {
-    let of =
-        Listener::decode(value).map_err(|e| InvalidResourceError(format!("listener `{name}`: not a Listener: {e}")))?;
-    if of.name != name {
-        return refused(format!("listener `{name}`: the resource is named `{}`", of.name));
+    let listener: Listener = decode("listener", name, value)?;
+    if listener.name != name {
+        return refused(format!("listener `{name}`: the resource is named `{}`", listener.name));
     }
-    let Some(address) = socket_address(of.address.as_ref()) else {
+    let Some(address) = socket_address(listener.address.as_ref()) else {
         return refused(format!("listener `{name}`: its address is not an IP and a port"));
     };
-    let [chain] = of.filter_chains.as_slice() else {
+    let [chain] = listener.filter_chains.as_slice() else {
         return refused(format!("listener `{name}`: exactly one filter chain is required"));
     };
     if chain.transport_socket.is_some() {
@@ -80,18 +78,17 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Invalid
         return refused(format!("listener `{name}`: filter `{}` has no configuration", filter.name));
     };
     if config.type_url == TcpProxy::type_url() {
-        return Ok(ListenerSpec { kind: tcp(name, chain, &config.value)?, name: of.name, address });
+        return Ok(ListenerSpec { kind: tcp(name, chain, &config.value)?, name: listener.name, address });
     }
     if config.type_url != HttpConnectionManager::type_url() {
         return refused(format!("listener `{name}`: filter `{}` is not supported", filter.name));
     }
-    let manager = HttpConnectionManager::decode(config.value.as_slice())
-        .map_err(|e| InvalidResourceError(format!("listener `{name}`: not an HttpConnectionManager: {e}")))?;
+    let manager: HttpConnectionManager = decode("listener", name, &config.value)?;
     let Some(RouteSpecifier::Rds(rds)) = &manager.route_specifier else {
         return refused(format!("listener `{name}`: only routes from RDS are supported"));
     };
     if let Some(other) = manager.http_filters.iter().find(|f| f.name != "envoy.filters.http.router") {
         return refused(format!("listener `{name}`: HTTP filter `{}` is not supported", other.name));
     }
-    Ok(ListenerSpec { name: of.name, address, kind: ListenerKind::Http(rds.route_config_name.clone()) })
+    Ok(ListenerSpec { name: listener.name, address, kind: ListenerKind::Http(rds.route_config_name.clone()) })
 }

@@ -19,6 +19,7 @@ pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
 
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::google::protobuf::{Value, value::Kind};
+use prost::Name;
 use std::time::Duration;
 use tidegate_proto::metadata;
 
@@ -31,21 +32,26 @@ pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, InvalidResourceErr
     Err(InvalidResourceError(why.into()))
 }
 
+/// Decodes the resource `name` of this `kind`, such as `cluster`.
+fn decode<M: Name + Default>(kind: &str, name: &str, value: &[u8]) -> Result<M, InvalidResourceError> {
+    M::decode(value).map_err(|e| InvalidResourceError(format!("{kind} `{name}`: not a {}: {e}", M::NAME)))
+}
+
 /// Converts a protobuf duration. Negative or out-of-range values count as absent.
-pub(crate) fn duration(of: Option<&envoy_types::pb::google::protobuf::Duration>) -> Option<Duration> {
-    let of = of?;
-    let seconds = u64::try_from(of.seconds).ok().filter(|s| *s < 1_000_000_000)?;
-    let nanos = u32::try_from(of.nanos).ok().filter(|n| *n < 1_000_000_000)?;
+pub(crate) fn duration(duration: Option<&envoy_types::pb::google::protobuf::Duration>) -> Option<Duration> {
+    let duration = duration?;
+    let seconds = u64::try_from(duration.seconds).ok().filter(|s| *s < 1_000_000_000)?;
+    let nanos = u32::try_from(duration.nanos).ok().filter(|n| *n < 1_000_000_000)?;
     Some(Duration::new(seconds, nanos))
 }
 
 /// A field of Tidegate's own metadata.
-pub(crate) fn field<'a>(of: Option<&'a Metadata>, key: &str) -> Option<&'a Value> {
-    of?.filter_metadata.get(metadata::NAMESPACE)?.fields.get(key)
+pub(crate) fn field<'a>(source: Option<&'a Metadata>, key: &str) -> Option<&'a Value> {
+    source?.filter_metadata.get(metadata::NAMESPACE)?.fields.get(key)
 }
 
-pub(crate) fn text(of: Option<&Metadata>, key: &str) -> Option<String> {
-    match field(of, key)?.kind.as_ref()? {
+pub(crate) fn text(source: Option<&Metadata>, key: &str) -> Option<String> {
+    match field(source, key)?.kind.as_ref()? {
         Kind::StringValue(text) => Some(text.clone()),
         _ => None,
     }

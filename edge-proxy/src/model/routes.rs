@@ -4,7 +4,7 @@
 //! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
 //! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
-use super::{InvalidResourceError, duration, refused, text};
+use super::{InvalidResourceError, decode, duration, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
@@ -14,7 +14,6 @@ use envoy_types::pb::envoy::config::route::v3::{
     route_match::PathSpecifier,
 };
 use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
-use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,35 +186,32 @@ impl Matcher {
 }
 
 pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, InvalidResourceError> {
-    let of = RouteConfiguration::decode(value)
-        .map_err(|e| InvalidResourceError(format!("routes `{name}`: not a RouteConfiguration: {e}")))?;
-    if of.name != name {
-        return refused(format!("routes `{name}`: the resource is named `{}`", of.name));
+    let config: RouteConfiguration = decode("routes", name, value)?;
+    if config.name != name {
+        return refused(format!("routes `{name}`: the resource is named `{}`", config.name));
     }
-    let mut table = RouteTable { ignore_port: of.ignore_port_in_host_matching, ..RouteTable::default() };
-    for (at, host) in of.virtual_hosts.iter().enumerate() {
+    let mut table = RouteTable { ignore_port: config.ignore_port_in_host_matching, ..RouteTable::default() };
+    for (at, host) in config.virtual_hosts.iter().enumerate() {
         if host.matcher.is_some() {
-            return refused(format!(
-                "routes `{name}`: host `{}` has a matcher tree, which is not supported",
-                host.name
-            ));
+            let host = &host.name;
+            return refused(format!("routes `{name}`: host `{host}` has a matcher tree, which is not supported"));
         }
         for domain in &host.domains {
             let domain = domain.to_ascii_lowercase();
-            let twice = match domain.as_str() {
+            let is_duplicate = match domain.as_str() {
                 "*" => table.any.replace(at).is_some(),
                 suffix if suffix.starts_with('*') => {
                     let suffix = suffix[1..].to_owned();
-                    let twice = table.suffixes.iter().any(|(s, _)| *s == suffix);
+                    let is_duplicate = table.suffixes.iter().any(|(s, _)| *s == suffix);
                     table.suffixes.push((suffix, at));
-                    twice
+                    is_duplicate
                 }
                 wild if wild.contains('*') => {
                     return refused(format!("routes `{name}`: domain `{wild}` has an unsupported wildcard"));
                 }
                 _ => table.exact.insert(domain.clone(), at).is_some(),
             };
-            if twice {
+            if is_duplicate {
                 return refused(format!("routes `{name}`: domain `{domain}` is listed twice"));
             }
         }
@@ -230,8 +226,8 @@ fn in_route(table: &str, route: &str, error: &InvalidResourceError) -> InvalidRe
     InvalidResourceError(format!("routes `{table}`, route `{route}`: {error}"))
 }
 
-fn route(of: &pb::Route) -> Result<Route, InvalidResourceError> {
-    let Some(matching) = &of.r#match else { return refused("it has no `match`") };
+fn route(route: &pb::Route) -> Result<Route, InvalidResourceError> {
+    let Some(matching) = &route.r#match else { return refused("it has no `match`") };
     let path = match &matching.path_specifier {
         Some(PathSpecifier::Prefix(prefix)) => Path::Prefix(prefix.clone()),
         Some(PathSpecifier::Path(path)) => Path::Exact(path.clone()),
@@ -247,10 +243,10 @@ fn route(of: &pb::Route) -> Result<Route, InvalidResourceError> {
     if unsupported {
         return refused("only path and header matching is supported");
     }
-    let class = text(of.metadata.as_ref(), metadata::CLASS);
-    let action = match &of.action {
+    let class = text(route.metadata.as_ref(), metadata::CLASS);
+    let action = match &route.action {
         Some(PbAction::Route(action)) => Action::Forward(Arc::new(forward(action, class)?)),
-        Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(of, direct, class)?)),
+        Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(route, direct, class)?)),
         _ => return refused("this kind of action is not supported"),
     };
     Ok(Route {
@@ -261,31 +257,31 @@ fn route(of: &pb::Route) -> Result<Route, InvalidResourceError> {
     })
 }
 
-fn websocket(of: &UpgradeConfig) -> bool {
-    of.upgrade_type.eq_ignore_ascii_case("websocket") && of.enabled.as_ref().is_none_or(|e| e.value)
+fn websocket(upgrade: &UpgradeConfig) -> bool {
+    upgrade.upgrade_type.eq_ignore_ascii_case("websocket") && upgrade.enabled.as_ref().is_none_or(|e| e.value)
 }
 
-fn forward(of: &RouteAction, class: Option<String>) -> Result<Forward, InvalidResourceError> {
-    let Some(ClusterSpecifier::Cluster(cluster)) = &of.cluster_specifier else {
+fn forward(action: &RouteAction, class: Option<String>) -> Result<Forward, InvalidResourceError> {
+    let Some(ClusterSpecifier::Cluster(cluster)) = &action.cluster_specifier else {
         return refused("only a single named cluster is supported");
     };
-    let policy = of.retry_policy.as_ref();
-    let timeout = duration(of.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
+    let policy = action.retry_policy.as_ref();
+    let timeout = duration(action.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
     Ok(Forward {
         class: class.unwrap_or_else(|| cluster.clone()),
         cluster: cluster.clone(),
         timeout: (!timeout.is_zero()).then_some(timeout),
-        websocket: of.upgrade_configs.iter().any(websocket),
+        websocket: action.upgrade_configs.iter().any(websocket),
         per_try_timeout: duration(policy.and_then(|p| p.per_try_timeout.as_ref())).filter(|d| !d.is_zero()),
         retries: policy.map_or(0, |p| p.num_retries.as_ref().map_or(1, |n| n.value)),
         retry_on: policy.map_or(Ok(RetryOn::default()), retry_on)?,
     })
 }
 
-fn retry_on(of: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
+fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
     let mut on = RetryOn::default();
-    for word in of.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
-        match word {
+    for condition in policy.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
+        match condition {
             "connect-failure" | "refused-stream" => on.connect_failure = true,
             "reset" => on.reset = true,
             "gateway-error" => on.gateway_error = true,
@@ -297,7 +293,7 @@ fn retry_on(of: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
 }
 
 fn direct_response(
-    of: &pb::Route,
+    route: &pb::Route,
     direct: &DirectResponseAction,
     class: Option<String>,
 ) -> Result<DirectResponse, InvalidResourceError> {
@@ -310,21 +306,21 @@ fn direct_response(
         Some(_) => return refused("only inline bodies are supported"),
     };
     let pair = |h: &HeaderValueOption| h.header.as_ref().map(|h| (h.key.to_ascii_lowercase(), h.value.clone()));
-    let headers: Vec<_> = of.response_headers_to_add.iter().filter_map(pair).collect();
+    let headers: Vec<_> = route.response_headers_to_add.iter().filter_map(pair).collect();
     for (key, value) in &headers {
-        let fits =
+        let is_valid =
             http::HeaderName::try_from(key.as_str()).is_ok() && http::HeaderValue::try_from(value.as_str()).is_ok();
-        if !fits {
+        if !is_valid {
             return refused(format!("`{key}: {value}` is not a valid header"));
         }
     }
     Ok(DirectResponse { class, status, headers, body })
 }
 
-fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
+fn matcher(header: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
     let mut ignore_case = false;
-    let mut invert = of.invert_match;
-    let pattern = match &of.header_match_specifier {
+    let mut invert = header.invert_match;
+    let pattern = match &header.header_match_specifier {
         None => Pattern::Present,
         Some(HeaderMatchSpecifier::PresentMatch(present)) => {
             invert ^= !present;
@@ -334,20 +330,20 @@ fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
             ignore_case = matcher.ignore_case;
             string_pattern(matcher)?
         }
-        Some(_) => return refused(format!("the matcher for header `{}` is not supported", of.name)),
+        Some(_) => return refused(format!("the matcher for header `{}` is not supported", header.name)),
     };
     Ok(Matcher {
-        name: of.name.to_ascii_lowercase(),
+        name: header.name.to_ascii_lowercase(),
         pattern,
         ignore_case,
         invert,
-        missing_is_empty: of.treat_missing_header_as_empty,
+        missing_is_empty: header.treat_missing_header_as_empty,
     })
 }
 
-fn string_pattern(of: &StringMatcher) -> Result<Pattern, InvalidResourceError> {
-    let fold = |text: &String| if of.ignore_case { text.to_ascii_lowercase() } else { text.clone() };
-    match &of.match_pattern {
+fn string_pattern(matcher: &StringMatcher) -> Result<Pattern, InvalidResourceError> {
+    let fold = |text: &String| if matcher.ignore_case { text.to_ascii_lowercase() } else { text.clone() };
+    match &matcher.match_pattern {
         Some(MatchPattern::Exact(text)) => Ok(Pattern::Exact(fold(text))),
         Some(MatchPattern::Prefix(text)) => Ok(Pattern::Prefix(fold(text))),
         Some(MatchPattern::Suffix(text)) => Ok(Pattern::Suffix(fold(text))),

@@ -2,8 +2,8 @@
 //!
 //! Rejects a member that is outside the permitted countries or has no jurisdiction.
 
-use super::cluster::permitted;
-use super::{InvalidResourceError, duration, refused, text};
+use super::cluster::{connect_timeout, permitted};
+use super::{InvalidResourceError, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::{address::Address, socket_address::PortSpecifier};
 use envoy_types::pb::envoy::config::endpoint::v3::{LbEndpoint, lb_endpoint::HostIdentifier};
@@ -22,16 +22,17 @@ pub(crate) struct TcpCluster {
 
 /// Returns `None` if the cluster is not marked as TCP.
 pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>, InvalidResourceError> {
-    let is_tcp = |of: &Cluster| text(of.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
-    let Some(of) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
-    if of.name != name {
-        return refused(format!("cluster `{name}`: the resource is named `{}`", of.name));
+    let is_tcp =
+        |cluster: &Cluster| text(cluster.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
+    let Some(cluster) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
+    if cluster.name != name {
+        return refused(format!("cluster `{name}`: the resource is named `{}`", cluster.name));
     }
-    if of.transport_socket.is_some() || !of.transport_socket_matches.is_empty() {
+    if cluster.transport_socket.is_some() || !cluster.transport_socket_matches.is_empty() {
         return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
-    let (permitted, mut members) = (permitted(name, &of)?, Vec::new());
-    for endpoint in of.load_assignment.iter().flat_map(|a| &a.endpoints).flat_map(|l| &l.lb_endpoints) {
+    let (permitted, mut members) = (permitted(name, &cluster)?, Vec::new());
+    for endpoint in cluster.load_assignment.iter().flat_map(|a| &a.endpoints).flat_map(|l| &l.lb_endpoints) {
         let Some((host, port)) = host_port(endpoint) else {
             return refused(format!("cluster `{name}`: an endpoint's address is not a host and a port"));
         };
@@ -44,12 +45,11 @@ pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>
         }
         members.push((host, port));
     }
-    let connect_timeout = duration(of.connect_timeout.as_ref()).filter(|d| !d.is_zero());
-    Ok(Some(TcpCluster { members, connect_timeout: connect_timeout.unwrap_or(Duration::from_secs(5)) }))
+    Ok(Some(TcpCluster { members, connect_timeout: connect_timeout(&cluster) }))
 }
 
-fn host_port(of: &LbEndpoint) -> Option<HostPort> {
-    let Some(HostIdentifier::Endpoint(endpoint)) = &of.host_identifier else { return None };
+fn host_port(listed: &LbEndpoint) -> Option<HostPort> {
+    let Some(HostIdentifier::Endpoint(endpoint)) = &listed.host_identifier else { return None };
     let Some(Address::SocketAddress(socket)) = &endpoint.address.as_ref()?.address else { return None };
     let Some(PortSpecifier::PortValue(port)) = socket.port_specifier else { return None };
     Some((socket.address.clone(), u16::try_from(port).ok()?))

@@ -29,6 +29,7 @@ const GOOD: u8 = 1;
 const FAILED: u8 = 2;
 
 /// An attempt in flight.
+#[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) cluster: Arc<Cluster>,
     pub(super) locality: usize,
@@ -41,18 +42,12 @@ pub(super) struct Attempt {
     began_ms: u64,
     /// When the request was fully sent.
     sent_ms: Option<u64>,
-    /// Time from then to the response headers. `None` if either did not happen, or this process stalled.
+    /// Time from `sent_ms` to the response headers. `None` if either did not happen, or this process stalled.
     took_ms: Option<u64>,
     /// Still waiting for the response headers.
     waiting: bool,
     /// Unset, `GOOD` or `FAILED`. The last write wins.
     result: AtomicU8,
-}
-
-impl std::fmt::Debug for Attempt {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Attempt").field("host", &self.host.address).finish_non_exhaustive()
-    }
 }
 
 impl Attempt {
@@ -119,7 +114,7 @@ impl Attempt {
         if !shared.stall.counts(self.began_ms, now_ms) || !self.host.record(outcome, rules, now_ms) {
             return;
         }
-        self.meters().ejected();
+        self.meters().ejections.inc();
         let locality = &self.cluster.localities[self.locality];
         let (class, region, endpoint) = (&self.cluster.spec.class, &locality.region, self.host.address);
         tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");

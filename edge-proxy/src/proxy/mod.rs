@@ -62,7 +62,7 @@ pub(crate) struct Ctx {
     retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
     permit: Option<RetryPermit>,
-    /// The one uncounted retry for a pooled connection found closed has been used.
+    /// A request gets one uncounted retry if its pooled connection turns out to be closed. True once that is used.
     stale_used: bool,
     attempt: Option<Attempt>,
     deadline: Option<Instant>,
@@ -103,12 +103,12 @@ impl ListenerProxy {
         Ok(true)
     }
 
-    async fn direct(&self, session: &mut Session, ctx: &mut Ctx, of: &DirectResponse) -> Result<bool> {
-        ctx.class.clone_from(&of.class);
-        let reason = of.headers.iter().find(|(key, _)| key == refusal::HEADER).map_or("direct", |(_, value)| value);
-        self.count_refusal(of.class.as_deref(), reason);
-        let headers: Vec<(&str, &str)> = of.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
-        send_local_response(session, of.status, &headers, of.body.clone()).await?;
+    async fn direct(&self, session: &mut Session, ctx: &mut Ctx, response: &DirectResponse) -> Result<bool> {
+        ctx.class.clone_from(&response.class);
+        let reason = response.headers.iter().find(|(k, _)| k == refusal::HEADER).map_or("direct", |(_, v)| v);
+        self.count_refusal(response.class.as_deref(), reason);
+        let headers: Vec<(&str, &str)> = response.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+        send_local_response(session, response.status, &headers, response.body.clone()).await?;
         Ok(true)
     }
 
@@ -125,11 +125,9 @@ impl ListenerProxy {
             return self.send_refusal(session, ctx, 503, "shed", body).await;
         }
         let before = cluster.runtime.requests.fetch_add(1, Ordering::Relaxed);
-        let limit = cluster.spec.requests_max;
-        let dropped = Arc::clone(&cluster.runtime);
-        ctx.admitted = Some(InFlightRequest(cluster));
-        if before >= limit {
-            dropped.dropped.fetch_add(1, Ordering::Relaxed);
+        ctx.admitted = Some(InFlightRequest(Arc::clone(&cluster)));
+        if before >= cluster.spec.requests_max {
+            cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
             let body = "503: too many requests are under way here. Try again in 5 seconds.\n".to_owned();
             return self.send_refusal(session, ctx, 503, "overflow", body).await;
         }
@@ -137,7 +135,7 @@ impl ListenerProxy {
         Ok(false)
     }
 
-    /// Records a failed attempt and returns whether to retry.
+    /// Records a failed attempt and returns whether to retry. `reached` is true if a backend may have seen the request.
     fn failed(&self, session: &Session, ctx: &mut Ctx, failure: Failure, reached: bool) -> bool {
         let (Some(forward), Some(attempt)) = (ctx.forward.clone(), &ctx.attempt) else { return false };
         let outcome = match failure {
@@ -146,7 +144,7 @@ impl ListenerProxy {
         };
         attempt.ended(&self.shared, outcome);
         if !matches!(failure, Failure::Status(_)) {
-            attempt.meters().failed();
+            attempt.meters().failed.inc();
         }
         ctx.error_response = Some(match failure {
             Failure::Connect => (503, "503: could not connect to any backend.\n"),
@@ -225,9 +223,9 @@ async fn send_local_response(session: &mut Session, status: u16, headers: &[(&st
     }
     head.insert_header(header::CONTENT_TYPE, "text/plain; charset=utf-8")?;
     head.insert_header(header::CONTENT_LENGTH, body.len())?;
-    let bare = session.req_header().method == http::Method::HEAD || body.is_empty();
-    session.write_response_header(Box::new(head), bare).await?;
-    if !bare {
+    let headers_only = session.req_header().method == http::Method::HEAD || body.is_empty();
+    session.write_response_header(Box::new(head), headers_only).await?;
+    if !headers_only {
         session.write_response_body(Some(body), true).await?;
     }
     Ok(())
@@ -250,9 +248,8 @@ impl ProxyHttp for ListenerProxy {
             return self.send_refusal(session, ctx, 400, "malformed", format!("400: {why}.\n")).await;
         }
         if request::normalise_path(session.req_header_mut()).is_err() {
-            return self
-                .send_refusal(session, ctx, 400, "malformed", "400: the path leads above the root.\n".into())
-                .await;
+            let body = "400: the path leads above the root.\n".to_owned();
+            return self.send_refusal(session, ctx, 400, "malformed", body).await;
         }
         let routes = self.routes.load();
         let table = self.shared.table.load().routes.get(routes.as_str()).cloned();
@@ -286,8 +283,8 @@ impl ProxyHttp for ListenerProxy {
         };
         let (locality, host) = match cluster.pick(&ctx.tried, self.shared.now_ms()) {
             Ok(picked) => picked,
-            Err(none) => {
-                let (reason, message) = match none {
+            Err(error) => {
+                let (reason, message) = match error {
                     PickError::Empty => ("no-place", "503: no permitted location can serve this class now.\n"),
                     PickError::Full => ("overflow", "503: every backend is at its limit.\n"),
                 };
@@ -300,7 +297,7 @@ impl ProxyHttp for ListenerProxy {
         peer.options.custom_l4 = Some(Arc::clone(&cluster.dialer) as _);
         peer.options.idle_timeout = Some(IDLE);
         if ctx.tried.hosts.is_empty() {
-            cluster.localities[locality].meters.pick();
+            cluster.localities[locality].meters.picked.inc();
         }
         let stream = forward.timeout.is_none();
         ctx.attempt = Some(Attempt::begin(&self.shared, cluster, locality, host, stream, ctx.permit.take()));
@@ -367,7 +364,7 @@ impl ProxyHttp for ListenerProxy {
         let Some(attempt) = &mut ctx.attempt else { return Ok(()) };
         attempt.headers_received(&self.shared);
         if !attempt.timers.headers_received() {
-            return Error::e_explain(ErrorType::ReadTimedout, "the answer came too late").map_err(Error::into_up);
+            return Error::e_explain(ErrorType::ReadTimedout, "the response came too late").map_err(Error::into_up);
         }
         let meters = Arc::clone(attempt.meters());
         meters.answered(status);
@@ -375,7 +372,7 @@ impl ProxyHttp for ListenerProxy {
             attempt.ended(&self.shared, Outcome::Good);
         } else if self.failed(session, ctx, Failure::Status(status), true) {
             ctx.retrying = true;
-            return Error::e_explain(ErrorType::HTTPStatus(status), "tried elsewhere").map_err(Error::into_up);
+            return Error::e_explain(ErrorType::HTTPStatus(status), "retrying elsewhere").map_err(Error::into_up);
         }
         ctx.responding = true;
         let empty = session.req_header().method == http::Method::HEAD
@@ -408,8 +405,7 @@ impl ProxyHttp for ListenerProxy {
     }
 
     fn fail_to_connect(&self, session: &mut Session, _: &HttpPeer, ctx: &mut Ctx, mut e: Box<Error>) -> Box<Error> {
-        let again = self.failed(session, ctx, Failure::Connect, false);
-        e.set_retry(again);
+        e.set_retry(self.failed(session, ctx, Failure::Connect, false));
         e
     }
 
@@ -433,7 +429,7 @@ impl ProxyHttp for ListenerProxy {
         if ctx.responding || late == Some(ExpiredTimer::Request) {
             if let Some(attempt) = ctx.attempt.take() {
                 attempt.ended(&self.shared, Outcome::Gateway);
-                attempt.meters().failed();
+                attempt.meters().failed.inc();
             }
             ctx.error_response = Some((504, "504: the backend timed out.\n"));
             return e;
@@ -447,8 +443,7 @@ impl ProxyHttp for ListenerProxy {
             return e;
         }
         let failure = if timed_out { Failure::PerTryTimeout } else { Failure::Reset };
-        let again = self.failed(session, ctx, failure, true);
-        e.set_retry(again);
+        e.set_retry(self.failed(session, ctx, failure, true));
         e
     }
 
@@ -467,8 +462,7 @@ impl ProxyHttp for ListenerProxy {
         let mut headers: Vec<(&str, &str)> = ctx.refusal.map(|reason| (refusal::HEADER, reason)).into_iter().collect();
         headers.extend((status == 503).then_some(RETRY_AFTER));
         session.set_keepalive(None);
-        if let Err(error) = send_local_response(session, status, &headers, Bytes::from_static(message.as_bytes())).await
-        {
+        if let Err(error) = send_local_response(session, status, &headers, message.into()).await {
             tracing::debug!(%error, "the client is gone");
         }
         FailToProxy { error_code: status, can_reuse_downstream: false }

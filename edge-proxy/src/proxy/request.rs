@@ -113,8 +113,8 @@ fn normal_path(path: &str) -> std::result::Result<Option<String>, PathAboveRootE
 pub(super) fn resolve_upgrade(head: &mut RequestHeader) -> Option<String> {
     let wanted = head.headers.get(header::UPGRADE).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())?;
     let mut options = head.headers.get_all(header::CONNECTION).iter().filter_map(|v| v.to_str().ok());
-    let repeated = options.any(|line| line.split(',').any(|o| o.trim().eq_ignore_ascii_case("upgrade")));
-    if repeated && !wanted.eq_ignore_ascii_case("h2c") {
+    let is_listed = options.any(|line| line.split(',').any(|o| o.trim().eq_ignore_ascii_case("upgrade")));
+    if is_listed && !wanted.eq_ignore_ascii_case("h2c") {
         return Some(wanted);
     }
     head.remove_header(&header::UPGRADE);
@@ -130,14 +130,9 @@ pub(super) fn prepare_upstream_headers(session: &Session, upstream: &mut Request
         upstream.remove_header(&name);
     }
     if let Some(client) = session.client_addr().and_then(|a| a.as_inet()) {
-        let before: Vec<String> = upstream
-            .headers
-            .get_all("x-forwarded-for")
-            .iter()
-            .filter_map(|v| v.to_str().ok().map(str::to_owned))
-            .chain([client.ip().to_string()])
-            .collect();
-        upstream.insert_header("x-forwarded-for", before.join(", "))?;
+        let earlier = upstream.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
+        let hops: Vec<String> = earlier.map(str::to_owned).chain([client.ip().to_string()]).collect();
+        upstream.insert_header("x-forwarded-for", hops.join(", "))?;
     }
     upstream.insert_header("x-forwarded-proto", "http")?;
     if !upstream.headers.contains_key("x-request-id") {
@@ -164,17 +159,17 @@ mod tests {
 
     #[test]
     fn upgrade_requires_both_headers() {
-        let settled = |upgrade: &str, connection: &str| {
+        let resolve = |upgrade: &str, connection: &str| {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
             head.insert_header("upgrade", upgrade).unwrap();
             head.insert_header("connection", connection).unwrap();
             let protocol = resolve_upgrade(&mut head);
             (protocol, head.headers.contains_key("upgrade"))
         };
-        assert_eq!(settled("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));
-        assert_eq!(settled("WebSocket", "upgrade"), (Some("WebSocket".into()), true));
-        assert_eq!(settled("h2c", "Upgrade, HTTP2-Settings"), (None, false));
-        assert_eq!(settled("websocket", "keep-alive"), (None, false));
+        assert_eq!(resolve("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));
+        assert_eq!(resolve("WebSocket", "upgrade"), (Some("WebSocket".into()), true));
+        assert_eq!(resolve("h2c", "Upgrade, HTTP2-Settings"), (None, false));
+        assert_eq!(resolve("websocket", "keep-alive"), (None, false));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Request handling when backends fail in various ways.
 
-use crate::resources::{self as of, TestLocality, at};
+use crate::resources::{self as xds, TestLocality, at};
 use crate::support::*;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -8,27 +8,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Two equally weighted localities at different providers, behind one edge.
 async fn two_providers(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
-    let (a, b) = (Backend::start(first).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::with_payroll(&[
-        at("aws/eu-central-1", "DE", 5_000, &[a.address]),
-        at("azure/westeurope", "NL", 5_000, &[b.address]),
-    ])
-    .await;
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let (a, b) = (Backend::start(first).await, Backend::healthy().await);
+    let server = Server::with_payroll(&[aws(5_000, a.address), azure(5_000, b.address)]).await;
+    let (state, edge) = fresh_edge(&server).await;
     (a, b, server, state, edge)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_backend_fails_no_get_and_is_ejected() {
     let (a, b, _server, _state, edge) = two_providers(BackendBehavior::Answer).await;
-    for _ in 0..20 {
-        assert_eq!(get_eu(&edge).await.status, 200);
-    }
+    assert_gets(&edge, 20, 200).await;
     a.kill();
-    for _ in 0..100 {
-        assert_eq!(get_eu(&edge).await.status, 200);
-    }
+    assert_gets(&edge, 100, 200).await;
     assert_eq!(b.count() + a.count(), 120, "each request was answered once");
     assert!(metric(&edge, &["ejections_total", "aws/eu-central-1"]).await >= 1);
     let retries = metric(&edge, &["retries_total"]).await;
@@ -47,11 +38,7 @@ async fn a_post_that_may_have_been_executed_is_not_sent_again() {
         }
         let (at_a, at_b) = (a.posts.load(Ordering::SeqCst), b.posts.load(Ordering::SeqCst));
         assert!(at_a >= 1, "{behavior:?}");
-        assert_eq!(
-            (at_a, at_a + at_b),
-            (failed, 20),
-            "{behavior:?}: requests that reached A failed and were not retried"
-        );
+        assert_eq!((at_a, at_a + at_b), (failed, 20), "{behavior:?}: requests that reached A must not be retried");
         assert_eq!(metric(&edge, &["retries_total"]).await, 0);
     }
 }
@@ -98,13 +85,9 @@ async fn black_hole_delays_by_the_connect_timeout_but_fails_no_request() {
     {
         fillers.push(filler);
     }
-    let b = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server
-        .payroll(&[at("aws/eu-central-1", "DE", 9_000, &[address]), at("azure/westeurope", "NL", 1_000, &[b.address])]);
-    server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let b = Backend::healthy().await;
+    let server = Server::with_payroll(&[aws(9_000, address), azure(1_000, b.address)]).await;
+    let (_state, edge) = fresh_edge(&server).await;
     for n in 0..30 {
         let began = Instant::now();
         let method = if n % 2 == 0 { "GET" } else { "POST" };
@@ -116,22 +99,14 @@ async fn black_hole_delays_by_the_connect_timeout_but_fails_no_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retry_avoids_the_failed_provider_and_uses_the_spill_ring() {
-    let (a1, a2, b) = (
-        Backend::start(BackendBehavior::Status(503)).await,
-        Backend::start(BackendBehavior::Status(503)).await,
-        Backend::start(BackendBehavior::Answer).await,
-    );
-    let server = Server::start().await;
-    let ring = TestLocality { priority: 1, ..at("azure/westeurope", "NL", 10_000, &[b.address]) };
-    server.payroll(&[
-        at("aws/eu-central-1", "DE", 5_000, &[a1.address]),
-        at("aws/eu-west-9", "NL", 5_000, &[a2.address]),
-        ring,
-    ]);
-    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { retries: 1, ..of::TIMES }));
-    server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let failing = BackendBehavior::Status(503);
+    let (a1, a2, b) = (Backend::start(failing).await, Backend::start(failing).await, Backend::healthy().await);
+    let ring = TestLocality { priority: 1, ..azure(10_000, b.address) };
+    let times = xds::RouteTimeouts { retries: 1, ..xds::TIMES };
+    let server =
+        Server::with_timeouts(&[aws(5_000, a1.address), at("aws/eu-west-9", "NL", 5_000, &[a2.address]), ring], times)
+            .await;
+    let (_state, edge) = fresh_edge(&server).await;
     for _ in 0..30 {
         assert_eq!(get_eu(&edge).await.status, 200, "one retry is enough, because it goes to another provider");
     }
@@ -143,9 +118,7 @@ async fn retry_avoids_the_failed_provider_and_uses_the_spill_ring() {
 async fn fails_open_when_all_permitted_endpoints_are_ejected() {
     let (a, b, _server, _state, edge) = two_providers(BackendBehavior::Status(503)).await;
     b.set_behavior(BackendBehavior::Status(503));
-    for _ in 0..20 {
-        assert_eq!(get_eu(&edge).await.status, 503);
-    }
+    assert_gets(&edge, 20, 503).await;
     assert_eq!(metric(&edge, &["ejected_endpoints"]).await, 2);
     a.set_behavior(BackendBehavior::Answer);
     b.set_behavior(BackendBehavior::Answer);
@@ -157,12 +130,9 @@ async fn fails_open_when_all_permitted_endpoints_are_ejected() {
 async fn stalled_upload_ends_at_the_route_timeout() {
     // Connections wait in its accept queue and take only what fits in their buffers.
     let stalled = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[stalled.local_addr().unwrap()])]);
-    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { timeout_ms: 1_000, ..of::TIMES }));
-    server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let times = xds::RouteTimeouts { timeout_ms: 1_000, ..xds::TIMES };
+    let server = Server::with_timeouts(&[aws(10_000, stalled.local_addr().unwrap())], times).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let (mut reads, mut writes) = tokio::net::TcpStream::connect(public(&edge)).await.unwrap().into_split();
     let began = Instant::now();
     let upload = tokio::spawn(async move {
@@ -174,10 +144,10 @@ async fn stalled_upload_ends_at_the_route_timeout() {
         let written = writes.write_all(&vec![b'x'; length]).await;
         assert!(written.is_err(), "the upload must not complete");
     });
-    let mut answer = vec![0; 64];
-    let read = tokio::time::timeout(SOON, reads.read(&mut answer)).await.expect("an end").unwrap();
-    let (answer, took) = (String::from_utf8_lossy(&answer[..read]).into_owned(), began.elapsed());
-    assert!(answer.starts_with("HTTP/1.1 504"), "{answer}");
+    let mut response = vec![0; 64];
+    let read = tokio::time::timeout(SOON, reads.read(&mut response)).await.expect("a response").unwrap();
+    let (response, took) = (String::from_utf8_lossy(&response[..read]).into_owned(), began.elapsed());
+    assert!(response.starts_with("HTTP/1.1 504"), "{response}");
     assert!((Duration::from_millis(900)..Duration::from_secs(4)).contains(&took), "{took:?}");
     tokio::time::timeout(SOON, upload).await.expect("the upload is aborted").unwrap();
     assert_eq!(metric(&edge, &["retries_total"]).await, 0);
@@ -186,13 +156,9 @@ async fn stalled_upload_ends_at_the_route_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_timeout_applies_except_to_streams() {
     let a = Backend::start(BackendBehavior::Slow(1_200)).await;
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    let times = of::RouteTimeouts { timeout_ms: 400, per_try_ms: 0, retries: 1 };
-    server.set("public", &of::routes("public", &[EU], &[], times));
-    server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let times = xds::RouteTimeouts { timeout_ms: 400, per_try_ms: 0, retries: 1 };
+    let server = Server::with_timeouts(&[aws(10_000, a.address)], times).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let began = Instant::now();
     for method in ["GET", "POST"] {
         assert_eq!(send(public(&edge), method, "/x", &[CLAIM], "a body").await.status, 504, "{method}");
@@ -204,13 +170,11 @@ async fn request_timeout_applies_except_to_streams() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_locality_is_skipped_before_its_first_timeout() {
     let (a, b, server, _state, edge) = two_providers(BackendBehavior::Answer).await;
-    let split = [at("aws/eu-central-1", "DE", 6_000, &[a.address]), at("azure/westeurope", "NL", 4_000, &[b.address])];
-    server.set(EU, &of::assignment(EU, &split, 0));
-    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { per_try_ms: 1_000, ..of::TIMES }));
+    let split = [aws(6_000, a.address), azure(4_000, b.address)];
+    server.set(EU, &xds::assignment(EU, &split, 0));
+    server.set("public", &xds::routes("public", &[EU], &[], xds::RouteTimeouts { per_try_ms: 1_000, ..xds::TIMES }));
     server.publish_and_wait().await;
-    for _ in 0..30 {
-        assert_eq!(get_eu(&edge).await.status, 200);
-    }
+    assert_gets(&edge, 30, 200).await;
     a.set_behavior(BackendBehavior::Hang);
     let before = a.count();
     let to = public(&edge);

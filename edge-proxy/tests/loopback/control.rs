@@ -1,6 +1,6 @@
 //! How an edge accepts and rejects control-plane responses.
 
-use crate::resources::{self as of, at};
+use crate::resources::{self as xds, at};
 use crate::support::*;
 use edge_proxy::{Args, Edge};
 use std::time::Duration;
@@ -15,61 +15,58 @@ pub(crate) fn refusal(server: &Server) -> Option<String> {
     nodes.iter().flat_map(|n| &n.types).find_map(|t| t.nacked.as_ref().map(|n| n.message.clone()))
 }
 
+async fn is_served_by(backend: &Backend, edge: &Edge, claim: (&str, &str)) -> bool {
+    get(public(edge), "/x", &[claim]).await.body.starts_with(&backend.address.to_string())
+}
+
 /// One response moves two classes, one of them to a forbidden country. The other still moves, and once the first is
 /// fixed the server sees everything as ACKed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_assignment_does_not_block_other_classes() {
-    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
+    let (a, b) = (Backend::healthy().await, Backend::healthy().await);
     let server = Server::start().await;
-    let german = |to: &Backend| [at("aws/eu-central-1", "DE", 10_000, &[to.address])];
+    let german = |to: &Backend| [aws(10_000, to.address)];
     server.payroll(&german(&a));
-    server.set(OPEN, &of::cluster(OPEN, &["*"]));
-    server.set(OPEN, &of::assignment(OPEN, &german(&a), 0));
-    server.set("public", &of::routes("public", &[EU, OPEN], &[], of::TIMES));
+    server.set(OPEN, &xds::cluster(OPEN, &["*"]));
+    server.set(OPEN, &xds::assignment(OPEN, &german(&a), 0));
+    server.set("public", &xds::routes("public", &[EU, OPEN], &[], xds::TIMES));
     server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
-    let to = public(&edge);
-    assert_eq!(get(to, "/x", &[CLAIM_OPEN]).await.status, 200);
+    let (_state, edge) = fresh_edge(&server).await;
+    assert_eq!(get(public(&edge), "/x", &[CLAIM_OPEN]).await.status, 200);
 
-    server.set(EU, &of::assignment(EU, &[at("gcp/europe-west1", "BE", 1, &[b.address])], 0));
-    server.set(OPEN, &of::assignment(OPEN, &german(&b), 0));
+    server.set(EU, &xds::assignment(EU, &[at("gcp/europe-west1", "BE", 1, &[b.address])], 0));
+    server.set(OPEN, &xds::assignment(OPEN, &german(&b), 0));
     let tag = server.publish();
     until("the refusal reaches the server", || async { refusal(&server).is_some() }).await;
     let message = refusal(&server).unwrap();
     assert!(message.contains("assignment `payroll/eu`") && !message.contains("payroll/open"), "{message}");
-    until("the other class has moved", || async {
-        get(to, "/x", &[CLAIM_OPEN]).await.body.starts_with(&b.address.to_string())
-    })
-    .await;
-    assert!(get_eu(&edge).await.body.starts_with(&a.address.to_string()), "the last good assignment stays");
+    until("the other class has moved", || is_served_by(&b, &edge, CLAIM_OPEN)).await;
+    assert!(is_served_by(&a, &edge, CLAIM).await, "the last good assignment stays");
     assert_eq!(server.engine.acked_by_all(tag).outstanding, ["edge-1"]);
 
-    server.set(EU, &of::assignment(EU, &german(&b), 0));
+    server.set(EU, &xds::assignment(EU, &german(&b), 0));
     server.publish_and_wait().await;
     assert_eq!(refusal(&server), None);
-    assert!(get_eu(&edge).await.body.starts_with(&b.address.to_string()));
+    assert!(is_served_by(&b, &edge, CLAIM).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
-    let a = Backend::start(BackendBehavior::Answer).await;
+    let a = Backend::healthy().await;
     let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    server.set("other", &of::listener("other", "127.0.0.1:0".parse().unwrap()));
-    server.set("other", &of::routes("other", &[EU], &[], of::TIMES));
+    server.payroll(&[aws(10_000, a.address)]);
+    server.set("other", &xds::listener("other", "127.0.0.1:0".parse().unwrap()));
+    server.set("other", &xds::routes("other", &[EU], &[], xds::TIMES));
     server.publish();
     let occupant = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let taken = occupant.local_addr().unwrap();
     let state = tempfile::tempdir().unwrap();
     let args = Args { listen_overrides: vec![("public".into(), taken)], ..args(server.address, state.path()) };
     let edge = Edge::start(&args).await.unwrap();
-    until("the bind error is reported", || async {
-        dump(&edge).await["unbound"][0]
-            .as_str()
-            .is_some_and(|why| why.starts_with(&format!("listener `public` cannot be bound to {taken}: ")))
-    })
-    .await;
+    let expected = format!("listener `public` cannot be bound to {taken}: ");
+    let is_reported =
+        || async { dump(&edge).await["unbound"][0].as_str().is_some_and(|why| why.starts_with(&expected)) };
+    until("the bind error is reported", is_reported).await;
     assert_eq!(metric(&edge, &["listeners_unbound "]).await, 1);
     until("the other listener does not wait for it", || async { edge.listeners().contains_key("other") }).await;
     assert_eq!(get(edge.listeners()["other"], "/x", &[CLAIM]).await.status, 200);
@@ -84,10 +81,9 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
 /// Nothing changed while the edge was down. The server confirms that, and the saved state's timestamp is refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
-    let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
-    let state = tempfile::tempdir().unwrap();
-    let first = edge(&server, state.path()).await;
+    let a = Backend::healthy().await;
+    let server = Server::with_payroll(&[aws(10_000, a.address)]).await;
+    let (state, first) = fresh_edge(&server).await;
     assert!(first.shutdown(Duration::from_secs(5)).await);
     let file = state.path().join("last-known-good");
     let before = std::fs::read(&file).unwrap();
@@ -101,10 +97,10 @@ async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
 /// A server with an older store cannot roll the edge back, unless an operator allows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_generation_is_rejected_without_accept_older() {
-    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
+    let (a, b) = (Backend::healthy().await, Backend::healthy().await);
     let (newer, older) = (Server::start().await, Server::start().await);
-    newer.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    older.payroll(&[at("azure/westeurope", "NL", 10_000, &[b.address])]);
+    newer.payroll(&[aws(10_000, a.address)]);
+    older.payroll(&[azure(10_000, b.address)]);
     newer.publish();
     newer.publish();
     let state = tempfile::tempdir().unwrap();
@@ -122,21 +118,16 @@ async fn older_generation_is_rejected_without_accept_older() {
         refusal(&older).is_some_and(|w| w.starts_with("generation 1 is older than 2, which this edge holds"))
     })
     .await;
-    for _ in 0..20 {
-        assert_eq!(get_eu(&edge).await.status, 200);
-    }
+    assert_gets(&edge, 20, 200).await;
     assert_eq!((a.count(), b.count()), (21, 0));
     // Once it catches up, it is accepted like any other.
     older.publish();
-    until("its state is accepted", || async { get_eu(&edge).await.body.starts_with(&b.address.to_string()) }).await;
+    until("its state is accepted", || is_served_by(&b, &edge, CLAIM)).await;
     assert!(edge.shutdown(Duration::from_secs(5)).await);
 
     // The store is deliberately restored from a backup, so the state on disk is newer.
-    let restored = Server::start().await;
-    restored.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    restored.publish();
+    let restored = Server::with_payroll(&[aws(10_000, a.address)]).await;
     let edge = Edge::start(&Args { accept_older: true, ..args(restored.address, state.path()) }).await.unwrap();
-    until("the older state is accepted", || async { get_eu(&edge).await.body.starts_with(&a.address.to_string()) })
-        .await;
+    until("the older state is accepted", || is_served_by(&a, &edge, CLAIM)).await;
     assert_eq!(dump(&edge).await["generation"], 1);
 }

@@ -1,7 +1,7 @@
 //! TCP routes of databases: sessions are cut before the ACK, and no writer route comes from disk or from an older epoch.
 
 use crate::control::refusal;
-use crate::resources::{self as of, at};
+use crate::resources as xds;
 use crate::support::*;
 use edge_proxy::Edge;
 use std::io::{ErrorKind, Read};
@@ -22,14 +22,14 @@ async fn member() -> (TcpListener, SocketAddr) {
 
 fn route(server: &Server, name: &str, epoch: Option<u64>, members: &[(SocketAddr, &str)]) {
     let cluster = epoch.map_or_else(|| name.to_owned(), |epoch| format!("{name}/{epoch}"));
-    server.set(&cluster, &of::tcp_cluster(&cluster, members));
-    server.set(name, &of::tcp_listener(name, &cluster, epoch));
+    server.set(&cluster, &xds::tcp_cluster(&cluster, members));
+    server.set(name, &xds::tcp_listener(name, &cluster, epoch));
 }
 
 /// Starts an edge that routes both writers (epoch 2) and readers to `to`.
 async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
     let (server, state) = (Server::start().await, tempfile::tempdir().unwrap());
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[to])]);
+    server.payroll(&[aws(10_000, to)]);
     route(&server, WRITER, Some(2), &[(to, "DE")]);
     route(&server, READER, None, &[(to, "DE")]);
     server.publish();

@@ -1,6 +1,6 @@
 //! Request handling when all backends are healthy.
 
-use crate::resources::{self as of, at};
+use crate::resources as xds;
 use crate::support::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,14 +9,10 @@ use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn split_is_exact_and_reweights_lose_no_request() {
-    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::start().await;
-    let split =
-        |wa, wb| [at("aws/eu-central-1", "DE", wa, &[a.address]), at("azure/westeurope", "NL", wb, &[b.address])];
-    server.payroll(&split(7_000, 3_000));
-    server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let (a, b) = (Backend::healthy().await, Backend::healthy().await);
+    let split = |at_a, at_b| [aws(at_a, a.address), azure(at_b, b.address)];
+    let server = Server::with_payroll(&split(7_000, 3_000)).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let mut sender = connect(public(&edge)).await;
     for _ in 0..1_000 {
         assert_eq!(send_on(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
@@ -24,10 +20,8 @@ async fn split_is_exact_and_reweights_lose_no_request() {
     assert!((694..=706).contains(&a.count()), "{} of 1000 instead of 700", a.count());
     let dumped = dump(&edge).await;
     let localities = &dumped["clusters"][EU]["places"];
-    assert_eq!(
-        (localities[0]["wanted_bps"].as_u64(), localities[0]["picked"].as_u64()),
-        (Some(7_000), Some(a.count()))
-    );
+    assert_eq!(localities[0]["wanted_bps"], 7_000);
+    assert_eq!(localities[0]["picked"], a.count());
 
     // Forty reweights while eight clients send requests as fast as they can.
     let stop = Arc::new(AtomicBool::new(false));
@@ -45,7 +39,7 @@ async fn split_is_exact_and_reweights_lose_no_request() {
     }
     for round in 0..40_u32 {
         let share = 800 + 200 * round;
-        server.set(EU, &of::assignment(EU, &split(share, 10_000 - share), 0));
+        server.set(EU, &xds::assignment(EU, &split(share, 10_000 - share), 0));
         server.publish_and_wait().await;
         let seen = a.count() + b.count();
         until("requests pass under each weight", || async { a.count() + b.count() > seen + 10 }).await;
@@ -65,10 +59,9 @@ async fn split_is_exact_and_reweights_lose_no_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_are_classified_by_header_and_host() {
-    let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let a = Backend::healthy().await;
+    let server = Server::with_payroll(&[aws(10_000, a.address)]).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let to = public(&edge);
     let expect = async |headers: &[(&str, &str)], status: u16, refusal: &str| {
         let got = get(to, "/x", headers).await;
@@ -96,10 +89,9 @@ async fn requests_are_classified_by_header_and_host() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_headers_are_stripped_and_ambiguous_framing_is_rejected() {
-    let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let a = Backend::healthy().await;
+    let server = Server::with_payroll(&[aws(10_000, a.address)]).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let spoofed = [CLAIM, ("x-tidegate-refusal", "no"), ("x-envoy-retry-on", "5xx"), ("x-forwarded-for", "192.0.2.1")];
     let got = send(public(&edge), "POST", "/a/../b", &spoofed, "hello").await;
     assert_eq!((got.status, got.body.ends_with("/b 5")), (200, true), "{}", got.body);
@@ -128,8 +120,8 @@ async fn echo() -> std::net::SocketAddr {
         while let Ok((mut socket, _)) = listener.accept().await {
             tokio::spawn(async move {
                 let head = read_head(&mut socket).await.to_ascii_lowercase();
-                let changes = head.contains("upgrade: websocket\r\n") && head.contains("connection: upgrade\r\n");
-                assert!(changes, "{head}");
+                let is_upgrade = head.contains("upgrade: websocket\r\n") && head.contains("connection: upgrade\r\n");
+                assert!(is_upgrade, "{head}");
                 let answer = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
                 socket.write_all(answer.as_bytes()).await.unwrap();
                 let (mut reads, mut writes) = socket.split();
@@ -159,9 +151,8 @@ async fn echoes(through: &mut TcpStream, payload: &[u8; 5]) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn websocket_opens_only_on_routes_without_a_timeout() {
-    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[echo().await])]).await;
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let server = Server::with_payroll(&[aws(10_000, echo().await)]).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let upgrade = async |path: &str, protocol: &str| {
         let mut client = TcpStream::connect(public(&edge)).await.unwrap();
         let request = format!(
@@ -193,14 +184,13 @@ async fn websocket_opens_only_on_routes_without_a_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shed_share_is_exact_and_sets_retry_after() {
-    let a = Backend::start(BackendBehavior::Answer).await;
+    let a = Backend::healthy().await;
     let server = Server::start().await;
-    let localities = [at("aws/eu-central-1", "DE", 10_000, &[a.address])];
+    let localities = [aws(10_000, a.address)];
     server.payroll(&localities);
-    server.set(EU, &of::assignment(EU, &localities, 2_500));
+    server.set(EU, &xds::assignment(EU, &localities, 2_500));
     server.publish();
-    let state = tempfile::tempdir().unwrap();
-    let edge = edge(&server, state.path()).await;
+    let (_state, edge) = fresh_edge(&server).await;
     let mut shed = 0;
     for _ in 0..400 {
         let got = get_eu(&edge).await;

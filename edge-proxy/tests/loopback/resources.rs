@@ -57,13 +57,18 @@ fn tidegate(fields: Vec<(&str, Value)>) -> Option<Metadata> {
     Some(Metadata { filter_metadata, ..Metadata::default() })
 }
 
-fn socket(of: SocketAddr) -> Option<Address> {
+fn socket(target: SocketAddr) -> Option<Address> {
     let socket = SocketAddress {
-        address: of.ip().to_string(),
-        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(of.port()))),
+        address: target.ip().to_string(),
+        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(target.port()))),
         ..SocketAddress::default()
     };
     Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+}
+
+fn lb_endpoint(address: SocketAddr, metadata: Option<Metadata>) -> LbEndpoint {
+    let endpoint = Endpoint { address: socket(address), ..Endpoint::default() };
+    LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata, ..LbEndpoint::default() }
 }
 
 /// A class's cluster. `*` permits any country; an empty list omits the field.
@@ -78,6 +83,7 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
         min_retry_concurrency: uint(64),
         budget_interval: None,
     };
+    let limits = Thresholds { max_requests: uint(1024), retry_budget: Some(budget), ..Thresholds::default() };
     Cluster {
         name: name.to_owned(),
         metadata: tidegate(fields),
@@ -85,11 +91,7 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
         eds_cluster_config: Some(EdsClusterConfig::default()),
         connect_timeout: millis(300),
         circuit_breakers: Some(CircuitBreakers {
-            thresholds: vec![Thresholds {
-                max_requests: uint(1024),
-                retry_budget: Some(budget),
-                ..Thresholds::default()
-            }],
+            thresholds: vec![limits],
             per_host_thresholds: vec![Thresholds { max_connections: uint(256), ..Thresholds::default() }],
         }),
         outlier_detection: Some(OutlierDetection {
@@ -132,21 +134,11 @@ pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32)
     let endpoints = localities.iter().map(|locality| {
         let jurisdiction = || (metadata::JURISDICTION, text(locality.jurisdiction));
         let provider = locality.region.split('/').next().unwrap_or_default();
-        let of_endpoint = || {
-            tidegate(vec![
-                jurisdiction(),
-                (metadata::PROVIDER, text(provider)),
-                (metadata::REGION, text(locality.region)),
-            ])
-        };
+        let region = (metadata::REGION, text(locality.region));
+        let location = vec![jurisdiction(), (metadata::PROVIDER, text(provider)), region];
         let endpoint = |address: &SocketAddr| LbEndpoint {
-            metadata: of_endpoint(),
-            host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
-                address: socket(*address),
-                ..Endpoint::default()
-            })),
             health_status: if locality.weight == 0 { HealthStatus::Draining as i32 } else { 0 },
-            ..LbEndpoint::default()
+            ..lb_endpoint(*address, tidegate(location.clone()))
         };
         LocalityLbEndpoints {
             locality: Some(Locality { region: locality.region.to_owned(), ..Locality::default() }),
@@ -157,13 +149,8 @@ pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32)
             ..LocalityLbEndpoints::default()
         }
     });
-    let drop = DropOverload {
-        category: "shed".to_owned(),
-        drop_percentage: Some(FractionalPercent {
-            numerator: shed_bps,
-            denominator: DenominatorType::TenThousand as i32,
-        }),
-    };
+    let share = FractionalPercent { numerator: shed_bps, denominator: DenominatorType::TenThousand as i32 };
+    let drop = DropOverload { category: "shed".to_owned(), drop_percentage: Some(share) };
     ClusterLoadAssignment {
         cluster_name: name.to_owned(),
         endpoints: endpoints.collect(),
@@ -219,9 +206,9 @@ fn string_match(name: &str, pattern: MatchPattern) -> HeaderMatcher {
 }
 
 fn class_header_matchers(classes: &[&str], class: Option<&str>) -> Vec<HeaderMatcher> {
-    let matcher = |of: &&str| {
-        let value = of.rsplit('/').next().unwrap_or_default().to_owned();
-        let wanted = Some(*of) == class;
+    let matcher = |candidate: &&str| {
+        let value = candidate.rsplit('/').next().unwrap_or_default().to_owned();
+        let wanted = Some(*candidate) == class;
         HeaderMatcher {
             invert_match: !wanted,
             treat_missing_header_as_empty: !wanted,
@@ -328,10 +315,8 @@ pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Rou
 
 /// A database cluster permitted only in Germany. Each member is given with its country.
 pub(crate) fn tcp_cluster(name: &str, members: &[(SocketAddr, &str)]) -> Cluster {
-    let endpoint = |(address, country): &(SocketAddr, &str)| LbEndpoint {
-        host_identifier: Some(HostIdentifier::Endpoint(Endpoint { address: socket(*address), ..Endpoint::default() })),
-        metadata: tidegate(vec![(metadata::JURISDICTION, text(country))]),
-        ..LbEndpoint::default()
+    let endpoint = |(address, country): &(SocketAddr, &str)| {
+        lb_endpoint(*address, tidegate(vec![(metadata::JURISDICTION, text(country))]))
     };
     let locality = LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect(), ..Default::default() };
     let permitted = Value { kind: Some(Kind::ListValue(ListValue { values: vec![text("DE")] })) };
@@ -345,10 +330,8 @@ pub(crate) fn tcp_cluster(name: &str, members: &[(SocketAddr, &str)]) -> Cluster
 
 /// A TCP listener on a free port. With an epoch it is a writer route.
 pub(crate) fn tcp_listener(name: &str, cluster: &str, epoch: Option<u64>) -> Listener {
-    let proxy = TcpProxy {
-        cluster_specifier: Some(tcp_proxy::ClusterSpecifier::Cluster(cluster.to_owned())),
-        ..Default::default()
-    };
+    let cluster_specifier = Some(tcp_proxy::ClusterSpecifier::Cluster(cluster.to_owned()));
+    let proxy = TcpProxy { cluster_specifier, ..Default::default() };
     let filter = Filter { name: "tcp".to_owned(), config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))) };
     let metadata = epoch.and_then(|epoch| tidegate(vec![(metadata::EPOCH, text(&epoch.to_string()))]));
     Listener {

@@ -1,6 +1,6 @@
 //! A control plane, backends and an edge on loopback.
 
-use crate::resources as of;
+use crate::resources as xds;
 use bytes::Bytes;
 use edge_proxy::{Args, Edge};
 use http_body_util::{BodyExt, Full};
@@ -19,9 +19,7 @@ use tidegate_identity::TlsArgs;
 use tidegate_process::log::LogFormat;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::lrs::{self, ClusterLoad, LoadConfig, LoadObserver};
-use tidegate_xds::server::{
-    AdmitAll, Engine, EngineConfig, Limits, NoObserver, NodeInfo, Resource, Snapshot, TokioClock, Variant,
-};
+use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, NodeInfo, Resource, Snapshot, Variant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -67,38 +65,29 @@ impl Backend {
     pub(crate) async fn start(behavior: BackendBehavior) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut backend = Self {
-            address,
-            gets: Arc::default(),
-            posts: Arc::default(),
-            last_headers: Arc::default(),
-            behavior: Arc::new(Mutex::new(behavior)),
-            task: tokio::spawn(async {}),
-        };
-        let (gets, posts, behavior) =
-            (Arc::clone(&backend.gets), Arc::clone(&backend.posts), Arc::clone(&backend.behavior));
-        let headers = Arc::clone(&backend.last_headers);
-        let accept = async move {
+        let (gets, posts) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let (last_headers, behavior) = (Arc::new(Mutex::new(hyper::HeaderMap::new())), Arc::new(Mutex::new(behavior)));
+        let shared = (gets.clone(), posts.clone(), last_headers.clone(), behavior.clone());
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let (gets, posts, last_headers, behavior) = &shared;
+            let count = if request.method() == "POST" { posts } else { gets };
+            count.fetch_add(1, Ordering::SeqCst);
+            last_headers.lock().unwrap().clone_from(request.headers());
+            serve(request, *behavior.lock().unwrap(), address)
+        });
+        let task = tokio::spawn(async move {
             // Aborting this task also closes its connections, like a killed process.
             let mut connections = JoinSet::new();
             loop {
-                let (socket, _) = listener.accept().await.unwrap();
-                let (gets, posts, behavior, headers) = (gets.clone(), posts.clone(), behavior.clone(), headers.clone());
-                let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-                    let count = if request.method() == "POST" { &posts } else { &gets };
-                    count.fetch_add(1, Ordering::SeqCst);
-                    headers.lock().unwrap().clone_from(request.headers());
-                    serve(request, *behavior.lock().unwrap(), address)
-                });
-                connections.spawn(async move {
-                    let _ = hyper::server::conn::http1::Builder::new()
-                        .serve_connection(TokioIo::new(socket), service)
-                        .await;
-                });
+                let socket = TokioIo::new(listener.accept().await.unwrap().0);
+                connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, service.clone()));
             }
-        };
-        backend.task = tokio::spawn(accept);
-        backend
+        });
+        Self { address, gets, posts, last_headers, behavior, task }
+    }
+
+    pub(crate) async fn healthy() -> Self {
+        Self::start(BackendBehavior::Answer).await
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -124,12 +113,12 @@ impl Drop for Backend {
 async fn serve(
     request: Request<Incoming>,
     behavior: BackendBehavior,
-    me: SocketAddr,
+    address: SocketAddr,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.map_err(std::io::Error::other)?.to_bytes();
     let answer = |status: u16| {
-        let text = format!("{me} {path} {}", body.len());
+        let text = format!("{address} {path} {}", body.len());
         Ok(Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap())
     };
     match behavior {
@@ -168,13 +157,13 @@ impl LoadObserver for Loads {
         for cluster in clusters {
             assert_eq!(cluster.cluster, EU);
             all.1 += cluster.dropped;
-            for of in cluster.localities {
-                let load = all.0.entry(of.region).or_default();
-                load.issued += of.issued;
-                load.successful += of.successful;
-                load.errors += of.errors;
-                load.open = of.in_progress;
-                for metric in of.metrics {
+            for locality in cluster.localities {
+                let load = all.0.entry(locality.region).or_default();
+                load.issued += locality.issued;
+                load.successful += locality.successful;
+                load.errors += locality.errors;
+                load.open = locality.in_progress;
+                for metric in locality.metrics {
                     assert_eq!(metric.name, tidegate_proto::load::RESPONSE_MS);
                     load.timed += metric.finished;
                     load.took_ms += metric.total as u64;
@@ -213,18 +202,13 @@ impl Drop for Server {
 
 impl Server {
     pub(crate) async fn start() -> Self {
-        let engine = Engine::new(EngineConfig {
-            identifier: "gate-1".into(),
-            limits: Limits::default(),
-            clock: Arc::new(TokioClock::default()),
-            admission: Arc::new(AdmitAll(Variant::new("all"))),
-            observer: Arc::new(NoObserver),
-        });
+        let admission = Arc::new(AdmitAll(Variant::new("all")));
+        let engine = Engine::new(EngineConfig::new("gate-1", admission.clone()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let service = engine.service();
         let loads = Arc::new(Loads::default());
-        let mut config = LoadConfig::new(Arc::new(AdmitAll(Variant::new("all"))), Arc::clone(&loads) as _);
+        let mut config = LoadConfig::new(admission, Arc::clone(&loads) as _);
         config.interval = Duration::from_millis(100);
         let reports = lrs::service(config);
         let task = tokio::spawn(async move {
@@ -235,9 +219,18 @@ impl Server {
     }
 
     /// Starts a server that has published the payroll service with these localities.
-    pub(crate) async fn with_payroll(localities: &[of::TestLocality]) -> Self {
+    pub(crate) async fn with_payroll(localities: &[xds::TestLocality]) -> Self {
         let server = Self::start().await;
         server.payroll(localities);
+        server.publish();
+        server
+    }
+
+    /// Like [`Self::with_payroll`], with only the class `eu` in the routes and with these timeouts.
+    pub(crate) async fn with_timeouts(localities: &[xds::TestLocality], timeouts: xds::RouteTimeouts) -> Self {
+        let server = Self::start().await;
+        server.payroll(localities);
+        server.set("public", &xds::routes("public", &[EU], &[], timeouts));
         server.publish();
         server
     }
@@ -274,11 +267,11 @@ impl Server {
     }
 
     /// The default fleet: class eu, permitted in DE and NL, across these localities.
-    pub(crate) fn payroll(&self, localities: &[of::TestLocality]) {
-        self.set(EU, &of::cluster(EU, &["DE", "NL"]));
-        self.set(EU, &of::assignment(EU, localities, 0));
-        self.set("public", &of::listener("public", "127.0.0.1:9".parse().unwrap()));
-        self.set("public", &of::routes("public", &[EU], &["payroll/us"], of::TIMES));
+    pub(crate) fn payroll(&self, localities: &[xds::TestLocality]) {
+        self.set(EU, &xds::cluster(EU, &["DE", "NL"]));
+        self.set(EU, &xds::assignment(EU, localities, 0));
+        self.set("public", &xds::listener("public", "127.0.0.1:9".parse().unwrap()));
+        self.set("public", &xds::routes("public", &[EU], &["payroll/us"], xds::TIMES));
     }
 }
 
@@ -306,6 +299,23 @@ pub(crate) async fn edge(server: &Server, state: &Path) -> Edge {
     until("the edge is ready", || async { get(edge.admin_addr(), "/ready", &[]).await.status == 200 }).await;
     until("the edge listens", || async { edge.listeners().contains_key("public") }).await;
     edge
+}
+
+/// Like [`edge`], with a new state directory that must outlive the edge.
+pub(crate) async fn fresh_edge(server: &Server) -> (tempfile::TempDir, Edge) {
+    let state = tempfile::tempdir().unwrap();
+    let edge = edge(server, state.path()).await;
+    (state, edge)
+}
+
+/// A German locality with one endpoint.
+pub(crate) fn aws(weight: u32, endpoint: SocketAddr) -> xds::TestLocality {
+    xds::at("aws/eu-central-1", "DE", weight, &[endpoint])
+}
+
+/// A Dutch locality with one endpoint.
+pub(crate) fn azure(weight: u32, endpoint: SocketAddr) -> xds::TestLocality {
+    xds::at("azure/westeurope", "NL", weight, &[endpoint])
 }
 
 pub(crate) fn public(edge: &Edge) -> SocketAddr {
@@ -369,11 +379,8 @@ pub(crate) async fn send_on(
     let response = timeout(SOON, sender.send_request(request)).await.expect("no answer").unwrap();
     let (head, body) = response.into_parts();
     let body = timeout(SOON, body.collect()).await.expect("incomplete response body").unwrap().to_bytes();
-    TestResponse {
-        status: head.status.as_u16(),
-        headers: head.headers,
-        body: String::from_utf8_lossy(&body).into_owned(),
-    }
+    let body = String::from_utf8_lossy(&body).into_owned();
+    TestResponse { status: head.status.as_u16(), headers: head.headers, body }
 }
 
 pub(crate) async fn get(to: SocketAddr, path: &str, headers: &[(&str, &str)]) -> TestResponse {
@@ -387,13 +394,20 @@ pub(crate) async fn get_eu(edge: &Edge) -> TestResponse {
     get(public(edge), "/x", &[CLAIM]).await
 }
 
-pub(crate) async fn metrics(edge: &Edge) -> String {
-    get(edge.admin_addr(), "/metrics", &[]).await.body
+/// Sends `count` GETs of class eu, each of which must get `status`.
+pub(crate) async fn assert_gets(edge: &Edge, count: usize, status: u16) {
+    for n in 0..count {
+        assert_eq!(get_eu(edge).await.status, status, "request {n} of {count}");
+    }
 }
 
 /// Sum of the samples of a metric whose line contains every one of `parts`.
 pub(crate) async fn metric(edge: &Edge, parts: &[&str]) -> u64 {
-    let text = metrics(edge).await;
+    metric_at(edge.admin_addr(), parts).await
+}
+
+pub(crate) async fn metric_at(admin: SocketAddr, parts: &[&str]) -> u64 {
+    let text = get(admin, "/metrics", &[]).await.body;
     let lines = text.lines().filter(|l| !l.starts_with('#') && parts.iter().all(|p| l.contains(p)));
     lines.filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>() as u64
 }
