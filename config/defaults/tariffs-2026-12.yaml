@@ -10,7 +10,7 @@ apiVersion: tidegate/v1
 kind: Tariff
 name: aws
 spec:
-  baseVolume: 100 GB # the free part is the account's, and is taken as used up
+  baseVolume: 100 GB # the free allowance is per account, and is assumed to be used up
   internet:
     price: $0
     tiers:
@@ -26,7 +26,7 @@ spec:
     source: https://aws.amazon.com/ec2/pricing/on-demand/
     date: 2026-12-25
     unverified: true
-  otherArea: # out of other continents $0.08 to $0.147
+  otherArea: # from other continents, the price is $0.08 to $0.147
     price: $0.02
     source: https://aws.amazon.com/ec2/pricing/on-demand/
     date: 2026-12-25
@@ -59,7 +59,7 @@ apiVersion: tidegate/v1
 kind: Tariff
 name: azure
 spec:
-  baseVolume: 100 GB # the free part is the account's, and is taken as used up
+  baseVolume: 100 GB # the free allowance is per account, and is assumed to be used up
   internet:
     price: $0
     tiers:
@@ -131,7 +131,7 @@ spec:
     price: $0.045
     source: https://cloud.google.com/nat/pricing
     date: 2026-10-16
-  natGateway: # derived: $0.0014 a machine, for 32 of them
+  natGateway: # derived from $0.0014 per instance, for 32 instances
     price: $0.0448
     source: https://cloud.google.com/nat/pricing
     date: 2026-10-16

@@ -27,7 +27,7 @@ impl CanonicalEncoder {
     fn number(&mut self, n: impl Into<u64>) {
         self.0.extend_from_slice(&n.into().to_be_bytes());
     }
-    fn big(&mut self, n: i128) {
+    fn wide_number(&mut self, n: i128) {
         self.0.extend_from_slice(&n.to_be_bytes());
     }
     fn text(&mut self, text: &str) {
@@ -40,7 +40,7 @@ impl CanonicalEncoder {
             each(self, item);
         }
     }
-    fn maybe<T>(&mut self, item: Option<&T>, each: impl FnOnce(&mut Self, &T)) {
+    fn optional<T>(&mut self, item: Option<&T>, each: impl FnOnce(&mut Self, &T)) {
         self.number(u64::from(item.is_some()));
         if let Some(item) = item {
             each(self, item);
@@ -65,53 +65,53 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         economics,
         kubernetes: _,
     } = fleet;
-    out.list(providers, |o, Provider { name }| o.text(name.as_str()));
-    out.list(areas, |o, Area { name, rings }| {
-        o.text(name.as_str());
-        o.list(rings, |o, ring| o.list(ring, |o, a| o.number(a.0)));
+    out.list(providers, |out, Provider { name }| out.text(name.as_str()));
+    out.list(areas, |out, Area { name, rings }| {
+        out.text(name.as_str());
+        out.list(rings, |out, ring| out.list(ring, |out, a| out.number(a.0)));
     });
     out.list(regions, region);
     out.list(services, service);
     out.list(classes, class);
-    out.list(endpoints, |o, Endpoint { name, service, region, host, port }| {
-        o.text(name.as_str());
-        o.number(service.0);
-        o.number(region.0);
-        o.text(host);
-        o.number(*port);
+    out.list(endpoints, |out, Endpoint { name, service, region, host, port }| {
+        out.text(name.as_str());
+        out.number(service.0);
+        out.number(region.0);
+        out.text(host);
+        out.number(*port);
     });
-    out.list(vantages, |o, Vantage { name, region, gossip }| {
-        o.text(name.as_str());
-        o.number(region.0);
-        o.text(gossip);
+    out.list(vantages, |out, Vantage { name, region, gossip }| {
+        out.text(name.as_str());
+        out.number(region.0);
+        out.text(gossip);
     });
-    out.list(references, |o, ReferenceHost { name, address, network }| {
-        o.text(name.as_str());
-        o.text(address);
-        o.text(network.as_str());
+    out.list(references, |out, ReferenceHost { name, address, network }| {
+        out.text(name.as_str());
+        out.text(address);
+        out.text(network.as_str());
     });
-    out.list(groups, |o, ClientGroup { name, area, jurisdiction }| {
-        o.text(name.as_str());
-        o.number(area.0);
-        o.text(jurisdiction.as_str());
+    out.list(groups, |out, ClientGroup { name, area, jurisdiction }| {
+        out.text(name.as_str());
+        out.number(area.0);
+        out.text(jurisdiction.as_str());
     });
     rules_into(rules, out);
-    // Appended last and only if present, so that fleets without these keep their revisions. Everything before is
-    // self-delimiting.
+    // Provider APIs, user paths and economics are appended last and only if present, so that fleets without them keep
+    // their revisions. The encoding stays unambiguous because everything before them is self-delimiting.
     let user_paths: Vec<(usize, &UserPath)> =
         services.iter().enumerate().filter_map(|(i, s)| Some((i, s.check.user_path.as_ref()?))).collect();
     if !apis.is_empty() || !user_paths.is_empty() || economics.is_some() {
-        out.list(apis, |o, ProviderApi { provider, host, port, check }| {
-            o.number(provider.0);
-            o.text(host);
-            o.number(*port);
-            check_into(check, o);
+        out.list(apis, |out, ProviderApi { provider, host, port, check }| {
+            out.number(provider.0);
+            out.text(host);
+            out.number(*port);
+            check_into(check, out);
         });
     }
     if !user_paths.is_empty() || economics.is_some() {
-        out.list(&user_paths, |o, (service, user_path)| {
-            o.number(*service as u64);
-            user_path_into(user_path, o);
+        out.list(&user_paths, |out, (service, user_path)| {
+            out.number(*service as u64);
+            user_path_into(user_path, out);
         });
     }
     if let Some(economics) = economics {
@@ -123,9 +123,9 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
 fn kubernetes_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
     for (object, keys) in crate::facts::kubernetes::facts(fleet) {
         out.text(&object);
-        out.list(&Vec::from_iter(keys), |o, (key, value)| {
-            o.text(key);
-            o.text(value);
+        out.list(&Vec::from_iter(keys), |out, (key, value)| {
+            out.text(key);
+            out.text(value);
         });
     }
 }
@@ -134,22 +134,22 @@ fn economics_into(economics: &Economics, out: &mut CanonicalEncoder) {
     let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
     out.number(tick.0);
     out.number(hour.0);
-    out.big(carbon_price.0);
+    out.wide_number(carbon_price.0);
     out.text(carbon_method.as_str());
-    out.list(pools, |o, InstancePool { region, list_price, spot_share, spare, watts, carbon }| {
-        o.number(region.0);
-        o.big(list_price.0);
-        o.number(spot_share.get());
-        o.number(spare.get());
-        o.number(*watts);
-        o.maybe(carbon.as_ref(), |o, mg| o.number(*mg));
+    out.list(pools, |out, InstancePool { region, list_price, spot_share, spare, watts, carbon }| {
+        out.number(region.0);
+        out.wide_number(list_price.0);
+        out.number(spot_share.get());
+        out.number(spare.get());
+        out.number(*watts);
+        out.optional(carbon.as_ref(), |out, mg| out.number(*mg));
     });
     out.list(tariffs, tariff);
     out.list(workloads, workload);
-    out.list(budgets, |o, Budget { service, moves, total }| {
-        o.number(service.0);
-        for most in [moves, total] {
-            o.maybe(most.as_ref(), |o, most| o.big(most.0));
+    out.list(budgets, |out, Budget { service, moves, total }| {
+        out.number(service.0);
+        for limit in [moves, total] {
+            out.optional(limit.as_ref(), |out, limit| out.wide_number(limit.0));
         }
     });
 }
@@ -168,13 +168,13 @@ fn tariff(out: &mut CanonicalEncoder, tariff: &Tariff) {
         snapshot_per_gb,
     } = tariff;
     out.number(provider.0);
-    out.list(internet, |o, PriceTier { from_gb, per_gb }| {
-        o.number(*from_gb);
-        o.big(per_gb.0);
+    out.list(internet, |out, PriceTier { from_gb, per_gb }| {
+        out.number(*from_gb);
+        out.wide_number(per_gb.0);
     });
     out.number(*base_gb);
     for price in [same_area, other_area, nat_per_gb, nat_hourly, dns_per_million, address_hourly, snapshot_per_gb] {
-        out.big(price.0);
+        out.wide_number(price.0);
     }
 }
 
@@ -205,11 +205,11 @@ fn workload(out: &mut CanonicalEncoder, workload: &Workload) {
     out.number(*behind_nat);
     out.number(dns_share.get());
     out.number(*addresses);
-    out.list(replicas, |o, region| o.number(region.0));
+    out.list(replicas, |out, region| out.number(region.0));
     out.number(replication_cpu.get());
-    out.big(latency_price.0);
-    for most in [rtt_max, rtt_mean_max] {
-        out.maybe(most.as_ref(), |o, most| o.number(most.0));
+    out.wide_number(latency_price.0);
+    for limit in [rtt_max, rtt_mean_max] {
+        out.optional(limit.as_ref(), |out, limit| out.number(limit.0));
     }
 }
 
@@ -217,10 +217,10 @@ fn user_path_into(user_path: &UserPath, out: &mut CanonicalEncoder) {
     let UserPath { path, tls, host, header, interval, timeout } = user_path;
     out.text(path);
     out.number(u64::from(*tls));
-    out.maybe(host.as_ref(), |o, h| o.text(h));
-    out.maybe(header.as_ref(), |o, (name, value)| {
-        o.text(name);
-        o.text(value);
+    out.optional(host.as_ref(), |out, h| out.text(h));
+    out.optional(header.as_ref(), |out, (name, value)| {
+        out.text(name);
+        out.text(value);
     });
     out.number(interval.0);
     out.number(timeout.0);
@@ -233,10 +233,10 @@ fn region(out: &mut CanonicalEncoder, region: &Region) {
     out.number(provider.0);
     out.text(jurisdiction.as_str());
     out.number(area.0);
-    out.maybe(zone.as_ref(), |o, z| o.text(z.as_str()));
+    out.optional(zone.as_ref(), |out, z| out.text(z.as_str()));
     out.number(capacity.0);
     out.number(safe_utilisation.get());
-    out.big(cost_per_million.0);
+    out.wide_number(cost_per_million.0);
     out.number(u64::from(*vantage_only));
 }
 
@@ -247,15 +247,15 @@ fn service(out: &mut CanonicalEncoder, service: &Service) {
     out.text(listener.as_str());
     out.text(address);
     out.number(*port);
-    out.list(domains, |o, d| o.text(d));
-    out.list(routes, |o, Route { prefix, timeout, per_try_timeout, retries }| {
-        o.text(prefix);
-        o.number(timeout.0);
-        o.number(per_try_timeout.0);
-        o.number(*retries);
+    out.list(domains, |out, d| out.text(d));
+    out.list(routes, |out, Route { prefix, timeout, per_try_timeout, retries }| {
+        out.text(prefix);
+        out.number(timeout.0);
+        out.number(per_try_timeout.0);
+        out.number(*retries);
     });
-    out.list(classes, |o, c| o.number(c.0));
-    out.maybe(unmatched.as_ref(), |o, c| o.number(c.0));
+    out.list(classes, |out, c| out.number(c.0));
+    out.optional(unmatched.as_ref(), |out, c| out.number(c.0));
     check_into(check, out);
 }
 
@@ -268,13 +268,13 @@ fn check_into(check: &HealthCheck, out: &mut CanonicalEncoder) {
             out.number(1_u64);
             out.text(path);
             out.number(u64::from(*tls));
-            out.maybe(host.as_ref(), |o, h| o.text(h));
+            out.optional(host.as_ref(), |out, h| out.text(h));
         }
         CheckKind::Grpc { service, tls, host } => {
             out.number(2_u64);
             out.text(service);
             out.number(u64::from(*tls));
-            out.maybe(host.as_ref(), |o, h| o.text(h));
+            out.optional(host.as_ref(), |out, h| out.text(h));
         }
     }
     out.number(interval.0);
@@ -302,7 +302,7 @@ fn class(out: &mut CanonicalEncoder, class: &Class) {
         Permitted::Only(set) => {
             out.number(1_u64);
             let set: Vec<_> = set.iter().collect();
-            out.list(&set, |o, j| o.text(j.as_str()));
+            out.list(&set, |out, j| out.text(j.as_str()));
         }
     }
     match matched_by {
@@ -318,12 +318,12 @@ fn class(out: &mut CanonicalEncoder, class: &Class) {
     }
     out.number(u64::from(*client_can_set));
     out.number(*priority);
-    out.list(demand, |o, Demand { group, load }| {
-        o.number(group.0);
-        o.number(load.0);
+    out.list(demand, |out, Demand { group, load }| {
+        out.number(group.0);
+        out.number(load.0);
     });
     out.number(provider_share_max.get());
-    out.big(migration_cost.0);
+    out.wide_number(migration_cost.0);
 }
 
 fn rules_into(rules: &SafetyRules, out: &mut CanonicalEncoder) {
@@ -345,9 +345,9 @@ fn rules_into(rules: &SafetyRules, out: &mut CanonicalEncoder) {
         out.number(time.0);
     }
     out.number(economic_margin.get());
-    out.list(freeze, |o, FreezeWindow { from, until, reason }| {
-        o.big(i128::from(from.0));
-        o.big(i128::from(until.0));
-        o.text(reason);
+    out.list(freeze, |out, FreezeWindow { from, until, reason }| {
+        out.wide_number(i128::from(from.0));
+        out.wide_number(i128::from(until.0));
+        out.text(reason);
     });
 }

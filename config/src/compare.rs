@@ -8,7 +8,7 @@ use crate::diagnostic::{Diagnostic, Severity};
 use crate::facts::{self, endpoint_fact, facts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Permitted, Service};
+use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Jurisdiction, Permitted, Service};
 
 /// Largest share of endpoints that a reload may remove without `--yes-remove`.
 const REMOVE_MAX_BPS: u64 = 2_500;
@@ -86,14 +86,14 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
         Change { same: old.revision == new.revision, endpoints_before: old.endpoints.len(), ..Change::default() };
     change.dropped_classes = before.keys().filter(|k| !after.contains_key(*k)).cloned().collect();
     change.added_classes = after.keys().filter(|k| !before.contains_key(*k)).cloned().collect();
-    for (name, was) in &before {
-        if let Some(is) = after.get(name) {
-            permitted(name, was, is, &mut change);
+    for (name, old_set) in &before {
+        if let Some(new_set) = after.get(name) {
+            compare_permitted(name, old_set, new_set, &mut change);
         }
     }
-    let (was, is) = (addresses(old), addresses(new));
-    change.removed_endpoints = was.iter().filter(|(k, _)| !is.contains_key(*k)).map(|(_, v)| v.clone()).collect();
-    change.added_endpoints = is.iter().filter(|(k, _)| !was.contains_key(*k)).map(|(_, v)| v.clone()).collect();
+    let (before, after) = (addresses(old), addresses(new));
+    change.removed_endpoints = before.iter().filter(|(k, _)| !after.contains_key(*k)).map(|(_, v)| v.clone()).collect();
+    change.added_endpoints = after.iter().filter(|(k, _)| !before.contains_key(*k)).map(|(_, v)| v.clone()).collect();
     for service in &new.services {
         if let Some(known) = old.service(&service.name) {
             compare_requests((old, &old.services[known.at()]), (new, service), &mut change);
@@ -112,59 +112,53 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
 }
 
 /// Compares where each kind of request may be served, because it may now match another class.
-fn compare_requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change) {
-    let matched = |service: &Service, fleet: &Fleet| -> BTreeMap<ClassMatch, ClassIx> {
+fn compare_requests(old: (&Fleet, &Service), new: (&Fleet, &Service), change: &mut Change) {
+    let by_selector = |(fleet, service): (&Fleet, &Service)| -> BTreeMap<ClassMatch, ClassIx> {
         service.classes.iter().map(|c| (fleet.classes[c.at()].matched_by.clone(), *c)).collect()
     };
-    let (before, after) = (matched(was.1, was.0), matched(is.1, is.0));
+    let (before, after) = (by_selector(old), by_selector(new));
     let selectors: BTreeSet<&ClassMatch> = before.keys().chain(after.keys()).collect();
     for selector in selectors {
-        let what = format!("{}: requests with {}", is.1.name, facts::matched(selector));
-        let (then, now) = (before.get(selector).copied(), after.get(selector).copied());
-        compare_request_class(&what, (was, then.or(was.1.unmatched)), (is, now.or(is.1.unmatched)), change);
+        let requests = format!("{}: requests with {}", new.1.name, facts::matched(selector));
+        let old_class = before.get(selector).copied().or(old.1.unmatched);
+        let new_class = after.get(selector).copied().or(new.1.unmatched);
+        compare_request_class(&requests, (old, old_class), (new, new_class), change);
     }
-    compare_request_class(
-        &format!("{}: requests that match no class", is.1.name),
-        (was, was.1.unmatched),
-        (is, is.1.unmatched),
-        change,
-    );
+    let requests = format!("{}: requests that match no class", new.1.name);
+    compare_request_class(&requests, (old, old.1.unmatched), (new, new.1.unmatched), change);
 }
 
 /// Compares the old and new class of one kind of request. If the class is the same, its own entry reports any widening.
 fn compare_request_class(
-    what: &str,
-    (was, then): ((&Fleet, &Service), Option<ClassIx>),
-    (is, now): ((&Fleet, &Service), Option<ClassIx>),
+    requests: &str,
+    (old, old_class): ((&Fleet, &Service), Option<ClassIx>),
+    (new, new_class): ((&Fleet, &Service), Option<ClassIx>),
     change: &mut Change,
 ) {
-    let name = |fleet: &Fleet, class: Option<ClassIx>| class.map(|c| fleet.class_name(c));
-    let (then_name, now_name) = (name(was.0, then), name(is.0, now));
-    if then_name.is_some() && then_name == now_name {
+    let (old_name, new_name) = (old_class.map(|c| old.0.class_name(c)), new_class.map(|c| new.0.class_name(c)));
+    if old_name.is_some() && old_name == new_name {
         return;
     }
-    let (could, can) = (permitted_for_request(was, then), permitted_for_request(is, now));
-    let served = |name: Option<String>, permitted: &Permitted| match name {
-        Some(name) => format!("served as {name} ({})", facts::permitted(permitted)),
-        None => match permitted {
-            Permitted::Only(set) if set.is_empty() => "refused".to_owned(),
-            all => format!("served where every class may be ({})", facts::permitted(all)),
-        },
+    let (before, after) = (permitted_for_request(old, old_class), permitted_for_request(new, new_class));
+    let served = |name: Option<String>, permitted: &Permitted| match (name, permitted) {
+        (Some(name), _) => format!("served as {name} ({})", facts::permitted(permitted)),
+        (None, Permitted::Only(set)) if set.is_empty() => "refused".to_owned(),
+        (None, _) => format!("served where every class may be ({})", facts::permitted(permitted)),
     };
-    let line = format!("{what} are now {} and were {}", served(now_name, &can), served(then_name, &could));
-    if !within(&can, &could) {
+    let line = format!("{requests} are now {} and were {}", served(new_name, &after), served(old_name, &before));
+    if !within(&after, &before) {
         change.widenings.push(line);
-    } else if !within(&could, &can) {
+    } else if !within(&before, &after) {
         change.narrowings.push(line);
     }
 }
 
 /// Where a request of `class` may be served; without a class, the intersection over all classes of the service.
 fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
-    let of = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
+    let permitted = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
     match class {
-        Some(class) => of(&class),
-        None => service.classes.iter().map(of).fold(Permitted::Anywhere, |all, one| match (all, one) {
+        Some(class) => permitted(&class),
+        None => service.classes.iter().map(permitted).fold(Permitted::Anywhere, |all, next| match (all, next) {
             (Permitted::Anywhere, other) | (other, Permitted::Anywhere) => other,
             (Permitted::Only(a), Permitted::Only(b)) => Permitted::Only(a.intersection(&b).copied().collect()),
         }),
@@ -181,38 +175,30 @@ fn within(inner: &Permitted, outer: &Permitted) -> bool {
 
 /// Finds regions, client groups and clusters whose jurisdiction changed, and classes that clients may now choose.
 fn compare_jurisdictions(old: &Fleet, new: &Fleet, change: &mut Change) {
-    for region in &new.regions {
-        let was = old.region(&region.name).map(|r| old.regions[r.at()].jurisdiction);
-        if let Some(was) = was.filter(|w| *w != region.jurisdiction) {
-            let line = format!("{}: its jurisdiction is now {} and was {was}", region.name, region.jurisdiction);
-            change.widenings.push(line);
+    let mut report = |subject: String, before: Option<Jurisdiction>, after: Jurisdiction| {
+        if let Some(before) = before.filter(|before| *before != after) {
+            change.widenings.push(format!("{subject} jurisdiction is now {after} and was {before}"));
         }
+    };
+    for region in &new.regions {
+        let before = old.region(&region.name).map(|r| old.regions[r.at()].jurisdiction);
+        report(format!("{}: its", region.name), before, region.jurisdiction);
     }
     for group in &new.groups {
-        let was = old.group(&group.name).map(|g| old.groups[g.at()].jurisdiction);
-        if let Some(was) = was.filter(|w| *w != group.jurisdiction) {
-            let line =
-                format!("clients of {}: their jurisdiction is now {} and was {was}", group.name, group.jurisdiction);
-            change.widenings.push(line);
-        }
+        let before = old.group(&group.name).map(|g| old.groups[g.at()].jurisdiction);
+        report(format!("clients of {}: their", group.name), before, group.jurisdiction);
     }
+    let country = |fleet: &Fleet, cluster: &Cluster| fleet.regions[cluster.region.at()].jurisdiction;
     for cluster in &new.kubernetes.clusters {
-        let country = |fleet: &Fleet, of: &Cluster| fleet.regions[of.region.at()].jurisdiction;
-        let was = old.kubernetes.clusters.iter().find(|c| c.name == cluster.name).map(|c| country(old, c));
-        if let Some(was) = was.filter(|was| *was != country(new, cluster)) {
-            change.widenings.push(format!(
-                "cluster {}: its jurisdiction is now {} and was {was}",
-                cluster.name,
-                country(new, cluster)
-            ));
-        }
+        let before = old.kubernetes.clusters.iter().find(|c| c.name == cluster.name).map(|c| country(old, c));
+        report(format!("cluster {}: its", cluster.name), before, country(new, cluster));
     }
-    let chosen = |fleet: &Fleet| -> BTreeMap<String, bool> {
+    let client_can_set = |fleet: &Fleet| -> BTreeMap<String, bool> {
         (0..fleet.classes.len()).map(|i| (fleet.class_name(i.into()), fleet.classes[i].client_can_set)).collect()
     };
-    let before = chosen(old);
-    for (name, can) in chosen(new) {
-        if can && before.get(&name) == Some(&false) {
+    let before = client_can_set(old);
+    for (name, can_set) in client_can_set(new) {
+        if can_set && before.get(&name) == Some(&false) {
             change.widenings.push(format!("{name}: a client may now choose this class by itself"));
         }
     }
@@ -226,15 +212,11 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     change.removed = before.keys().filter(|k| !after.contains_key(*k)).filter(other).cloned().collect();
     change.added = after.keys().filter(|k| !before.contains_key(*k)).filter(other).cloned().collect();
     for (object, keys) in &after {
-        let Some(was) = before.get(object) else { continue };
-        for (key, value) in keys {
-            // Changes to a permitted set are reported as widenings or narrowings.
-            let matched = key == "permitted";
-            match was.get(key) {
-                Some(before) if before != value && !matched => {
-                    change.changes.push(format!("{object} {key}: {before} -> {value}"));
-                }
-                _ => {}
+        let Some(old_keys) = before.get(object) else { continue };
+        // Changes to a permitted set are reported as widenings or narrowings.
+        for (key, value) in keys.iter().filter(|(key, _)| *key != "permitted") {
+            if let Some(old_value) = old_keys.get(key).filter(|old_value| *old_value != value) {
+                change.changes.push(format!("{object} {key}: {old_value} -> {value}"));
             }
         }
     }
@@ -254,10 +236,10 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     for worker in &change.abandoned_workers {
         refuse(worker, "replicas there would keep running unobserved: drain the cluster first".to_owned());
     }
-    let most = Bps::clamped(REMOVE_MAX_BPS);
-    if change.removed_share() > most {
+    let limit = Bps::clamped(REMOVE_MAX_BPS);
+    if change.removed_share() > limit {
         let (removed, all) = (change.removed_endpoints.len(), change.endpoints_before);
-        refuse("endpoints", format!("the reload removes {removed} of {all} endpoints, more than {most}"));
+        refuse("endpoints", format!("the reload removes {removed} of {all} endpoints, more than {limit}"));
     }
     if violations.is_empty() || yes_remove { Ok(()) } else { Err(violations) }
 }
@@ -286,22 +268,22 @@ fn addresses(fleet: &Fleet) -> BTreeMap<String, String> {
     fleet.endpoints.iter().map(|e| (endpoint_fact(e, fleet), shown(e))).collect()
 }
 
-fn permitted(name: &str, was: &Permitted, is: &Permitted, change: &mut Change) {
+fn compare_permitted(name: &str, before: &Permitted, after: &Permitted, change: &mut Change) {
     let join = |set: &BTreeSet<_>| facts::permitted(&Permitted::Only(set.clone()));
-    match (was, is) {
+    match (before, after) {
         (Permitted::Anywhere, Permitted::Anywhere) => {}
         (Permitted::Only(_), Permitted::Anywhere) => change.widenings.push(format!("{name}: now permitted anywhere")),
         (Permitted::Anywhere, Permitted::Only(set)) => {
             change.narrowings.push(format!("{name}: now permitted in {} only", join(set)));
         }
-        (Permitted::Only(was), Permitted::Only(is)) => {
-            let more: BTreeSet<_> = is.difference(was).copied().collect();
-            let less: BTreeSet<_> = was.difference(is).copied().collect();
-            if !more.is_empty() {
-                change.widenings.push(format!("{name}: now permitted in {} too", join(&more)));
+        (Permitted::Only(before), Permitted::Only(after)) => {
+            let added: BTreeSet<_> = after.difference(before).copied().collect();
+            let removed: BTreeSet<_> = before.difference(after).copied().collect();
+            if !added.is_empty() {
+                change.widenings.push(format!("{name}: now permitted in {} too", join(&added)));
             }
-            if !less.is_empty() {
-                change.narrowings.push(format!("{name}: no longer permitted in {}", join(&less)));
+            if !removed.is_empty() {
+                change.narrowings.push(format!("{name}: no longer permitted in {}", join(&removed)));
             }
         }
     }

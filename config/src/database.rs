@@ -130,8 +130,7 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
     let mut paths: Vec<_> = match entries {
         Ok(entries) => entries.into_iter().map(|entry| entry.path()).collect(),
         Err(error) => {
-            let hint = "check the path and its permissions";
-            sink.file(&dir.display().to_string(), format!("cannot be read: {error}"), hint);
+            sink.unreadable(&dir.display().to_string(), &error);
             Vec::new()
         }
     };
@@ -141,22 +140,16 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
         let Some(database) = file(&path, &mut sink) else { continue };
         let shown = path.display().to_string();
         if database.class.is_none() {
-            sink.file(
-                &shown,
-                "spec.class is missing",
-                "name the class whose residency rules apply, such as `payroll/eu`",
-            );
+            let hint = "name the class whose residency rules apply, such as `payroll/eu`";
+            sink.file(&shown, "spec.class is missing", hint);
         }
         for member in database.members.iter().filter(|member| member.region.is_none()) {
             let what = format!("{} has no region", member.name);
             sink.file(&shown, what, "name the member's region in the fleet, such as `aws/eu-central-1`");
         }
         if all.iter().any(|other| other.name == database.name) {
-            sink.file(
-                &shown,
-                format!("the database `{}` is declared in two files", database.name),
-                "remove one of them",
-            );
+            let what = format!("the database `{}` is declared in two files", database.name);
+            sink.file(&shown, what, "remove one of them");
         }
         for port in database.routes.ports() {
             if let Some(other) = all.iter().find(|other| other.routes.ports().any(|taken| taken == port)) {
@@ -173,18 +166,12 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
 fn file(path: &Path, sink: &mut Sink) -> Option<Database> {
     let shown = path.display().to_string();
     let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
-    let text = match std::fs::read_to_string(path) {
-        _ if size > FILE_MAX_BYTES as u64 => {
-            sink.file(&shown, format!("the file is too large ({size} bytes)"), "check that this is a database file");
-            None
-        }
-        Ok(text) => Some(text),
-        Err(error) => {
-            sink.file(&shown, format!("cannot be read: {error}"), "check the path and its permissions");
-            None
-        }
-    };
-    read(&shown, &text?, sink)
+    if size > FILE_MAX_BYTES as u64 {
+        sink.file(&shown, format!("the file is too large ({size} bytes)"), "check that this is a database file");
+        return None;
+    }
+    let text = std::fs::read_to_string(path).map_err(|error| sink.unreadable(&shown, &error)).ok()?;
+    read(&shown, &text, sink)
 }
 
 fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
@@ -195,7 +182,7 @@ fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
     };
     let src = Src { file: Arc::from(file), offset: *offset };
     for (key, wanted) in [("apiVersion", API_VERSION), ("kind", "Database")] {
-        let (line, found) = parse::top(text, key).unwrap_or((1, "nothing"));
+        let (line, found) = parse::top_level(text, key).unwrap_or((1, "nothing"));
         if found != wanted {
             sink.error(&src, line, key, format!("found `{found}`"), &format!("write `{wanted}`"));
             return None;
@@ -276,9 +263,9 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     };
     let database = named(&name, "name");
     let names: Vec<Option<Name>> = spec.members.iter().map(|m| named(&m.name, "spec.members.name")).collect();
-    let needs = load(spec.load.as_ref(), "spec.load", &src, sink);
+    let required_load = load(spec.load.as_ref(), "spec.load", &src, sink);
     let routes = routes(&spec, &src, sink);
-    let (mut numbers, mut known, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let (mut numbers, mut seen_names, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (member, name) in spec.members.into_iter().zip(names) {
         let (region, capacity) = region_and_capacity(&member, spec.load.is_some(), &src, sink);
         let Member { name: raw_name, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
@@ -287,7 +274,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
             let what = format!("the number {} is a duplicate or out of range", number.value);
             sink.error(&src, number.line, "spec.members.number", what, &hint);
         }
-        if !known.insert(raw_name.value.clone()) {
+        if !seen_names.insert(raw_name.value.clone()) {
             let what = format!("`{}` is declared twice", raw_name.value);
             sink.error(&src, raw_name.line, "spec.members.name", what, "remove or rename one of them");
         }
@@ -304,8 +291,8 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
         }
         let (id, agent) = (MemberId(number.value), agent.value);
         let (writer, replication, reader) = (writer.value, replication.value, reader.map(|at| at.value));
-        let of = |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity };
-        members.extend(name.map(of));
+        let with_name = |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity };
+        members.extend(name.map(with_name));
     }
     let (quorum, standbys) = (spec.writes_wait_for, members.len().saturating_sub(1));
     if usize::from(quorum.value) > standbys {
@@ -314,7 +301,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     }
     let class = spec.class.map(|class| class.value);
     let lag_max = spec.lag_max.and_then(|at| lag(&at, &src, sink));
-    Some(Database { name: database?, quorum: quorum.value, lag_max, class, load: needs, members, routes })
+    Some(Database { name: database?, quorum: quorum.value, lag_max, class, load: required_load, members, routes })
 }
 
 #[cfg(test)]
@@ -329,7 +316,7 @@ mod tests {
         let mut sink = Sink::default();
         let read = read("db.yaml", text, &mut sink);
         match sink.finish() {
-            Ok(_) => format!("taken: {}", read.is_some()),
+            Ok(_) => format!("accepted: {}", read.is_some()),
             Err(errors) => errors.to_string(),
         }
     }
@@ -345,38 +332,28 @@ mod tests {
 
     #[test]
     fn every_error_has_a_position_and_a_hint() {
+        let duplicate_number = "db.yaml:8: spec.members.number: the number 0 is a duplicate or out of range; use a";
         for (from, to, expected) in [
-            (
-                "number: 1",
-                "number: 0",
-                "db.yaml:8: spec.members.number: the number 0 is a duplicate or out of range; use a",
-            ),
+            ("number: 1", "number: 0", duplicate_number),
             ("name: pg-b", "name: pg-a", "db.yaml:8: spec.members.name: `pg-a` is declared twice"),
             ("https://b:8410", "b:8410", "db.yaml:8: spec.members.agent: `b:8410` has no http or https scheme"),
             ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is not a valid address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
             ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is not a measurable lag"),
             ("writesWaitFor", "writeWaitsFor", "unknown key `writeWaitsFor`"),
-            (
-                "  members:",
-                "  routes: { writer: \"db:1\" }\n  members:",
-                "db.yaml:6: spec.routes.writer: `db:1` is not",
-            ),
-            (
-                "  members:",
-                "  routes: { reader: \"[::]:1\" }\n  members:",
-                "spec.routes.reader: no member accepts readers",
-            ),
-            (
-                "  members:",
-                "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:",
-                "route already uses this port",
-            ),
             ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is not a valid address"),
             ("kind: Database", "kind: Service", "db.yaml:2: kind: found `Service`; write `Database`"),
         ] {
             let found = diagnostics(&GOOD.replace(from, to));
             assert!(found.contains(expected), "{from} -> {to}: {found}");
+        }
+        for (routes, expected) in [
+            ("writer: \"db:1\"", "db.yaml:6: spec.routes.writer: `db:1` is not"),
+            ("reader: \"[::]:1\"", "spec.routes.reader: no member accepts readers"),
+            ("writer: \"[::]:1\", reader: \"[::1]:1\"", "route already uses this port"),
+        ] {
+            let found = diagnostics(&GOOD.replace("  members:", &format!("  routes: {{ {routes} }}\n  members:")));
+            assert!(found.contains(expected), "{routes}: {found}");
         }
         assert!(diagnostics(&format!("{GOOD}---\n{GOOD}")).contains("2 documents"));
     }
@@ -390,7 +367,7 @@ mod tests {
             .replace("  load:", "  routes: { writer: \"127.0.0.1:6432\" }\n  load:")
             .replace("{ name:", "{ region: aws/eu-central-1, capacity: 20 rps, name:");
         put("a.yaml", &whole);
-        put("notes.txt", "nothing of this");
+        put("notes.txt", "not a database file");
         let [database] = load_databases(dir.path()).unwrap().try_into().unwrap();
         assert_eq!((database.class.as_deref(), database.load), (Some("payroll/eu"), Some(MilliRps(10_000))));
         let region = RegionName::new("aws/eu-central-1").ok();

@@ -45,7 +45,8 @@ impl fmt::Display for Diagnostic {
 }
 
 /// All diagnostics of a rejected configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .diagnostics.iter().map(labelled_line).collect::<String>())]
 pub struct Diagnostics {
     /// Errors and warnings sorted by file and line, including at least one [`Severity::Error`].
     pub diagnostics: Vec<Diagnostic>,
@@ -55,23 +56,16 @@ impl Diagnostics {
     /// Number of diagnostics that are errors.
     #[must_use]
     pub fn errors(&self) -> usize {
-        self.diagnostics.iter().filter(|f| f.severity == Severity::Error).count()
+        self.diagnostics.iter().filter(|d| d.severity == Severity::Error).count()
     }
 }
 
-impl fmt::Display for Diagnostics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for diagnostic in &self.diagnostics {
-            let label = match diagnostic.severity {
-                Severity::Error => "error",
-                Severity::Warning => "warning",
-            };
-            writeln!(f, "{label}: {diagnostic}")?;
-        }
-        Ok(())
+fn labelled_line(diagnostic: &Diagnostic) -> String {
+    match diagnostic.severity {
+        Severity::Error => format!("error: {diagnostic}\n"),
+        Severity::Warning => format!("warning: {diagnostic}\n"),
     }
 }
-impl std::error::Error for Diagnostics {}
 
 /// The position of a document in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,6 +105,10 @@ impl Sink {
     pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, hint: &str) {
         self.push(Severity::Error, &Src { file: Arc::from(file), offset: 0 }, 0, "", what.into(), hint);
     }
+    /// Adds an error about a file or directory that cannot be read.
+    pub(crate) fn unreadable(&mut self, path: &str, error: &std::io::Error) {
+        self.file(path, format!("cannot be read: {error}"), "check the path and its permissions");
+    }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line > 0).then_some(src.offset + line);
         let (file, key, hint) = (src.file.to_string(), key.to_owned(), hint.to_owned());
@@ -120,7 +118,7 @@ impl Sink {
     pub(crate) fn finish(mut self) -> Result<Vec<Diagnostic>, Diagnostics> {
         self.diagnostics.sort_by(|a, b| (&a.file, a.line, &a.key, &a.what).cmp(&(&b.file, b.line, &b.key, &b.what)));
         self.diagnostics.dedup();
-        if self.diagnostics.iter().any(|f| f.severity == Severity::Error) {
+        if self.diagnostics.iter().any(|d| d.severity == Severity::Error) {
             Err(Diagnostics { diagnostics: self.diagnostics })
         } else {
             Ok(self.diagnostics)

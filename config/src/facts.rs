@@ -14,7 +14,7 @@ use tidegate_domain::{
 /// One object's keys and values, in sorted order.
 pub(crate) type Keys = BTreeMap<String, String>;
 
-/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `SafetyRules`. Endpoints are keyed
+/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `Rules`. Endpoints are keyed
 /// by address, so that a changed derived name is not a new endpoint.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
@@ -46,7 +46,8 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     }
     all.extend(regions.iter().map(|r| (format!("Region {}", r.name), region(r, fleet))));
     all.extend(services.iter().map(|s| (format!("Service {}", s.name), service(s, fleet))));
-    all.extend(classes.iter().enumerate().map(|(i, c)| (class_fact(&fleet.class_name(i.into())), class(c, fleet))));
+    let class_object = |i: usize| format!("class {}", fleet.class_name(i.into()));
+    all.extend(classes.iter().enumerate().map(|(i, c)| (class_object(i), class(c, fleet))));
     for e in endpoints {
         all.insert(endpoint_fact(e, fleet), keys([("name", e.name.to_string())]));
     }
@@ -67,11 +68,6 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     all.extend(kubernetes::facts(fleet));
     all.extend(economics.iter().flat_map(|values| economics::facts(values, fleet)));
     all
-}
-
-/// The object name of a class.
-fn class_fact(full: &str) -> String {
-    format!("class {full}")
 }
 
 /// The object name of an endpoint: its address, service and region.
@@ -114,13 +110,15 @@ pub fn money(PicoDollars(pico): PicoDollars) -> String {
     format!("${whole}.{:0<2}", part.trim_end_matches('0'))
 }
 
+fn scheme(tls: bool) -> &'static str {
+    if tls { "https" } else { "http" }
+}
+
 fn api_status(api: &ProviderApi) -> String {
     let ProviderApi { provider: _, host, port, check } = api;
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
     let url = match kind {
-        CheckKind::Http { path, tls, host: _ } => {
-            format!("{}://{host}:{port}{path}", if *tls { "https" } else { "http" })
-        }
+        CheckKind::Http { path, tls, host: _ } => format!("{}://{host}:{port}{path}", scheme(*tls)),
         CheckKind::Tcp | CheckKind::Grpc { .. } => format!("{host}:{port}"),
     };
     format!(
@@ -159,12 +157,10 @@ fn service(service: &Service, fleet: &Fleet) -> Keys {
     let for_host = |host: &Option<String>| host.as_ref().map_or(String::new(), |h| format!(" for host {h}"));
     let kind = match kind {
         CheckKind::Tcp => "tcp".to_owned(),
-        CheckKind::Http { path, tls, host } => {
-            format!("{}://{path}{}", if *tls { "https" } else { "http" }, for_host(host))
-        }
+        CheckKind::Http { path, tls, host } => format!("{}://{path}{}", scheme(*tls), for_host(host)),
         CheckKind::Grpc { service, tls, host } => {
-            let of = if service.is_empty() { "the whole server" } else { service };
-            format!("grpc {of}{}{}", if *tls { " over TLS" } else { "" }, for_host(host))
+            let target = if service.is_empty() { "the whole server" } else { service };
+            format!("grpc {target}{}{}", if *tls { " over TLS" } else { "" }, for_host(host))
         }
     };
     let route = |Route { prefix, timeout, per_try_timeout, retries }: &Route| {
@@ -190,8 +186,7 @@ fn user_path_summary(user_path: &UserPath) -> String {
     let UserPath { path, tls, host, header, interval, timeout } = user_path;
     let host = host.as_ref().map_or(String::new(), |host| format!(" for host {host}"));
     let header = header.as_ref().map_or(String::new(), |(name, value)| format!(" with {name}: {value}"));
-    let scheme = if *tls { "https" } else { "http" };
-    format!("{scheme}://{path}{host}{header} (every {} ms, within {} ms)", interval.0, timeout.0)
+    format!("{}://{path}{host}{header} (every {} ms, within {} ms)", scheme(*tls), interval.0, timeout.0)
 }
 
 fn class(class: &Class, fleet: &Fleet) -> Keys {

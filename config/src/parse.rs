@@ -65,7 +65,7 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
 }
 
 /// Finds a top-level key, returning its line and value.
-pub(crate) fn top<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
+pub(crate) fn top_level<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
     text.lines().enumerate().find_map(|(i, line)| {
         let rest = line.strip_prefix(key)?.strip_prefix(':')?;
         let value = rest.split(" #").next().unwrap_or(rest).trim().trim_matches(['"', '\'']);
@@ -75,18 +75,18 @@ pub(crate) fn top<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
 
 /// Returns the first line of a document written as one flow mapping, `{ apiVersion: … }`. That is valid YAML but
 /// unsupported, because kind and name must be readable from the first column even if the rest fails to parse.
-fn flow(text: &str) -> Option<usize> {
+fn flow_mapping_line(text: &str) -> Option<usize> {
     let (i, first) =
         text.lines().enumerate().find(|(_, l)| !l.trim().is_empty() && !l.trim_start().starts_with(['#', '%']))?;
     first.trim_start().starts_with('{').then_some(i + 1)
 }
 
 fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
-    let kind = top(text, "kind");
-    let name = top(text, "name").map_or("", |n| n.1);
-    let good = match (top(text, "apiVersion"), kind) {
-        (None, _) if flow(text).is_some() => {
-            let line = flow(text).unwrap_or(1);
+    let kind = top_level(text, "kind");
+    let name = top_level(text, "name").map_or("", |n| n.1);
+    let parsed = match (top_level(text, "apiVersion"), kind) {
+        (None, _) if flow_mapping_line(text).is_some() => {
+            let line = flow_mapping_line(text).unwrap_or(1);
             let hint = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
             sink.error(src, line, "", "the document is a single flow mapping", hint);
             false
@@ -106,20 +106,20 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
             sink.error(src, line, "kind", "missing", &format!("add `kind:`, one of {}", KINDS.join(", ")));
             false
         }
-        (Some(_), Some((_, kind))) if KINDS.contains(&kind) => typed(kind, src, text, raw, sink),
+        (Some(_), Some((_, kind))) if KINDS.contains(&kind) => parse_kind(kind, src, text, raw, sink),
         (Some(_), Some((line, kind))) => {
             let hint = suggestion(kind, &KINDS);
             sink.error(src, line, "kind", format!("unknown kind `{kind}`"), &hint);
             false
         }
     };
-    if !good {
+    if !parsed {
         let kind = kind.map(|k| k.1).filter(|k| KINDS.contains(k)).unwrap_or_default();
         raw.broken.insert((kind.to_owned(), name.to_owned()));
     }
 }
 
-fn typed(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) -> bool {
+fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) -> bool {
     match kind {
         "Provider" => take(src, text, &mut raw.providers, sink),
         "Area" => take(src, text, &mut raw.areas, sink),
@@ -158,6 +158,10 @@ pub(crate) fn take<S: DeserializeOwned>(src: &Src, text: &str, into: &mut Vec<Do
 fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
     use serde_saphyr::Error as E;
     let error = error.without_snippet();
+    if let Some((line, key, old)) = both_spellings(text, &error.to_string()) {
+        let what = format!("duplicate key: `{old}` is the older spelling of `{key}`");
+        return sink.error(src, line, &key_path(text, line), what, &format!("remove `{old}`"));
+    }
     let line = error.location().map_or(0, |l| usize::try_from(l.line()).unwrap_or(0));
     let mut key = key_path(text, line);
     // For a missing key, the position is the mapping's and not one of its keys'.
@@ -186,7 +190,7 @@ fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &m
         E::SerdeInvalidType { unexpected, expected, .. } | E::SerdeInvalidValue { unexpected, expected, .. } => {
             (format!("{unexpected} is not allowed here"), format!("write {expected}"))
         }
-        E::InvalidScalar { ty, .. } => ("invalid value".to_owned(), format!("write {}", wanted(ty, &key))),
+        E::InvalidScalar { ty, .. } => ("invalid value".to_owned(), format!("write {}", describe_type(ty, &key))),
         other => {
             let text = other.to_string();
             let first = text.lines().next().unwrap_or_default().to_owned();
@@ -196,8 +200,17 @@ fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &m
     sink.error(src, line, &key, what, &hint);
 }
 
+/// If `message` is about a key that `text` sets in both spellings, returns the later line and the two spellings. The
+/// parser's own position for this error is wrong.
+fn both_spellings(text: &str, message: &str) -> Option<(usize, &'static str, &'static str)> {
+    let is_duplicate = |key: &str| message.contains("duplicate") && message.contains(key);
+    let (_, key, old) = KEY_ALIASES.into_iter().find(|(_, key, _)| is_duplicate(key))?;
+    let index_of = |key: &str| text.lines().position(|line| line.split('#').next().unwrap_or(line).contains(key));
+    Some((index_of(key)?.max(index_of(old)?) + 1, key, old))
+}
+
 /// Describes an expected Rust type in readable form.
-fn wanted(ty: &str, key: &str) -> String {
+fn describe_type(ty: &str, key: &str) -> String {
     match ty {
         "u16" if key.rsplit('.').next() == Some("port") => "a number from 1 to 65535".to_owned(),
         "u8" => "a whole number from 0 to 255".to_owned(),
@@ -276,19 +289,13 @@ fn key_path(text: &str, line: usize) -> String {
             if indent >= limit {
                 continue;
             }
-            if let Some(key) = key_of(rest) {
-                parts.push(key);
-            }
+            parts.extend(key_of(rest));
             limit = indent - 1;
-        } else if indent < limit && in_list.is_none_or(|column| indent <= column) {
-            let Some(key) = key_of(trimmed) else { continue };
-            let key = if in_list.take().is_some() { format!("{key}[{index}]") } else { key };
-            parts.push(key);
-            limit = indent;
         } else if indent < limit
             && let Some(key) = key_of(trimmed)
         {
-            parts.push(key);
+            let owns_list = in_list.take_if(|column| indent <= *column).is_some();
+            parts.push(if owns_list { format!("{key}[{index}]") } else { key });
             limit = indent;
         }
     }
@@ -356,7 +363,7 @@ mod tests {
     #[test]
     fn flow_path_follows_brackets() {
         let line = "    - { region: aws/us-east-1, host: \"a:b\", port: 100000, tags: [x, { y: 1 }] }";
-        let at = |what: &str| flow_path(line, line.find(what).expect("there") + 1);
+        let at = |what: &str| flow_path(line, line.find(what).unwrap() + 1);
         assert_eq!(at("aws/us"), ".region");
         assert_eq!(at("100000"), ".port");
         assert_eq!(at("x,"), ".tags[0]");

@@ -5,7 +5,6 @@ mod economics;
 mod kubernetes;
 
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
-
 pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
 
 use crate::diagnostic::Src;
@@ -49,6 +48,11 @@ macro_rules! text_units {
         #[derive(Debug, Clone, Deserialize)]
         #[serde(transparent)]
         pub(crate) struct $name(pub(crate) String);
+        impl AsRef<str> for $name {
+            fn as_ref(&self) -> &str {
+                &self.0
+            }
+        }
         impl JsonSchema for $name {
             fn inline_schema() -> bool {
                 true
@@ -63,8 +67,8 @@ macro_rules! text_units {
     )*};
 }
 text_units! {
-    DurationText r"^[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d)$" "A duration, such as 500ms, 1.5s, 30min, 2h or 7d.";
-    TimeoutText r"^(none|[0-9]+(\.[0-9]+)? ?(ms|s|m|min|h|d))$" "A duration (500ms, 1.5s, 30min), or none for no limit.";
+    DurationText r"^[0-9]+(\.[0-9]+)? ?(us|ms|s|m|min|h|d)$" "A duration, such as 500ms, 1.5s, 30min, 2h or 7d.";
+    TimeoutText r"^(none|[0-9]+(\.[0-9]+)? ?(us|ms|s|m|min|h|d))$" "A duration (500ms, 1.5s, 30min), or none for no limit.";
     ShareText r"^[0-9]+(\.[0-9]{1,2})? ?%$" "A share from 0 % to 100 %.";
     LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second, such as 200 rps.";
     MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars, such as $0.35.";
@@ -399,13 +403,13 @@ pub(crate) struct RulesSpec {
     /// Minimum time between two voluntary steps of one class. Defaults to 10s.
     pub(crate) settle: Option<At<DurationText>>,
     /// Dwell time: how long a cost move waits after any move of the class. Defaults to 30min.
-    #[serde(rename = "minDwell", alias = "minResidency")]
-    pub(crate) min_residency: Option<At<DurationText>>,
+    #[serde(alias = "minResidency")]
+    pub(crate) min_dwell: Option<At<DurationText>>,
     /// Age at which a vantage report becomes stale. Defaults to 3s.
     pub(crate) report_fresh: Option<At<DurationText>>,
     /// Window in which down verdicts are evaluated together to detect a mass failure. Defaults to 60s.
-    #[serde(rename = "massFailureWindow", alias = "doubtWindow")]
-    pub(crate) doubt_window: Option<At<DurationText>>,
+    #[serde(alias = "doubtWindow")]
+    pub(crate) mass_failure_window: Option<At<DurationText>>,
     /// How long health may be unknown before an alarm is raised. Defaults to 60s.
     pub(crate) unknown_alarm: Option<At<DurationText>>,
     /// How long an endpoint must pass its checks before it is healthy again. Defaults to 4.5s.

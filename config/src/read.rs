@@ -35,9 +35,7 @@ fn walk(dir: &Path, prefix: &str, depth: usize, into: &mut Vec<(String, String)>
     let shown = if prefix.is_empty() { dir.display().to_string() } else { prefix.to_owned() };
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
-        Err(error) => {
-            return sink.file(&shown, format!("cannot be read: {error}"), "check the path and its permissions");
-        }
+        Err(error) => return sink.unreadable(&shown, &error),
     };
     let mut names: Vec<_> = entries.filter_map(Result::ok).map(|e| e.file_name()).collect();
     names.sort();

@@ -11,27 +11,27 @@ use serde_json::{Value, json};
 /// The schema of one document (JSON Schema 2020-12). A file may hold several documents.
 #[must_use]
 pub fn json_schema() -> Value {
-    let mut g: SchemaGenerator = SchemaSettings::draft2020_12().into_generator();
+    let mut generator: SchemaGenerator = SchemaSettings::draft2020_12().into_generator();
     let kinds = [
-        ("Provider", g.subschema_for::<ProviderSpec>()),
-        ("Area", g.subschema_for::<AreaSpec>()),
-        ("Region", g.subschema_for::<RegionSpec>()),
-        ("Service", g.subschema_for::<ServiceSpec>()),
-        ("Vantage", g.subschema_for::<VantageSpec>()),
-        ("Reference", g.subschema_for::<ReferenceSpec>()),
-        ("ClientGroup", g.subschema_for::<ClientGroupSpec>()),
-        ("Rules", g.subschema_for::<RulesSpec>()),
-        ("Policy", g.subschema_for::<PolicySpec>()),
-        ("Economics", g.subschema_for::<EconomicsSpec>()),
-        ("Pool", g.subschema_for::<PoolSpec>()),
-        ("Workload", g.subschema_for::<WorkloadSpec>()),
-        ("Budget", g.subschema_for::<BudgetSpec>()),
-        ("Tariff", g.subschema_for::<TariffSpec>()),
-        ("Cluster", g.subschema_for::<ClusterSpec>()),
-        ("Placement", g.subschema_for::<PlacementSpec>()),
+        ("Provider", generator.subschema_for::<ProviderSpec>()),
+        ("Area", generator.subschema_for::<AreaSpec>()),
+        ("Region", generator.subschema_for::<RegionSpec>()),
+        ("Service", generator.subschema_for::<ServiceSpec>()),
+        ("Vantage", generator.subschema_for::<VantageSpec>()),
+        ("Reference", generator.subschema_for::<ReferenceSpec>()),
+        ("ClientGroup", generator.subschema_for::<ClientGroupSpec>()),
+        ("Rules", generator.subschema_for::<RulesSpec>()),
+        ("Policy", generator.subschema_for::<PolicySpec>()),
+        ("Economics", generator.subschema_for::<EconomicsSpec>()),
+        ("Pool", generator.subschema_for::<PoolSpec>()),
+        ("Workload", generator.subschema_for::<WorkloadSpec>()),
+        ("Budget", generator.subschema_for::<BudgetSpec>()),
+        ("Tariff", generator.subschema_for::<TariffSpec>()),
+        ("Cluster", generator.subschema_for::<ClusterSpec>()),
+        ("Placement", generator.subschema_for::<PlacementSpec>()),
     ];
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
-    let mut definitions = Value::Object(g.take_definitions(true));
+    let mut definitions = Value::Object(generator.take_definitions(true));
     for (spec, key, old) in crate::parse::KEY_ALIASES {
         add_alias(&mut definitions[spec], key, old);
     }

@@ -36,7 +36,7 @@ fn fixed(text: &str, decimals: u32) -> Option<u128> {
     Some(whole.parse::<u128>().ok()? * 10_u128.pow(decimals) + fraction)
 }
 
-/// `500ms`, `1.5s`, `30min`, `2h`, `7d`.
+/// Parses a duration such as `500ms`, `1.5s`, `30min`, `2h` or `7d`.
 pub(crate) fn duration(text: &str) -> Result<Millis, Expected> {
     tidegate_process::duration::parse_millis(text).ok().filter(|ms| *ms <= DURATION_MAX_MS).map(Millis).ok_or(DURATION)
 }
@@ -46,21 +46,21 @@ pub(crate) fn duration_or_none(text: &str) -> Result<Millis, Expected> {
     if text.trim() == "none" { Ok(Millis(0)) } else { duration(text) }
 }
 
-/// `60 %`.
+/// Parses a share such as `60 %`.
 pub(crate) fn share(text: &str) -> Result<Bps, Expected> {
     let number = text.trim().strip_suffix('%').ok_or(SHARE)?.trim_end();
     let value = fixed(number, 2).ok_or(SHARE)?;
     u16::try_from(value).ok().and_then(|v| Bps::new(v).ok()).ok_or(SHARE)
 }
 
-/// `200 rps`.
+/// Parses a load such as `200 rps`.
 pub(crate) fn load(text: &str) -> Result<MilliRps, Expected> {
     let number = text.trim().strip_suffix("rps").ok_or(LOAD)?.trim_end();
     let value = fixed(number, 3).filter(|v| *v <= LOAD_MAX_MILLI).ok_or(LOAD)?;
     u64::try_from(value).map(MilliRps).map_err(|_| LOAD)
 }
 
-/// `$0.35`.
+/// Parses an amount such as `$0.35`.
 pub(crate) fn money(text: &str) -> Result<PicoDollars, Expected> {
     let number = text.trim().strip_prefix('$').ok_or(MONEY)?.trim_start();
     let value = fixed(number, 12).filter(|v| *v <= MONEY_MAX_PICO).ok_or(MONEY)?;
@@ -82,24 +82,24 @@ pub(crate) fn size(text: &str) -> Result<u64, Expected> {
     u64::try_from(milli / 1_000).ok().filter(|bytes| milli.is_multiple_of(1_000) && *bytes <= 10 << 50).ok_or(SIZE)
 }
 
-/// `10 TB`, in GB.
+/// Parses a size such as `10 TB` into whole GB.
 pub(crate) fn gigabytes(text: &str) -> Result<u64, Expected> {
     size(text).ok().filter(|bytes| bytes.is_multiple_of(GB)).map(|bytes| bytes / GB).ok_or(GIGABYTES)
 }
 
-/// `20/s`.
+/// Parses a rate such as `20/s` into pods per second.
 pub(crate) fn start_rate(text: &str) -> Result<u32, Expected> {
     let rate = text.strip_suffix("/s").and_then(|number| number.trim_end().parse().ok());
     rate.filter(|rate| *rate > 0).ok_or("a whole number of pods per second above 0, such as `20/s`")
 }
 
-/// `120 W`.
+/// Parses a power draw such as `120 W` into watts.
 pub(crate) fn power(text: &str) -> Result<u32, Expected> {
     let number = text.trim().strip_suffix('W').ok_or(POWER)?.trim_end();
     fixed(number, 0).filter(|watts| *watts <= 100_000).map(|watts| watts as u32).ok_or(POWER)
 }
 
-/// `350 g/kWh`, in milligrams.
+/// Parses a carbon intensity such as `350 g/kWh` into milligrams per kWh.
 pub(crate) fn carbon(text: &str) -> Result<u64, Expected> {
     let number = text.trim().strip_suffix("g/kWh").ok_or(CARBON)?.trim_end();
     fixed(number, 3).filter(|mg| *mg <= 2_500_000).map(|mg| mg as u64).ok_or(CARBON)
@@ -110,15 +110,16 @@ pub(crate) fn day(text: &str) -> Result<Wall, Expected> {
     moment(&format!("{}T00:00:00Z", text.trim())).map_err(|_| DAY)
 }
 
-/// `2026-12-24T00:00:00Z`; whole seconds, years 1970 to 9999.
+/// Parses a UTC timestamp such as `2026-12-24T00:00:00Z`, in whole seconds and the years 1970 to 9999.
 pub(crate) fn moment(text: &str) -> Result<Wall, Expected> {
-    let b = text.trim().as_bytes();
+    let bytes = text.trim().as_bytes();
     let shape = b"dddd-dd-ddTdd:dd:ddZ";
     let fits = |(c, s): (&u8, &u8)| if *s == b'd' { c.is_ascii_digit() } else { c == s };
-    if b.len() != shape.len() || !b.iter().zip(shape).all(fits) {
+    if bytes.len() != shape.len() || !bytes.iter().zip(shape).all(fits) {
         return Err(MOMENT);
     }
-    let number = |from: usize, len: usize| b[from..from + len].iter().fold(0_i64, |n, d| n * 10 + i64::from(d - b'0'));
+    let number =
+        |from: usize, len: usize| bytes[from..from + len].iter().fold(0_i64, |n, d| n * 10 + i64::from(d - b'0'));
     let (year, month, day) = (number(0, 4), number(5, 2), number(8, 2));
     let (hour, minute, second) = (number(11, 2), number(14, 2), number(17, 2));
     let leap = (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
@@ -128,8 +129,8 @@ pub(crate) fn moment(text: &str) -> Result<Wall, Expected> {
         2 => 28,
         _ => 31,
     };
-    let real = year >= 1970 && (1..=12).contains(&month) && (1..=length).contains(&day);
-    if !real || hour > 23 || minute > 59 || second > 59 {
+    let is_valid_date = year >= 1970 && (1..=12).contains(&month) && (1..=length).contains(&day);
+    if !is_valid_date || hour > 23 || minute > 59 || second > 59 {
         return Err(MOMENT);
     }
     // Count days since 1970, starting the year in March so that the leap day comes last.

@@ -17,7 +17,7 @@ spec:
     unhealthyAfter: 2
     healthyAfter: 3
 
-  # `permitted` binds pods as well as requests.
+  # `permitted` applies to pods as well as to requests.
   classes:
     - name: eu
       permitted: [DE, NL]

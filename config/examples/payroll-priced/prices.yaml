@@ -5,7 +5,7 @@ kind: Economics
 name: economics
 spec:
   tariffs: 2026-12 # egress, NAT, DNS, addresses and snapshots of aws, azure and gcp
-  carbonPrice: $100 # of a tonne
+  carbonPrice: $100 # per tonne
   carbonMethod: average-lifecycle
 
 # Pools: the instances in each region. Price and carbon values apply until a feed overrides them.
@@ -53,7 +53,7 @@ spec: { listPrice: $0.46, spotShare: 80 %, spare: 10 %, power: 120 W, carbon: 48
 apiVersion: tidegate/v1
 kind: Pool
 name: gcp/europe-west1
-spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium: cheapest, greenest, and forbidden to most
+spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium: cheapest, greenest, and forbidden to most classes
 
 # Workloads: the resources that a class consumes. A class without one uses `costPerMillion`.
 ---
@@ -69,7 +69,7 @@ spec:
   volume: 1 GB # a cache, which a move copies
   replicas: [aws/eu-central-1]
   replicationPerHour: 200 MB
-  overlap: 8min # a move runs both sides for so long
+  overlap: 8min # how long a move runs in both the old and the new region
 ---
 apiVersion: tidegate/v1
 kind: Workload

@@ -72,7 +72,7 @@ spec: { jurisdiction: US, area: america, capacity: 240 rps, costPerMillion: $0.3
 apiVersion: tidegate/v1
 kind: Region
 name: gcp/europe-west1
-spec: { jurisdiction: BE, area: europe, capacity: 120 rps, costPerMillion: $0.18 } # Belgium: no class but `open` may come here
+spec: { jurisdiction: BE, area: europe, capacity: 120 rps, costPerMillion: $0.18 } # Belgium: only the class `open` is permitted here
 ---
 apiVersion: tidegate/v1
 kind: Region

@@ -12,13 +12,13 @@ apiVersion: tidegate/v1
 kind: Rules
 name: rules
 spec:
-  minRegionsOn: 1 # every class keeps at least so many serving regions
-  shareCap: 34 % # one voluntary step moves at most this part of a class; an outage is not bound by it
-  settle: 10s # between two voluntary steps, so that trouble at the receiver shows first
-  minResidency: 30min # an economic move waits so long after any move of the class
-  economicMargin: 5 % # and must be cheaper by this much
-  reportFresh: 2s # a vantage that has been silent for longer has no vote: two clouds lost at once are told that much sooner
-  # freeze: # nothing moves but for safety
+  minRegionsOn: 1 # every class keeps at least this many serving regions
+  shareCap: 34 % # one voluntary step moves at most this share of a class; failovers are not limited
+  settle: 10s # the wait between two voluntary steps, so that problems in the receiving region can appear
+  minResidency: 30min # an economic move waits this long after any move of the class
+  economicMargin: 5 % # an economic move must save at least this much
+  reportFresh: 2s # a vantage silent for longer has no vote; a low value detects the loss of two clouds sooner
+  # freeze: # only safety moves are allowed in these periods
   #   - from: 2026-12-24T00:00:00Z
   #     until: 2026-12-27T00:00:00Z
   #     reason: holidays

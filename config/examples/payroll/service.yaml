@@ -30,9 +30,9 @@ spec:
       permitted: [DE, NL]
       match: { header: { name: x-residency-class, value: eu } }
       clientCanSet: false
-      priority: 0 # the highest; the highest number is shed first
+      priority: 0 # 0 is the most important; the class with the largest number is shed first
       demand: { edge-de: 90 rps }
-      providerShareMax: 60 % # so that no provider's loss takes more
+      providerShareMax: 60 % # so that losing one provider affects at most this share
       migrationCost: $0
     - name: us-ca
       permitted: [US]
@@ -58,7 +58,7 @@ spec:
       demand: { edge-de: 45 rps, edge-us: 45 rps }
       providerShareMax: 60 %
       migrationCost: $0
-    - name: open # public pages: no law binds them, so Belgium may serve them
+    - name: open # public pages: no residency rule applies, so Belgium may serve them
       permitted: [anywhere]
       match: { header: { name: x-residency-class, value: open } }
       clientCanSet: false

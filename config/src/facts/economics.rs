@@ -18,12 +18,12 @@ pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)>
             ("spotShare", spot_share.to_string()),
             ("spare", spare.to_string()),
             ("power", format!("{watts} W")),
-            ("carbon", maybe(*carbon, |mg| format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000))),
+            ("carbon", or_none(*carbon, |mg| format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000))),
         ]);
         all.push((format!("Pool {}", fleet.regions[region.at()].name), values));
     }
     for Budget { service, moves, total } in budgets {
-        let values = keys([("moves", maybe(*moves, money)), ("total", maybe(*total, money))]);
+        let values = keys([("moves", or_none(*moves, money)), ("total", or_none(*total, money))]);
         all.push((format!("Budget {}", fleet.services[service.at()].name), values));
     }
     all.extend(tariffs.iter().map(|t| tariff(t, fleet)));
@@ -92,13 +92,13 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
         ("replicationCpu", replication_cpu.to_string()),
         ("overlap", time(*overlap)),
         ("latencyPrice", money(*latency_price)),
-        ("rttMax", maybe(*rtt_max, time)),
-        ("rttMeanMax", maybe(*rtt_mean_max, time)),
+        ("rttMax", or_none(*rtt_max, time)),
+        ("rttMeanMax", or_none(*rtt_mean_max, time)),
     ]);
     (format!("Workload {}", fleet.class_name(*class)), values)
 }
 
-fn maybe<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
+fn or_none<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
     value.map_or_else(|| "none".to_owned(), format_value)
 }
 

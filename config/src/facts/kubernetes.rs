@@ -54,9 +54,9 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
         ("scaleDownAfter", time(scale_down_after)),
     ]);
     all.extend(match role {
-        WorkloadRole::Server { service: of, per_pod, standby } => {
+        WorkloadRole::Server { service: port, per_pod, standby } => {
             let per_pod = format!("{}.{:03} rps", per_pod.0 / 1_000, per_pod.0 % 1_000);
-            keys([("target.service", service(of)), ("perPod", per_pod), ("standby", standby.to_string())])
+            keys([("target.service", service(port)), ("perPod", per_pod), ("standby", standby.to_string())])
         }
         WorkloadRole::Worker { replicas, safe_to_run_twice } => {
             keys([("replicas", replicas.to_string()), ("safeToRunTwice", safe_to_run_twice.to_string())])

@@ -58,7 +58,7 @@ pub(super) fn time(
 
 /// Splits `https://host:port/path` into its parts.
 fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, CheckKind)> {
-    let mut bad = |what: String, hint: &str| {
+    let mut reject = |what: String, hint: &str| {
         sink.error(src, url.line, URL, what, hint);
         None
     };
@@ -66,26 +66,25 @@ fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, Ch
     let (tls, rest) = match (text.strip_prefix("https://"), text.strip_prefix("http://")) {
         (Some(rest), _) => (true, rest),
         (None, Some(rest)) => (false, rest),
-        (None, None) => return bad(format!("`{text}` is not a URL"), "write `https://host/path`"),
+        (None, None) => return reject(format!("`{text}` is not a URL"), "write `https://host/path`"),
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = if path.is_empty() { "/" } else { path };
     if authority.contains('@') {
-        return bad("a probe URL must not contain credentials".to_owned(), "use a path that needs no authentication");
+        let hint = "use a path that needs no authentication";
+        return reject("a probe URL must not contain credentials".to_owned(), hint);
     }
     if path.contains('#') || !HealthCheck::is_sendable(path) {
         let what = format!("`{path}` contains a character that is not allowed in an HTTP request line");
-        return bad(what, "write it percent-encoded, without `#`");
+        return reject(what, "write it percent-encoded, without `#`");
     }
     let default = if tls { 443 } else { 80 };
     let (host, port) = match host_port(authority) {
         Some(pair) => pair,
         None if is_host(authority) => (authority, default),
         None => {
-            return bad(
-                format!("`{authority}` is not a valid host"),
-                "write a host name or IP address, optionally with `:PORT`",
-            );
+            let hint = "write a host name or IP address, optionally with `:PORT`";
+            return reject(format!("`{authority}` is not a valid host"), hint);
         }
     };
     Some((host.to_owned(), port, CheckKind::Http { path: path.to_owned(), tls, host: None }))
@@ -95,10 +94,11 @@ fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, Ch
 pub(super) fn check_detectable(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for api in &fleet.apis {
-        let of = |v: &tidegate_domain::Vantage| fleet.provider_of(v.region);
-        let outside: BTreeSet<ProviderIx> = fleet.vantages.iter().map(of).filter(|p| *p != api.provider).collect();
+        let provider_of = |v: &tidegate_domain::Vantage| fleet.provider_of(v.region);
+        let other_providers: BTreeSet<ProviderIx> =
+            fleet.vantages.iter().map(provider_of).filter(|p| *p != api.provider).collect();
         let spec = raw.providers.get(api.provider.at()).and_then(|d| Some((&d.src, d.spec.api_status.as_ref()?)));
-        if let (true, Some((src, spec))) = (outside.len() < 2, spec) {
+        if let (true, Some((src, spec))) = (other_providers.len() < 2, spec) {
             let what = "fewer than two other providers have vantages, so an outage of this API is never detected";
             sink.warn(src, spec.line, "spec.apiStatus", what, "add a vantage in another provider");
         }

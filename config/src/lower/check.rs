@@ -5,7 +5,7 @@ use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, Service, ServiceIx};
+use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, Listener, ProviderIx, Service, ServiceIx};
 
 /// Minimum number of references, so that two remain after losing one.
 const REFERENCES_MIN: usize = 3;
@@ -29,7 +29,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-fn at(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+fn error(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
     sink.error(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
 }
 fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
@@ -38,21 +38,26 @@ fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &m
 
 fn listeners(built: &PartialFleet, sink: &mut Sink) {
     let services = &built.fleet.services;
-    for (i, b) in services.iter().enumerate() {
-        for a in &services[..i] {
-            let (x, y) = (&a.listener, &b.listener);
+    for (i, later) in services.iter().enumerate() {
+        for earlier in &services[..i] {
+            let (first, second) = (&earlier.listener, &later.listener);
             let position = &built.listener_at[i];
-            let all = |t: &str| matches!(t, "0.0.0.0" | "::");
-            let same_socket = x.port == y.port && (x.address == y.address || all(&x.address) || all(&y.address));
-            if x.name == y.name && x != y {
-                let what = format!("listener `{}` is at {}:{} in service `{}`", x.name, x.address, x.port, a.name);
-                at(position, ".name", what, "use the same address and port, or another name", sink);
-            } else if x.name != y.name && same_socket {
-                let what = format!("port {} is already used by listener `{}` of service `{}`", y.port, x.name, a.name);
-                at(position, ".port", what, "use the same listener name to share it, or another port", sink);
-            } else if let Some(domain) = a.domains.iter().find(|d| x.name == y.name && b.domains.contains(*d)) {
-                let what = format!("service `{}` has domain `{domain}` on the same listener", a.name);
-                at(position, "", what, "keep the domain in only one of the two services", sink);
+            let is_wildcard = |t: &str| matches!(t, "0.0.0.0" | "::");
+            let same_socket = first.port == second.port
+                && (first.address == second.address || is_wildcard(&first.address) || is_wildcard(&second.address));
+            if first.name == second.name && first != second {
+                let Listener { name, address, port } = first;
+                let what = format!("listener `{name}` is at {address}:{port} in service `{}`", earlier.name);
+                error(position, ".name", what, "use the same address and port, or another name", sink);
+            } else if first.name != second.name && same_socket {
+                let (port, name) = (second.port, &first.name);
+                let what = format!("port {port} is already used by listener `{name}` of service `{}`", earlier.name);
+                error(position, ".port", what, "use the same listener name to share it, or another port", sink);
+            } else if let Some(domain) =
+                earlier.domains.iter().find(|d| first.name == second.name && later.domains.contains(*d))
+            {
+                let what = format!("service `{}` has domain `{domain}` on the same listener", earlier.name);
+                error(position, "", what, "keep the domain in only one of the two services", sink);
             }
         }
     }
@@ -62,17 +67,17 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
 fn matches(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     for (i, b) in service.classes.iter().enumerate() {
         for a in &service.classes[..i] {
-            let (x, y) = (&built.fleet.classes[a.at()], &built.fleet.classes[b.at()]);
+            let (earlier, later) = (&built.fleet.classes[a.at()], &built.fleet.classes[b.at()]);
             let position = &built.class_at[b.at()];
-            let how = match (&x.matched_by, &y.matched_by) {
+            let conflict = match (&earlier.matched_by, &later.matched_by) {
                 (p, q) if p == q => Some("has the same match: this class is unreachable"),
                 (ClassMatch::Header { name: p, .. }, ClassMatch::Header { name: q, .. }) if p == q => None,
                 (ClassMatch::Host(_), ClassMatch::Host(_)) => None,
                 _ => Some("can match the same request"),
             };
-            if let Some(how) = how {
+            if let Some(conflict) = conflict {
                 let hint = "distinguish all classes of a service by different values of one header, or all by host";
-                at(position, ".match", format!("class `{}` {how}", x.name), hint, sink);
+                error(position, ".match", format!("class `{}` {conflict}", earlier.name), hint, sink);
                 // One conflicting class is enough to report.
                 break;
             }
@@ -80,45 +85,33 @@ fn matches(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, built: &PartialFleet, sink: &mut Sink) {
+fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
-    let own: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == at_service).collect();
-    let regions: BTreeSet<_> = own.iter().map(|(_, e, _)| e.region).collect();
+    let members: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == service_index).collect();
+    let regions: BTreeSet<_> = members.iter().map(|(_, e, _)| e.region).collect();
     for class in &service.classes {
         let serving =
-            own.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
+            members.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
         let permitted: Vec<_> = serving.filter(|r| fleet.permits(*class, **r)).collect();
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
-        let (position, of) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
+        let (position, settings) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
         if permitted.is_empty() {
             let what = "no region with endpoints of this service is in the permitted set".to_owned();
-            at(
-                position,
-                ".permitted",
-                what,
-                "add an endpoint in a permitted country (or a Cluster with a Placement for this class), or permit a country that has one",
-                sink,
-            );
+            let hint = "add an endpoint in a permitted country (or a Cluster with a Placement for this class), \
+                        or permit a country that has one";
+            error(position, ".permitted", what, hint, sink);
             continue;
         }
-        if providers.len() * usize::from(of.provider_share_max.get()) < 10_000 {
-            let what = format!(
-                "{} at each of {} providers adds up to less than 100 %",
-                of.provider_share_max,
-                providers.len()
-            );
-            warn(
-                position,
-                ".providerShareMax",
-                what,
-                "raise the share, or serve the class from one more provider",
-                sink,
-            );
+        if providers.len() * usize::from(settings.provider_share_max.get()) < 10_000 {
+            let (share, count) = (settings.provider_share_max, providers.len());
+            let what = format!("{share} at each of {count} providers adds up to less than 100 %");
+            let hint = "raise the share, or serve the class from one more provider";
+            warn(position, ".providerShareMax", what, hint, sink);
         }
     }
     for region in regions {
         let permitted_by_any = service.classes.iter().any(|c| fleet.permits(*c, region));
-        let first = fleet.endpoints.iter().position(|e| e.service == at_service && e.region == region);
+        let first = fleet.endpoints.iter().position(|e| e.service == service_index && e.region == region);
         if let (false, Some(first), false) = (permitted_by_any, first, fleet.regions[region.at()].vantage_only) {
             let what = format!("no class of the service permits `{}`: it stays idle", fleet.regions[region.at()].name);
             warn(&built.endpoint_at[first], ".region", what, "permit its country in a class, or remove it", sink);
@@ -134,16 +127,16 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
         let region = fleet.regions.get(endpoint.region.at());
         if let Some(region) = region.filter(|r| r.vantage_only) {
             let what = format!("`{}` is a vantage-only region", region.name);
-            at(position, ".region", what, "move the endpoint, or remove `vantageOnly` from the region", sink);
+            error(position, ".region", what, "move the endpoint, or remove `vantageOnly` from the region", sink);
         }
         if let Some(other) = names.insert(&endpoint.name, position) {
             let what = format!("the endpoint name `{}` is already used in {}", endpoint.name, other.src.file);
-            at(position, ".name", what, "give each endpoint a unique name", sink);
+            error(position, ".name", what, "give each endpoint a unique name", sink);
         }
         let address = (endpoint.service, &endpoint.host, endpoint.port);
         if let Some(other) = addresses.insert(address, endpoint).filter(|_| !endpoint.is_discovered()) {
             let what = format!("{}:{} is already used by endpoint `{}`", endpoint.host, endpoint.port, other.name);
-            at(position, ".host", what, "remove one of them", sink);
+            error(position, ".host", what, "remove one of them", sink);
         }
     }
 }
@@ -181,7 +174,7 @@ fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     for (reference, position) in fleet.references.iter().zip(&built.reference_at) {
         if let Some(owner) = host_port(&reference.address).and_then(|(host, _)| fleet_hosts.get(host)) {
             let what = format!("the reference is inside the fleet: {owner} has the same host");
-            at(position, ".address", what, "use a host that an outage of the fleet cannot affect", sink);
+            error(position, ".address", what, "use a host that an outage of the fleet cannot affect", sink);
         }
     }
 }
@@ -194,10 +187,8 @@ fn check_network_redundancy(built: &PartialFleet, sink: &mut Sink) {
         let others: BTreeSet<_> =
             references.iter().enumerate().filter(|(j, _)| *j != i).map(|(_, r)| &r.network).collect();
         if others.len() < 2 {
-            let what = format!(
-                "without reference `{}`, all others are in one network and no vantage could vote",
-                reference.name
-            );
+            let name = &reference.name;
+            let what = format!("without reference `{name}`, all others are in one network and no vantage could vote");
             warn(position, ".network", what, "declare one more reference in another network", sink);
         }
     }
@@ -246,7 +237,7 @@ fn unreachable_host(class: &Class, fleet: &Fleet, position: &SourcePosition, sin
     for other in fleet.services.iter().filter(|o| o.listener.name == own.listener.name && o.name != own.name) {
         if best(other) > best(own) {
             let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);
-            at(position, ".match.host", what, "add the host to this service's domains", sink);
+            error(position, ".match.host", what, "add the host to this service's domains", sink);
         }
     }
 }

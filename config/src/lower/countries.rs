@@ -37,10 +37,8 @@ pub(super) fn hint_for(given: &str) -> String {
     if is_country(&upper) {
         return format!("write it in upper case: `{upper}`");
     }
-    COMMON_MISTAKES.iter().find(|(code, _)| *code == upper).map_or_else(
-        || "write a two-letter upper-case ISO 3166-1 code, such as `DE`".to_owned(),
-        |(_, hint)| (*hint).to_owned(),
-    )
+    let mistake = COMMON_MISTAKES.iter().find(|(code, _)| *code == upper);
+    mistake.map_or("write a two-letter upper-case ISO 3166-1 code, such as `DE`", |(_, hint)| *hint).to_owned()
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec
 use crate::units::{self, Expected};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, InstancePool, MilliRps, Millis, PicoDollars, RegionIx,
-    Scaler, ServiceIx, Workload,
+    Bps, Budget, CarbonMethod, ClassIx, Economics, Endpoint, Fleet, InstancePool, MilliRps, Millis, PicoDollars,
+    RegionIx, Scaler, ServiceIx, Workload,
 };
 
 const TICK_MIN: Millis = Millis(100);
@@ -25,8 +25,8 @@ impl SpecReader<'_> {
     pub(super) fn read<T: Default>(&mut self, text: &At<impl AsRef<str>>, parse: Parse<T>, key: &str) -> T {
         unit(text, parse, self.0, &format!("spec.{key}"), self.1)
     }
-    /// Also returns `None` for an invalid value, so that a placeholder causes no follow-up errors.
-    pub(super) fn maybe<T: Default>(
+    /// Parses an optional key. An invalid value is reported and gives `None`, so that it causes no follow-up errors.
+    pub(super) fn optional<T: Default>(
         &mut self,
         text: &Option<At<impl AsRef<str>>>,
         parse: Parse<T>,
@@ -36,7 +36,7 @@ impl SpecReader<'_> {
         Some(self.read(text, parse, key)).filter(|_| parse(text.value.as_ref()).is_ok())
     }
     fn or_zero<T: Default>(&mut self, text: &Option<At<impl AsRef<str>>>, parse: Parse<T>, key: &str) -> T {
-        self.maybe(text, parse, key).unwrap_or_default()
+        self.optional(text, parse, key).unwrap_or_default()
     }
     pub(super) fn error<T>(&mut self, at: &At<T>, key: &str, what: &str, hint: &str) {
         self.1.error(self.0, at.line, &format!("spec.{key}"), what, hint);
@@ -53,13 +53,13 @@ pub(super) fn lower(
     sink: &mut Sink,
 ) -> Option<(Economics, Vec<TariffRow>)> {
     let doc = single_document(raw, sink)?;
-    let (fleet, mut all) = (&built.fleet, general(&doc.spec, &mut SpecReader(&doc.src, sink)));
+    let (fleet, mut economics) = (&built.fleet, general(&doc.spec, &mut SpecReader(&doc.src, sink)));
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
         if fleet.regions[at].vantage_only {
             sink.error(&doc.src, doc.name.line, "name", "a vantage-only region serves no traffic", "remove the pool");
         }
-        all.pools.push(pool(doc, at.into(), all.carbon_price, sink));
+        economics.pools.push(pool(doc, at.into(), economics.carbon_price, sink));
     }
     let classes: BTreeMap<String, ClassIx> =
         (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
@@ -67,33 +67,33 @@ pub(super) fn lower(
         if let Some(class) = classes.get(&doc.name.value) {
             let mut parsed = workload(doc, *class, tables, sink);
             if doc.spec.overlap.is_none() {
-                parsed.overlap = double_running(fleet, *class);
+                parsed.overlap = default_overlap(fleet, *class);
             }
             if !built.incomplete {
                 check_contradictions(doc, &parsed, fleet, &mut SpecReader(&doc.src, sink));
             }
-            all.workloads.push(parsed);
+            economics.workloads.push(parsed);
         } else if !raw.may_be_missing("Service") {
             let hint = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
             sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &hint);
         }
     }
-    all.workloads.sort_by_key(|w| w.class);
+    economics.workloads.sort_by_key(|w| w.class);
     let services = Table::new("Service", names(&raw.services), raw);
     for doc in &raw.budgets {
         let Some(at) = services.at(&doc.name, &doc.src, "name", sink) else { continue };
-        if !built.incomplete && fleet.services[at].classes.iter().all(|c| all.workload(*c).is_none()) {
+        if !built.incomplete && fleet.services[at].classes.iter().all(|c| economics.workload(*c).is_none()) {
             let what = "no class of the service has a workload, so nothing counts against its budget";
             sink.warn(&doc.src, doc.name.line, "name", what, "declare a Workload, or remove the budget");
         }
-        all.budgets.push(budget(doc, at.into(), sink));
+        economics.budgets.push(budget(doc, at.into(), sink));
     }
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, sink);
-    all.tariffs = tariffs;
+    economics.tariffs = tariffs;
     if !built.incomplete {
-        warn_missing_prices(doc, &all, fleet, sink);
+        warn_missing_prices(doc, &economics, fleet, sink);
     }
-    Some((all, rows))
+    Some((economics, rows))
 }
 
 fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<EconomicsSpec>> {
@@ -105,8 +105,8 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
             format!("a fleet can have only one document of kind Economics; `{}` is a second one", doc.name.value);
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
-    let needs = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
-    if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.may_be_missing("Economics")) {
+    let dependent = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
+    if let Some((src, line)) = dependent.filter(|_| raw.economics.is_empty() && !raw.may_be_missing("Economics")) {
         let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
         sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
     }
@@ -114,24 +114,20 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
 }
 
 fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
-    let hour = spec.maybe(&raw.hour, units::duration, "hour").unwrap_or(Millis::HOUR);
+    let hour = spec.optional(&raw.hour, units::duration, "hour").unwrap_or(Millis::HOUR);
     if let Some(at) = raw.hour.as_ref().filter(|_| hour != Millis::HOUR) {
         if (HOUR_MIN..Millis::HOUR).contains(&hour) {
-            spec.warn(
-                at,
-                "hour",
-                &format!("{hour} is counted as one hour"),
-                "remove the key, unless this is a rehearsal",
-            );
+            let hint = "remove the key, unless this is a rehearsal";
+            spec.warn(at, "hour", &format!("{hour} is counted as one hour"), hint);
         } else {
             spec.error(at, "hour", &format!("{hour} is out of range"), "write 6s to 1h");
         }
     }
     // Forecasts are learned in quarter-hour steps.
-    let (tick, most) =
-        (spec.maybe(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60)), Millis(hour.0 / 4));
-    if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=most).contains(&tick)) {
-        spec.error(at, "tick", &format!("a tick of {tick} is out of range"), &format!("write {TICK_MIN} to {most}"));
+    let (tick, limit) =
+        (spec.optional(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60)), Millis(hour.0 / 4));
+    if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=limit).contains(&tick)) {
+        spec.error(at, "tick", &format!("a tick of {tick} is out of range"), &format!("write {TICK_MIN} to {limit}"));
     }
     let method = |text: &str| {
         let all = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
@@ -150,7 +146,7 @@ fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: 
         spot_share: spec.or_zero(&raw.spot_share, units::share, "spotShare"),
         spare: spec.or_zero(&raw.spare, units::share, "spare"),
         watts: spec.or_zero(&raw.power, units::power, "power"),
-        carbon: spec.maybe(&raw.carbon, units::carbon, "carbon"),
+        carbon: spec.optional(&raw.carbon, units::carbon, "carbon"),
     };
     if let Some(at) = raw.spare.as_ref().filter(|_| pool.spare > Bps::ZERO && pool.spot_share == Bps::ZERO) {
         spec.warn(at, "spare", "spare capacity only applies to spot instances", "set `spotShare`, or remove this key");
@@ -172,17 +168,13 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     let mut replicas: Vec<RegionIx> = replicas.map(RegionIx::from).collect();
     replicas.sort();
     let mut spec = SpecReader(&doc.src, sink);
-    if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
-        spec.error(
-            &raw.per_machine,
-            "perInstance",
-            "an instance must be able to serve some load",
-            "write a load above 0",
-        );
+    if units::load(&raw.per_instance.value.0) == Ok(MilliRps(0)) {
+        let what = "an instance must be able to serve some load";
+        spec.error(&raw.per_instance, "perInstance", what, "write a load above 0");
     }
     Workload {
         class,
-        per_instance: spec.read(&raw.per_machine, units::load, "perInstance"),
+        per_instance: spec.read(&raw.per_instance, units::load, "perInstance"),
         single_site: raw.one_site.as_ref().is_some_and(|at| at.value),
         response_bytes: spec.or_zero(&raw.response, units::size, "response"),
         nat_bytes: spec.or_zero(&raw.nat, units::size, "nat"),
@@ -195,13 +187,13 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
         replication_cpu: spec.or_zero(&raw.replication_cpu, units::share, "replicationCpu"),
         overlap: spec.or_zero(&raw.overlap, units::duration, "overlap"),
         latency_price: spec.or_zero(&raw.latency_price, units::money, "latencyPrice"),
-        rtt_max: spec.maybe(&raw.rtt_max, units::duration, "rttMax"),
-        rtt_mean_max: spec.maybe(&raw.rtt_mean_max, units::duration, "rttMeanMax"),
+        rtt_max: spec.optional(&raw.rtt_max, units::duration, "rttMax"),
+        rtt_mean_max: spec.optional(&raw.rtt_mean_max, units::duration, "rttMeanMax"),
     }
 }
 
-/// The time for which a move of the class runs pods on both sides.
-fn double_running(fleet: &Fleet, class: ClassIx) -> Millis {
+/// The time for which a move of the class runs pods in both the old and the new region.
+fn default_overlap(fleet: &Fleet, class: ClassIx) -> Millis {
     let mut scaled =
         fleet.kubernetes.placements.iter().filter(|p| p.scaled_by != Scaler::Nobody && p.per_pod().is_some());
     let placement = scaled.find(|placement| placement.classes.contains(&class));
@@ -228,18 +220,15 @@ fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Flee
     if let Some(at) = raw.replication_per_hour.as_ref().filter(|_| raw.replicas.is_empty()) {
         spec.error(at, "replicationPerHour", "there are no replicas to send it to", "list the regions in `replicas`");
     }
-    for (at, most, key) in
+    for (at, limit, key) in
         [(&raw.rtt_max, parsed.rtt_max, "rttMax"), (&raw.rtt_mean_max, parsed.rtt_mean_max, "rttMeanMax")]
     {
-        if let (Some(at), Some(Millis(0))) = (at, most) {
+        if let (Some(at), Some(Millis(0))) = (at, limit) {
             spec.error(at, key, "no region can meet a limit of 0", "write a time above 0, or remove the key");
         }
     }
-    if class.migration_cost == PicoDollars::ZERO
-        && raw.volume.is_none()
-        && raw.overlap.is_none()
-        && parsed.overlap == Millis(0)
-    {
+    let no_overlap = raw.overlap.is_none() && parsed.overlap == Millis(0);
+    if class.migration_cost == PicoDollars::ZERO && raw.volume.is_none() && no_overlap {
         let what = "a move costs nothing, so it needs no evidence beyond `economicMargin`";
         spec.warn(&doc.name, "overlap", what, "set `overlap`, `volume` or the class's `migrationCost`");
     }
@@ -247,7 +236,8 @@ fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Flee
 
 fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget {
     let (raw, mut spec) = (&doc.spec, SpecReader(&doc.src, sink));
-    let (moves, total) = (spec.maybe(&raw.moves, units::money, "moves"), spec.maybe(&raw.total, units::money, "total"));
+    let (moves, total) =
+        (spec.optional(&raw.moves, units::money, "moves"), spec.optional(&raw.total, units::money, "total"));
     if raw.moves.is_none() && raw.total.is_none() {
         spec.error(&doc.name, "total", "the budget sets no limit", "set `moves`, `total` or both");
     }
@@ -258,29 +248,23 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
 }
 
 /// Warns about missing prices, which would make a region look cheaper than the others.
-fn warn_missing_prices(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
+fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &Fleet, sink: &mut Sink) {
     let mut warn = |what: String, hint| sink.warn(&doc.src, doc.name.line, "name", what, hint);
-    if all.workloads.is_empty() {
+    if economics.workloads.is_empty() {
         warn("no class has a workload, so no costs are evaluated".to_owned(), "declare a document of kind Workload");
     }
-    let evaluated = |class: &ClassIx, region| all.workload(*class).is_some() && fleet.permits(*class, region);
-    let used = fleet
-        .endpoints
-        .iter()
-        .filter(|e| fleet.services[e.service.at()].classes.iter().any(|c| evaluated(c, e.region)));
-    for region in used.map(|e| e.region).filter(|r| all.pool(*r).is_none()).collect::<BTreeSet<_>>() {
+    let evaluated = |class: &ClassIx, region| economics.workload(*class).is_some() && fleet.permits(*class, region);
+    let classes = |endpoint: &Endpoint| &fleet.services[endpoint.service.at()].classes;
+    let used = fleet.endpoints.iter().filter(|e| classes(e).iter().any(|c| evaluated(c, e.region)));
+    for region in used.map(|e| e.region).filter(|r| economics.pool(*r).is_none()).collect::<BTreeSet<_>>() {
         let name = &fleet.regions[region.at()].name;
-        warn(
-            format!("`{name}` has no pool, so its `costPerMillion` is compared with other regions' full costs"),
-            "declare a Pool with that name",
-        );
+        let what = format!("`{name}` has no pool, so its `costPerMillion` is compared with other regions' full costs");
+        warn(what, "declare a Pool with that name");
     }
-    let providers: BTreeSet<_> = all.pools.iter().map(|pool| fleet.provider_of(pool.region)).collect();
-    for provider in providers.into_iter().filter(|p| !all.tariffs.is_empty() && all.tariff(*p).is_none()) {
+    let providers: BTreeSet<_> = economics.pools.iter().map(|pool| fleet.provider_of(pool.region)).collect();
+    for provider in providers.into_iter().filter(|p| !economics.tariffs.is_empty() && economics.tariff(*p).is_none()) {
         let name = &fleet.providers[provider.at()].name;
-        warn(
-            format!("`{name}` has no tariff, so its data transfer would count as free"),
-            "declare a Tariff with that name; use `spec: {}` if it is free",
-        );
+        let what = format!("`{name}` has no tariff, so its data transfer would count as free");
+        warn(what, "declare a Tariff with that name; use `spec: {}` if it is free");
     }
 }

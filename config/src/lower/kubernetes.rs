@@ -43,13 +43,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
             "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
             HealthCheck::TARGETS_MAX
         );
-        sink.error(
-            &doc.src,
-            doc.name.line,
-            "spec.clusters",
-            what,
-            "list fewer clusters per Placement, or split the fleet",
-        );
+        let hint = "list fewer clusters per Placement, or split the fleet";
+        sink.error(&doc.src, doc.name.line, "spec.clusters", what, hint);
     }
 }
 
@@ -75,7 +70,7 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
     Some(Cluster {
         name,
         pods_max: raw.pods_max.value,
-        start_rate: spec.maybe(&raw.start_rate, units::start_rate, "startRate").unwrap_or(START_RATE),
+        start_rate: spec.optional(&raw.start_rate, units::start_rate, "startRate").unwrap_or(START_RATE),
         reach: if by_pods { Reach::Pods } else { Reach::Gateway(gateway) },
         node_autoscaling: raw.node_autoscaling,
         region: region?.into(),

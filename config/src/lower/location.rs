@@ -11,7 +11,7 @@ use tidegate_domain::{
     RegionIx, RegionName, Vantage,
 };
 
-/// Default safe utilisation of a region.
+/// Default safe utilisation of a region, in basis points.
 const SAFE_UTILISATION: u64 = 8_000;
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
@@ -27,8 +27,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         }
     }
     for (i, doc) in raw.areas.iter().enumerate() {
-        let area = area(i, doc, tables, sink);
-        built.fleet.areas.push(area);
+        built.fleet.areas.push(area(i, doc, tables, sink));
     }
     for doc in &raw.regions {
         let region = region(doc, tables, built, sink);
@@ -59,13 +58,8 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
     for (i, ring) in spec.value.iter().enumerate() {
         let mut found = Vec::new();
         if ring.is_empty() {
-            sink.error(
-                src,
-                spec.line,
-                &format!("spec.rings[{i}]"),
-                "the ring is empty",
-                "add an area, or remove the ring",
-            );
+            let hint = "add an area, or remove the ring";
+            sink.error(src, spec.line, &format!("spec.rings[{i}]"), "the ring is empty", hint);
         }
         for (j, entry) in ring.iter().enumerate() {
             let key = format!("spec.rings[{i}][{j}]");
@@ -94,15 +88,14 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
         let what = format!("`{}` is not a valid region name", doc.name.value);
         sink.error(src, doc.name.line, "name", what, &format!("write {}", error.expected));
     }
-    let provider = full.as_ref().ok().and_then(|n| {
-        let provider = n.provider.as_str();
-        tables.providers.find(provider, src, doc.name.line, "name", sink)
-    });
+    let find_provider =
+        |name: &RegionName| tables.providers.find(name.provider.as_str(), src, doc.name.line, "name", sink);
+    let provider = full.as_ref().ok().and_then(find_provider);
     let area = tables.areas.at(&spec.area, src, "spec.area", sink);
     let code = country(&spec.jurisdiction, src, "spec.jurisdiction", sink);
     built.incomplete |= provider.is_none() || area.is_none() || code.is_none();
     let zone = spec.zone.as_ref().map(|z| name(z, src, "spec.zone", sink));
-    let (capacity, cost) = economics(doc, sink);
+    let (capacity, cost) = capacity_and_cost(doc, sink);
     let safe = spec.safe_utilisation.as_ref();
     let safe_utilisation = safe.map_or(Bps::clamped(SAFE_UTILISATION), |text| {
         let read = unit(text, units::share, src, "spec.safeUtilisation", sink);
@@ -126,7 +119,7 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
 }
 
 /// Parses capacity and cost, which are required for serving regions and forbidden for vantage-only ones.
-fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) {
+fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) {
     let (src, spec) = (&doc.src, &doc.spec);
     let capacity = spec.capacity.as_ref().map(|t| (t.line, unit(t, units::load, src, "spec.capacity", sink)));
     let cost = spec.cost_per_million.as_ref().map(|t| unit(t, units::money, src, "spec.costPerMillion", sink));

@@ -33,6 +33,7 @@ const ENTRIES_MAX: usize = 1_000_000;
 pub(crate) struct Table {
     kind: &'static str,
     by_name: BTreeMap<String, usize>,
+    /// Names of documents that failed to parse. References to them are not reported.
     broken: BTreeSet<String>,
     /// A document of unknown name or kind failed to parse, so unresolved references are not reported.
     has_unnamed_broken: bool,
@@ -171,10 +172,7 @@ fn names<S>(docs: &[Doc<S>]) -> impl Iterator<Item = String> {
 
 /// Sorts by name, reporting and removing duplicates.
 fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
-    docs.sort_by(|a, b| {
-        let key = |d: &Doc<S>| (d.name.value.clone(), d.src.file.to_string(), d.src.offset);
-        key(a).cmp(&key(b))
-    });
+    docs.sort_by_key(|d| (d.name.value.clone(), d.src.file.to_string(), d.src.offset));
     let mut first: Option<(String, String)> = None;
     docs.retain(|d| {
         let here = format!("{}:{}", d.src.file, d.src.offset + d.name.line);
@@ -207,19 +205,19 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
         ("residency class", classes, ENTRIES_MAX),
         ("endpoint", endpoints, ENTRIES_MAX),
     ];
-    for (kind, count, most) in counts {
-        if count > most {
-            let what = format!("{count} entries of {kind} exceed the limit of {most}");
+    for (kind, count, limit) in counts {
+        if count > limit {
+            let what = format!("{count} entries of {kind} exceed the limit of {limit}");
             sink.fleet_wide(Severity::Error, last_of(raw, kind), "", what, "split the fleet");
         }
     }
-    let least = [
+    let required = [
         ("Provider", raw.providers.len()),
         ("Region", raw.regions.len()),
         ("Service", raw.services.len()),
         ("ClientGroup", raw.groups.len()),
     ];
-    for (kind, count) in least {
+    for (kind, count) in required {
         if count == 0 && !raw.may_be_missing(kind) {
             let fix = format!("declare at least one document of kind {kind}");
             sink.fleet_wide(Severity::Error, None, "", format!("the fleet has no {kind}"), &fix);
@@ -230,19 +228,13 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
 /// Validates a name. An invalid one is reported and replaced by a placeholder.
 fn name(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Name {
     Name::new(&text.value).unwrap_or_else(|error| {
-        sink.error(
-            src,
-            text.line,
-            key,
-            format!("`{}` is not a valid name", text.value),
-            &format!("write {}", error.expected),
-        );
+        let what = format!("`{}` is not a valid name", text.value);
+        sink.error(src, text.line, key, what, &format!("write {}", error.expected));
         placeholder_name()
     })
 }
 
 /// The placeholder for an invalid name. It never leaves this crate, because an error is always reported with it.
 fn placeholder_name() -> Name {
-    // "x" satisfies every rule of `Name`, so this cannot fail.
-    ["x", "0"].iter().find_map(|t| Name::new(t).ok()).unwrap_or_else(|| unreachable!("`x` is a name"))
+    Name::new("x").unwrap_or_else(|_| unreachable!("`x` is a valid name"))
 }

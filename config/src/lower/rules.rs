@@ -26,24 +26,24 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut SafetyRules, sink: &mut Sink) 
             sink.error(src, at.line, "spec.minRegionsOn", what, "write 1 or more");
         }
     }
-    let mut time = |text: &Option<At<DurationText>>, into: &mut Millis, key: &str, zero: bool| {
+    let mut time = |text: &Option<At<DurationText>>, into: &mut Millis, key: &str, allow_zero: bool| {
         if let Some(text) = text {
             *into = unit(text, units::duration, src, key, sink);
-            if !zero && units::duration(&text.value.0) == Ok(Millis(0)) {
+            if !allow_zero && units::duration(&text.value.0) == Ok(Millis(0)) {
                 sink.error(src, text.line, key, "a duration of 0 would disable the rule", "write a duration above 0");
             }
         }
     };
     time(&spec.settle, &mut rules.settle, "spec.settle", false);
-    time(&spec.min_residency, &mut rules.min_dwell, "spec.minDwell", false);
+    time(&spec.min_dwell, &mut rules.min_dwell, "spec.minDwell", false);
     time(&spec.report_fresh, &mut rules.report_max_age, "spec.reportFresh", false);
-    time(&spec.doubt_window, &mut rules.mass_failure_window, "spec.massFailureWindow", false);
+    time(&spec.mass_failure_window, &mut rules.mass_failure_window, "spec.massFailureWindow", false);
     time(&spec.unknown_alarm, &mut rules.unknown_alarm, "spec.unknownAlarm", false);
     time(&spec.up_after, &mut rules.up_after, "spec.upAfter", true);
-    let mut share = |text: &Option<At<ShareText>>, into: &mut Bps, key: &str, zero: bool| {
+    let mut share = |text: &Option<At<ShareText>>, into: &mut Bps, key: &str, allow_zero: bool| {
         if let Some(text) = text {
             *into = unit(text, units::share, src, key, sink);
-            if !zero && units::share(&text.value.0) == Ok(Bps::ZERO) {
+            if !allow_zero && units::share(&text.value.0) == Ok(Bps::ZERO) {
                 sink.error(src, text.line, key, "with 0 % nothing could ever move", "write a share above 0 %");
             }
         }
@@ -54,8 +54,8 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut SafetyRules, sink: &mut Sink) 
         let key = format!("spec.freeze[{i}]");
         let from = unit(&window.from, units::moment, src, &format!("{key}.from"), sink);
         let until = unit(&window.until, units::moment, src, &format!("{key}.until"), sink);
-        let read = units::moment(&window.from.value.0).is_ok() && units::moment(&window.until.value.0).is_ok();
-        if read && until <= from {
+        let both_valid = units::moment(&window.from.value.0).is_ok() && units::moment(&window.until.value.0).is_ok();
+        if both_valid && until <= from {
             let what = "the window ends before it begins";
             sink.error(src, window.until.line, &format!("{key}.until"), what, "swap `from` and `until`");
         }

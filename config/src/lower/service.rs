@@ -9,7 +9,7 @@ use crate::raw::{
     ServiceSpec,
 };
 use crate::units;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Bps, CheckKind, Class, ClassIx, ClassMatch, Demand, Endpoint, GroupIx, HealthCheck, Listener, Millis, Permitted,
     PicoDollars, RegionIx, Route, Service, ServiceIx,
@@ -54,13 +54,8 @@ fn listener(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut Sink) -
     let (src, spec) = (&doc.src, &doc.spec.listener);
     if spec.address.value.parse::<std::net::IpAddr>().is_err() {
         let what = format!("`{}` is not an IP address", spec.address.value);
-        sink.error(
-            src,
-            spec.address.line,
-            "spec.listener.address",
-            what,
-            "write an IP address, or `0.0.0.0` for all interfaces",
-        );
+        let hint = "write an IP address, or `0.0.0.0` for all interfaces";
+        sink.error(src, spec.address.line, "spec.listener.address", what, hint);
     }
     port(&spec.port, src, "spec.listener.port", sink);
     let key = "spec.listener".to_owned();
@@ -125,36 +120,31 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
     routes
 }
 
-/// Enforces the probers' limits. One check outside them would make every prober reject its whole target list.
+/// Enforces the probers' timing limits. If one check breaks them, probers reject their whole target list.
 fn check_probe_timing(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
-    let (every, longest) = (&spec.interval, &spec.timeout);
-    let stated = |text: &At<DurationText>| units::duration(&text.value.0);
-    if stated(every).is_ok_and(|t| t < HealthCheck::INTERVAL_MIN) {
+    let (interval_text, line) = (&spec.interval, spec.timeout.line);
+    let parse = |text: &At<DurationText>| units::duration(&text.value.0);
+    if parse(interval_text).is_ok_and(|t| t < HealthCheck::INTERVAL_MIN) {
         let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
-        sink.error(
-            src,
-            every.line,
-            "spec.healthCheck.interval",
-            format!("an interval of {interval} would flood the endpoint with probes"),
-            &hint,
-        );
+        let what = format!("an interval of {interval} would flood the endpoint with probes");
+        sink.error(src, interval_text.line, "spec.healthCheck.interval", what, &hint);
     } else if interval > HealthCheck::INTERVAL_MAX {
         let hint = format!("write {} or less", HealthCheck::INTERVAL_MAX);
         let what = format!("an interval of {interval} is too long to detect an outage");
-        sink.error(src, every.line, "spec.healthCheck.interval", what, &hint);
+        sink.error(src, interval_text.line, "spec.healthCheck.interval", what, &hint);
     }
     let key = "spec.healthCheck.timeout";
-    if stated(longest) == Ok(Millis(0)) {
-        sink.error(src, longest.line, key, "a timeout of 0 fails every probe", "write a duration above 0");
-    } else if stated(longest).is_ok_and(|t| t < HealthCheck::TIMEOUT_MIN) {
+    if parse(&spec.timeout) == Ok(Millis(0)) {
+        sink.error(src, line, key, "a timeout of 0 fails every probe", "write a duration above 0");
+    } else if parse(&spec.timeout).is_ok_and(|t| t < HealthCheck::TIMEOUT_MIN) {
         let hint = format!("write {} or more", HealthCheck::TIMEOUT_MIN);
-        sink.error(src, longest.line, key, format!("{timeout} is too short for any network"), &hint);
+        sink.error(src, line, key, format!("{timeout} is too short for any network"), &hint);
     } else if timeout > HealthCheck::TIMEOUT_MAX {
         let hint = format!("write {} or less", HealthCheck::TIMEOUT_MAX);
-        sink.error(src, longest.line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
+        sink.error(src, line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
     } else if timeout.0 > interval.0.saturating_mul(2) && interval >= HealthCheck::INTERVAL_MIN {
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
-        sink.error(src, longest.line, key, what, "lower the timeout or raise the interval");
+        sink.error(src, line, key, what, "lower the timeout or raise the interval");
     }
 }
 
@@ -168,10 +158,9 @@ pub(super) fn path(path: &At<String>, key: &str, src: &Src, sink: &mut Sink) {
     if !path.value.starts_with('/') {
         sink.error(src, path.line, key, format!("`{}` is not a valid path", path.value), "start with `/`");
     } else if !HealthCheck::is_sendable(&path.value) {
-        let what = format!(
-            "`{}` contains a space or another character that is not allowed in an HTTP request line",
-            path.value
-        );
+        let text = &path.value;
+        let what =
+            format!("`{text}` contains a space or another character that is not allowed in an HTTP request line");
         sink.error(src, path.line, key, what, "write it percent-encoded, such as `%20`");
     }
 }
@@ -183,11 +172,8 @@ fn grpc(spec: &GrpcSpec, src: &Src, sink: &mut Sink) -> CheckKind {
         sink.error(src, service.line, "spec.healthCheck.grpc.service", what, hint);
     }
     let host = host(spec.host.as_ref(), "spec.healthCheck.grpc.host", src, sink);
-    CheckKind::Grpc {
-        service: spec.service.as_ref().map_or_else(String::new, |s| s.value.clone()),
-        tls: spec.tls,
-        host,
-    }
+    let service = spec.service.as_ref().map_or_else(String::new, |s| s.value.clone());
+    CheckKind::Grpc { service, tls: spec.tls, host }
 }
 
 pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut Sink) -> Option<String> {
@@ -223,10 +209,10 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
             let http = http.as_ref().map(|http| (http.line, "http"));
             let grpc = grpc.as_ref().map(|grpc| (grpc.line, "grpc"));
             let stated: Vec<(usize, &str)> = [tcp, http, grpc].into_iter().flatten().collect();
-            let quoted: Vec<String> = stated.iter().map(|(_, word)| format!("`{word}`")).collect();
+            let quoted: Vec<String> = stated.iter().map(|(_, kind)| format!("`{kind}`")).collect();
             let what = format!("{} are set together", quoted.join(" and "));
-            let (line, word) = stated.last().copied().unwrap_or((spec.interval.line, "tcp"));
-            sink.error(src, line, &key(word), what, "keep one of them");
+            let (line, kind) = stated.last().copied().unwrap_or((spec.interval.line, "tcp"));
+            sink.error(src, line, &key(kind), what, "keep one of them");
             CheckKind::Tcp
         }
     };
@@ -311,7 +297,7 @@ fn class(
     if let Some(text) = share.filter(|t| units::share(&t.value.0) == Ok(Bps::ZERO)) {
         sink.error(src, text.line, &share_key, "with 0 % no provider could serve the class", "write a share above 0 %");
     }
-    let cost = spec.migration_cost.as_ref();
+    let (cost, cost_key) = (spec.migration_cost.as_ref(), format!("{key}.migrationCost"));
     Class {
         name: name(&spec.name, src, &format!("{key}.name"), sink),
         service,
@@ -321,16 +307,15 @@ fn class(
         priority: spec.priority.value,
         demand,
         provider_share_max: share.map_or(Bps::FULL, |t| unit(t, units::share, src, &share_key, sink)),
-        migration_cost: cost
-            .map_or(PicoDollars(0), |t| unit(t, units::money, src, &format!("{key}.migrationCost"), sink)),
+        migration_cost: cost.map_or(PicoDollars(0), |t| unit(t, units::money, src, &cost_key, sink)),
     }
 }
 
 fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut PartialFleet, sink: &mut Sink) -> Permitted {
-    if let Some(word) = list.value.iter().find(|w| w.value == "anywhere") {
+    if let Some(anywhere) = list.value.iter().find(|w| w.value == "anywhere") {
         if list.value.len() > 1 {
             let what = "`anywhere` cannot be combined with countries";
-            sink.error(src, word.line, key, what, "keep either the countries or `anywhere`");
+            sink.error(src, anywhere.line, key, what, "keep either the countries or `anywhere`");
         }
         return Permitted::Anywhere;
     }
@@ -341,12 +326,9 @@ fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut Parti
     }
     let mut set = BTreeSet::new();
     for (i, text) in list.value.iter().enumerate() {
-        match country(text, src, &format!("{key}[{i}]"), sink) {
-            Some(code) => {
-                set.insert(code);
-            }
-            None => built.incomplete = true,
-        }
+        let code = country(text, src, &format!("{key}[{i}]"), sink);
+        built.incomplete |= code.is_none();
+        set.extend(code);
     }
     Permitted::Only(set)
 }
@@ -357,21 +339,15 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
         (Some(header), None) => {
             if !HealthCheck::is_header(&header.name.value) {
                 let what = format!("`{}` is not a valid header name", header.name.value);
-                sink.error(
-                    src,
-                    header.name.line,
-                    &format!("{key}.header.name"),
-                    what,
-                    "write an HTTP token in lower case",
-                );
+                let hint = "write an HTTP token in lower case";
+                sink.error(src, header.name.line, &format!("{key}.header.name"), what, hint);
             }
-            let value = &header.value;
-            if value.value.is_empty() || value.value.trim() != value.value || value.value.chars().any(char::is_control)
-            {
+            let At { value, line } = &header.value;
+            if value.is_empty() || value.trim() != value || value.chars().any(char::is_control) {
                 let what = "the value is empty, or has surrounding whitespace or control characters";
-                sink.error(src, value.line, &format!("{key}.header.value"), what, "write the exact value");
+                sink.error(src, *line, &format!("{key}.header.value"), what, "write the exact value");
             }
-            ClassMatch::Header { name: header.name.value.clone(), value: value.value.clone() }
+            ClassMatch::Header { name: header.name.value.clone(), value: value.clone() }
         }
         (None, Some(host)) => {
             let covered = doc.spec.domains.value.iter().any(|d| covers(&d.value, &host.value));
@@ -419,8 +395,8 @@ fn endpoints(
     sink: &mut Sink,
 ) {
     let src = &doc.src;
-    let mut count: std::collections::BTreeMap<&str, usize> = std::collections::BTreeMap::new();
-    let mut own: Vec<(Endpoint, SourcePosition)> = Vec::new();
+    let mut count = BTreeMap::<&str, usize>::new();
+    let mut declared: Vec<(Endpoint, SourcePosition)> = Vec::new();
     for (i, spec) in specs.value.iter().enumerate() {
         let key = format!("spec.endpoints[{i}]");
         let region = tables.regions.at(&spec.region, src, &format!("{key}.region"), sink);
@@ -437,35 +413,26 @@ fn endpoints(
         });
         *nth += 1;
         let name = name(&text, src, &format!("{key}.name"), sink);
-        // Skip an endpoint whose region is unknown. That error is already reported, and later checks must not rely on
-        // it.
+        // An unknown region is already reported. Skip the endpoint so that later checks do not rely on it.
         let Some(region) = region.map(RegionIx::from) else { continue };
         let endpoint = Endpoint { name, service, region, host: spec.host.value.clone(), port: spec.port.value };
-        let mut subs = vec![
-            (".region".to_owned(), spec.region.line),
-            (".host".to_owned(), spec.host.line),
-            (".port".to_owned(), spec.port.line),
-        ];
+        let subs = [(".region", spec.region.line), (".host", spec.host.line), (".port", spec.port.line)];
+        let mut subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
         subs.extend(spec.name.as_ref().map(|n| (".name".to_owned(), n.line)));
-        own.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, subs }));
+        declared.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, subs }));
     }
-    let all = built.fleet.targets();
-    if all <= HealthCheck::TARGETS_MAX && all + own.len() > HealthCheck::TARGETS_MAX {
+    let targets = built.fleet.targets();
+    if targets <= HealthCheck::TARGETS_MAX && targets + declared.len() > HealthCheck::TARGETS_MAX {
         let what = format!(
             "a prober supports at most {} targets, counting all services' endpoints and provider APIs",
             HealthCheck::TARGETS_MAX
         );
-        sink.error(
-            src,
-            specs.line,
-            "spec.endpoints",
-            what,
-            "declare each load balancer as one endpoint instead of the hosts behind it",
-        );
+        let hint = "declare each load balancer as one endpoint instead of the hosts behind it";
+        sink.error(src, specs.line, "spec.endpoints", what, hint);
     }
     // Sort by region and name, so that file order does not affect target indexes.
-    own.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));
-    for (endpoint, position) in own {
+    declared.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));
+    for (endpoint, position) in declared {
         built.fleet.endpoints.push(endpoint);
         built.endpoint_at.push(position);
     }

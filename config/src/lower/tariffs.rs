@@ -13,7 +13,7 @@ use tidegate_domain::{PicoDollars, PriceTier, Tariff, Wall};
 pub(super) const EDITION: &str = "2026-12";
 const TABLE: &str = include_str!("../../defaults/tariffs-2026-12.yaml");
 
-/// Key and unit of each item, in the order of [`stated`].
+/// Key and unit of each item, in the order of [`declared_rows`].
 const ITEMS: [(&str, &str); 8] = [
     ("internet", "GB"),
     ("sameArea", "GB"),
@@ -80,7 +80,7 @@ pub(super) fn lower(
         }
         let base = docs
             .iter()
-            .find_map(|d| SpecReader(&d.src, sink).maybe(&d.spec.base_volume, units::gigabytes, "baseVolume"));
+            .find_map(|d| SpecReader(&d.src, sink).optional(&d.spec.base_volume, units::gigabytes, "baseVolume"));
         let rows = rows(&docs, sink);
         let [per_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million, address_hourly, snapshot_per_gb] =
             rows.each_ref().map(|row| row.as_ref().map_or(PicoDollars::ZERO, |row| row.tiers[0].per_gb));
@@ -101,7 +101,7 @@ pub(super) fn lower(
     (tariffs, all)
 }
 
-fn stated(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
+fn declared_rows(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
     let TariffSpec { base_volume: _, internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot } = spec;
     [internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot].map(Option::as_ref)
 }
@@ -109,7 +109,7 @@ fn stated(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
 /// Takes each item from the first of `docs` that sets it.
 fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
     std::array::from_fn(|at| {
-        let (doc, raw) = docs.iter().find_map(|doc| Some((doc, stated(&doc.spec)[at]?)))?;
+        let (doc, raw) = docs.iter().find_map(|doc| Some((doc, declared_rows(&doc.spec)[at]?)))?;
         let ((item, unit), mut spec) = (ITEMS[at], SpecReader(&doc.src, sink));
         let mut tiers =
             vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
@@ -118,12 +118,8 @@ fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
             if item != "internet" {
                 spec.error(&tier.from, &key, "only `internet` has tiers", "write the effective price for your volume");
             } else if units::gigabytes(&tier.from.value.0).is_ok_and(|from| from <= tiers[i].from_gb) {
-                spec.error(
-                    &tier.from,
-                    &key,
-                    "the tier does not start above the previous one",
-                    "list tiers by increasing volume",
-                );
+                let what = "the tier does not start above the previous one";
+                spec.error(&tier.from, &key, what, "list tiers by increasing volume");
             }
             let from_gb = spec.read(&tier.from, units::gigabytes, &format!("{key}.from"));
             tiers.push(PriceTier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });

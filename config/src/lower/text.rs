@@ -21,17 +21,6 @@ pub(crate) fn unit<T: Default, R: AsRef<str>>(
     })
 }
 
-macro_rules! as_text {
-    ($($name:ident)*) => {$(
-        impl AsRef<str> for crate::raw::$name {
-            fn as_ref(&self) -> &str {
-                &self.0
-            }
-        }
-    )*};
-}
-as_text! { DurationText TimeoutText ShareText LoadText MoneyText MomentText SizeText StartRateText PowerText CarbonText DayText }
-
 /// Parses a country code, reporting an invalid one.
 pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<Jurisdiction> {
     let read = Jurisdiction::new(&text.value).ok().filter(|_| is_country(&text.value));

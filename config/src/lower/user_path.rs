@@ -15,7 +15,7 @@ const KEY: &str = "spec.healthCheck.userPath";
 
 /// `health` is the service's health check, which supplies the defaults.
 pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &mut Sink) -> UserPath {
-    let UserPathSpec { path: page, tls, host: named, header: more, interval, timeout } = spec;
+    let page = &spec.path;
     let (default_tls, default_host) = match health {
         CheckKind::Tcp => (false, None),
         CheckKind::Http { tls, host, .. } | CheckKind::Grpc { tls, host, .. } => (*tls, host.clone()),
@@ -23,25 +23,23 @@ pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &m
     let key = |k: &str| format!("{KEY}.{k}");
     path(page, &key("path"), src, sink);
     let bounds = (HealthCheck::INTERVAL_MIN, HealthCheck::INTERVAL_MAX);
-    let every = time(interval.as_ref(), &key("interval"), (INTERVAL, bounds), src, sink);
+    let interval = time(spec.interval.as_ref(), &key("interval"), (INTERVAL, bounds), src, sink);
     let bounds = (HealthCheck::TIMEOUT_MIN, HealthCheck::TIMEOUT_MAX);
-    let longest = time(timeout.as_ref(), &key("timeout"), (TIMEOUT, bounds), src, sink);
+    let timeout = time(spec.timeout.as_ref(), &key("timeout"), (TIMEOUT, bounds), src, sink);
     // Check only if both are in range, to avoid a follow-up error.
-    if longest.0 > every.0.saturating_mul(2)
-        && every >= HealthCheck::INTERVAL_MIN
-        && longest <= HealthCheck::TIMEOUT_MAX
-    {
-        let what = format!("{longest} is more than twice the interval of {every}: probes would pile up");
-        let line = timeout.as_ref().or(interval.as_ref()).map_or(page.line, |t| t.line);
+    let in_range = interval >= HealthCheck::INTERVAL_MIN && timeout <= HealthCheck::TIMEOUT_MAX;
+    if in_range && timeout.0 > interval.0.saturating_mul(2) {
+        let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
+        let line = spec.timeout.as_ref().or(spec.interval.as_ref()).map_or(page.line, |t| t.line);
         sink.error(src, line, &key("timeout"), what, "lower the timeout or raise the interval");
     }
     UserPath {
         path: page.value.clone(),
-        tls: tls.unwrap_or(default_tls),
-        host: host(named.as_ref(), &key("host"), src, sink).or(default_host),
-        header: more.as_ref().map(|more| header(more, src, sink)),
-        interval: every,
-        timeout: longest,
+        tls: spec.tls.unwrap_or(default_tls),
+        host: host(spec.host.as_ref(), &key("host"), src, sink).or(default_host),
+        header: spec.header.as_ref().map(|extra| header(extra, src, sink)),
+        interval,
+        timeout,
     }
 }
 
@@ -59,8 +57,8 @@ fn header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, sink: &mut Sink) -
     (name.value.clone(), value.value.clone())
 }
 
-/// Warns if the probe selects a class that some endpoints may not serve. It goes to every endpoint, and one that
-/// rejects it would stay degraded.
+/// Warns if the probe selects a class that some endpoints may not serve. The probe goes to every
+/// endpoint, and an endpoint that rejects it would stay degraded.
 pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
@@ -68,11 +66,13 @@ pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut 
             continue;
         };
         let (name, value) = (spec.name.value.clone(), spec.value.value.clone());
-        let named = ClassMatch::Header { name, value };
-        let Some(class) = service.classes.iter().find(|c| fleet.classes[c.at()].matched_by == named) else { continue };
-        let own =
+        let selector = ClassMatch::Header { name, value };
+        let Some(class) = service.classes.iter().find(|c| fleet.classes[c.at()].matched_by == selector) else {
+            continue;
+        };
+        let forbidden =
             fleet.endpoints.iter().filter(|e| e.service == ServiceIx::from(i) && !fleet.permits(*class, e.region));
-        let regions: BTreeSet<String> = own.map(|e| fleet.regions[e.region.at()].name.to_string()).collect();
+        let regions: BTreeSet<String> = forbidden.map(|e| fleet.regions[e.region.at()].name.to_string()).collect();
         if let Some(first) = regions.first() {
             let class = fleet.class_name(*class);
             let what = format!(

@@ -44,8 +44,8 @@ pub(crate) struct PoolSpec {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct WorkloadSpec {
     /// Load that one instance can serve.
-    #[serde(rename = "perInstance", alias = "perMachine")]
-    pub(crate) per_machine: At<LoadText>,
+    #[serde(alias = "perMachine")]
+    pub(crate) per_instance: At<LoadText>,
     /// The class is stateful: cost moves relocate all of it, for all client groups, to a single region.
     pub(crate) one_site: Option<At<bool>>,
     /// Bytes sent to the client per request.

@@ -27,13 +27,15 @@ fn both_spellings_together_are_refused() {
     for (spec, key, old) in KEY_ALIASES {
         let error = revision(spec, &[key, old]).unwrap_err();
         assert!(error.contains("duplicate") && error.contains(key), "{error}");
+        let later_key = if spec == "RulesSpec" { "policy.yaml:19:" } else { "prices.yaml:65:" };
+        assert!(error.contains(&format!("{later_key} spec.{old}: ")), "{error}");
     }
 }
 
 #[test]
 fn hints_list_only_the_new_spelling() {
     for (spec, key, old) in KEY_ALIASES {
-        let error = revision(spec, &["unheardOf"]).unwrap_err();
+        let error = revision(spec, &["unknownKey"]).unwrap_err();
         assert!(error.contains(key) && !error.contains(old), "{error}");
     }
 }

@@ -4,23 +4,23 @@
 use crate::{Diagnostics, EXAMPLE_PRICES, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
 use tidegate_domain::{GB, Millis, PicoDollars};
 
-const OWN: &str = "---\napiVersion: tidegate/v1\nkind: Tariff\nname: aws\nspec:\n  \
+const OWN_TARIFF: &str = "---\napiVersion: tidegate/v1\nkind: Tariff\nname: aws\nspec:\n  \
     internet: { price: $0.04, tiers: [{ from: 1 TB, price: $0.03 }], source: contract, date: 2026-03-01 }\n";
 
 fn priced(from: &str, to: &str) -> Result<Loaded, Diagnostics> {
-    let text = format!("{EXAMPLE_PRICES}{OWN}");
+    let text = format!("{EXAMPLE_PRICES}{OWN_TARIFF}");
     assert!(text.contains(from), "there is no `{from}`");
     load_documents([example_payroll(), vec![("prices.yaml".to_owned(), text.replacen(from, to, 1))]].concat())
 }
 
 #[test]
 fn example_revisions_are_stable() {
-    let of = |name: &str| {
+    let revision = |name: &str| {
         let loaded = load_dir(&std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)).unwrap();
         assert_eq!(loaded.warnings, []);
         loaded.fleet.revision.to_string()
     };
-    assert_eq!([of("payroll"), of("payroll-priced")], ["eed4364bb840", "dbf0e1f93721"]);
+    assert_eq!([revision("payroll"), revision("payroll-priced")], ["eed4364bb840", "dbf0e1f93721"]);
 }
 
 #[test]

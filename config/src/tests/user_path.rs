@@ -1,20 +1,18 @@
 //! Tests of the user-path probe.
 
-use super::{assert_one_diagnostic, diagnostics, diff_lines, edited};
-use crate::{example_payroll, load_documents};
+use super::{SERVICE, assert_one_diagnostic, diagnostics, diff_lines, fleet};
+use std::collections::BTreeSet;
 use tidegate_domain::{Millis, UserPath};
 
-const FILE: &str = "service.yaml";
-const LAST: &str = "healthyAfter: 3\n";
+const CHECK_END: &str = "healthyAfter: 3\n";
 
 /// The end of the example's health check, with this `userPath` appended.
-fn with(stated: &str) -> String {
-    format!("{LAST}    userPath: {{ {stated} }}\n")
+fn with_user_path(settings: &str) -> String {
+    format!("{CHECK_END}    userPath: {{ {settings} }}\n")
 }
 
-fn read(stated: &str) -> UserPath {
-    let fleet = load_documents(edited(&[(FILE, LAST, &with(stated))])).unwrap_or_else(|f| panic!("{f}")).fleet;
-    fleet.services[0].check.user_path.clone().expect("it was stated")
+fn read(settings: &str) -> UserPath {
+    fleet(&[(SERVICE, CHECK_END, &with_user_path(settings))]).services[0].check.user_path.clone().unwrap()
 }
 
 #[test]
@@ -35,14 +33,14 @@ fn user_path_inherits_defaults_from_health_check() {
     let host = Some("payroll.example".to_owned());
     assert_eq!(read(whole), UserPath { tls: true, host: host.clone(), header, interval, timeout, ..defaults.clone() });
     let https = "http: { path: /healthz, tls: true, host: payroll.example }";
-    let edits = [(FILE, "http: { path: /healthz }", https), (FILE, LAST, &with("path: /payroll/ping"))];
-    let fleet = load_documents(edited(&edits)).unwrap_or_else(|f| panic!("{f}")).fleet;
-    assert_eq!(fleet.services[0].check.user_path, Some(UserPath { tls: true, host, ..defaults }));
+    let edits =
+        [(SERVICE, "http: { path: /healthz }", https), (SERVICE, CHECK_END, &with_user_path("path: /payroll/ping"))];
+    assert_eq!(fleet(&edits).services[0].check.user_path, Some(UserPath { tls: true, host, ..defaults }));
 }
 
 #[test]
 fn user_path_errors_name_key_and_hint() {
-    for (stated, expected) in [
+    for (settings, expected) in [
         ("path: ping", "service.yaml:24: spec.healthCheck.userPath.path: `ping` is not a valid path; start with `/`"),
         ("path: /a b", "spec.healthCheck.userPath.path: `/a b` contains a space"),
         ("path: /, host: no host", "spec.healthCheck.userPath.host: `no host` is not a valid host"),
@@ -59,26 +57,22 @@ fn user_path_errors_name_key_and_hint() {
             "warning service.yaml:24: spec.healthCheck.userPath.header.value: it selects class payroll/eu, which is not permitted in",
         ),
     ] {
-        assert_one_diagnostic(&[(FILE, LAST, &with(stated))], expected);
+        assert_one_diagnostic(&[(SERVICE, CHECK_END, &with_user_path(settings))], expected);
     }
     let open = "path: /, header: { name: x-residency-class, value: open }";
-    assert_eq!(diagnostics(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "the class is permitted anywhere");
+    let found = diagnostics(&[(SERVICE, CHECK_END, &with_user_path(open))]);
+    assert!(found.is_empty(), "the class is permitted anywhere: {found:?}");
 }
 
 #[test]
 fn user_path_affects_revision_and_diff() {
-    let plain = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
-    let mut revisions = vec![plain.revision];
-    for stated in ["path: /a", "path: /b", "path: /a, tls: true", "path: /a, host: a", "path: /a, interval: 3s"] {
-        let edit = with(stated);
-        revisions.push(load_documents(edited(&[(FILE, LAST, &edit)])).unwrap_or_else(|f| panic!("{f}")).fleet.revision);
+    let mut revisions = BTreeSet::from([fleet(&[]).revision]);
+    for settings in ["path: /a", "path: /b", "path: /a, tls: true", "path: /a, host: a", "path: /a, interval: 3s"] {
+        let revision = fleet(&[(SERVICE, CHECK_END, &with_user_path(settings))]).revision;
+        assert!(revisions.insert(revision), "`{settings}` must give a different revision");
     }
-    let all = revisions.len();
-    revisions.sort_unstable();
-    revisions.dedup();
-    assert_eq!(revisions.len(), all, "each has a different revision");
-    let stated = with("path: /a, header: { name: x-a, value: b c }");
+    let settings = with_user_path("path: /a, header: { name: x-a, value: b c }");
     let change =
         "changes Service payroll healthCheck.userPath: none -> http:///a with x-a: b c (every 2000 ms, within 1000 ms)";
-    assert_eq!(diff_lines(&[(FILE, LAST, &stated)]), [change]);
+    assert_eq!(diff_lines(&[(SERVICE, CHECK_END, &settings)]), [change]);
 }

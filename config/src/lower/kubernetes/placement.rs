@@ -55,10 +55,11 @@ pub(super) fn read<'a>(
             spec.1.warn(&doc.src, line, &format!("spec.{key}"), what, "set `scaledBy`, or remove the key");
         }
     }
-    let ready_timeout = spec.maybe(&raw.ready_timeout, units::duration, "readyTimeout").unwrap_or(READY_TIMEOUT);
+    let ready_timeout = spec.optional(&raw.ready_timeout, units::duration, "readyTimeout").unwrap_or(READY_TIMEOUT);
     if let Some(timeout) = raw.ready_timeout.as_ref().filter(|_| ready_timeout < Millis(1_000)) {
         spec.error(timeout, "readyTimeout", "every scale-up would be abandoned", "write 1s or more");
     }
+    let scale_down_after = spec.optional(&raw.scale_down_after, units::duration, "scaleDownAfter");
     let placement = Placement {
         name: doc.name.value.clone(),
         deployment: DeploymentName {
@@ -68,12 +69,10 @@ pub(super) fn read<'a>(
         role,
         scaled_by,
         min_replicas: raw.min_replicas.as_ref().map_or(0, |min| min.value),
-        move_within: spec.maybe(&raw.move_within, units::duration, "moveWithin"),
-        start_time: spec.maybe(&raw.start_time, units::duration, "startTime").unwrap_or(START_TIME),
+        move_within: spec.optional(&raw.move_within, units::duration, "moveWithin"),
+        start_time: spec.optional(&raw.start_time, units::duration, "startTime").unwrap_or(START_TIME),
         ready_timeout,
-        scale_down_after: spec
-            .maybe(&raw.scale_down_after, units::duration, "scaleDownAfter")
-            .unwrap_or(SCALE_DOWN_AFTER),
+        scale_down_after: scale_down_after.unwrap_or(SCALE_DOWN_AFTER),
         classes: vec![class?],
     };
     let clusters = permitted_clusters(doc, &placement, clusters, built, sink)?;
@@ -89,8 +88,8 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
     let (text, key) = match &doc.spec.class {
         Some(class) => (class, "spec.class"),
         None if is_worker => {
-            let fix = "name the class whose residency applies, such as `class: payroll/eu`";
-            sink.error(&doc.src, doc.name.line, "spec.class", "missing: a worker needs a class", fix);
+            let hint = "name the class whose residency applies, such as `class: payroll/eu`";
+            sink.error(&doc.src, doc.name.line, "spec.class", "missing: a worker needs a class", hint);
             return None;
         }
         None => (&doc.name, "name"),
@@ -98,8 +97,8 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
     let known: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
     let found = known.iter().position(|name| *name == text.value);
     if found.is_none() && !all.may_be_missing("Service") {
-        let fix = suggestion(&text.value, &known.iter().map(String::as_str).collect::<Vec<_>>());
-        sink.error(&doc.src, text.line, key, format!("there is no class `{}`", text.value), &fix);
+        let hint = suggestion(&text.value, &known.iter().map(String::as_str).collect::<Vec<_>>());
+        sink.error(&doc.src, text.line, key, format!("there is no class `{}`", text.value), &hint);
     }
     found.map(ClassIx::from)
 }
@@ -108,20 +107,15 @@ fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     let (raw, target) = (&doc.spec, &doc.spec.target);
     for (key, line) in [("replicas", line(&raw.replicas)), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
         if let Some(line) = line {
-            let fix = "remove it: a workload with traffic is sized by `perPod` and `minReplicas`";
-            spec.1.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", fix);
+            let hint = "remove it: a workload with traffic is sized by `perPod` and `minReplicas`";
+            spec.1.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", hint);
         }
     }
-    let per_pod = spec.maybe(&raw.per_pod, units::load, "perPod");
+    let per_pod = spec.optional(&raw.per_pod, units::load, "perPod");
     if raw.per_pod.is_none() || per_pod == Some(MilliRps(0)) {
         let line = line(&raw.per_pod).unwrap_or(doc.name.line);
-        spec.1.error(
-            &doc.src,
-            line,
-            "spec.perPod",
-            "missing or zero",
-            "set the load that one pod can handle, such as `20 rps`",
-        );
+        let hint = "set the load that one pod can handle, such as `20 rps`";
+        spec.1.error(&doc.src, line, "spec.perPod", "missing or zero", hint);
     }
     if target.service.is_none() {
         spec.error(&target.deployment, "target.service", "missing", "name the Service that selects the pods");
@@ -131,7 +125,7 @@ fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
         name: target.service.as_ref().map(|name| object_name(name, "target.service", spec)).unwrap_or_default(),
         port: port(target.port.as_ref(), "target.port", spec),
     };
-    let standby = spec.maybe(&raw.standby, units::share, "standby").unwrap_or_default();
+    let standby = spec.optional(&raw.standby, units::share, "standby").unwrap_or_default();
     WorkloadRole::Server { service, per_pod: per_pod.unwrap_or_default(), standby }
 }
 
@@ -150,14 +144,14 @@ fn worker(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     }
     let replicas = raw.replicas.as_ref().map(|replicas| replicas.value).filter(|replicas| *replicas <= PODS_MAX);
     if replicas.is_none() {
-        let (line, fix) = (line(&raw.replicas).unwrap_or(doc.name.line), format!("write 0 to {PODS_MAX}"));
-        spec.1.error(&doc.src, line, "spec.replicas", "missing or out of range", &fix);
+        let (line, hint) = (line(&raw.replicas).unwrap_or(doc.name.line), format!("write 0 to {PODS_MAX}"));
+        spec.1.error(&doc.src, line, "spec.replicas", "missing or out of range", &hint);
     }
     let safe_to_run_twice = raw.safe_to_run_twice.as_ref().is_some_and(|safe| safe.value);
     WorkloadRole::Worker { replicas: replicas.unwrap_or(0), safe_to_run_twice }
 }
 
-/// The listed clusters, or all, without those that the class forbids.
+/// The clusters in `spec.clusters` (all clusters if it is omitted), except those that the class forbids.
 fn permitted_clusters(
     doc: &Doc<PlacementSpec>,
     placement: &Placement,
@@ -174,11 +168,8 @@ fn permitted_clusters(
             listed.value.iter().map(|name| table.at(name, &doc.src, "spec.clusters", sink)).collect();
         for (name, _) in listed.value.iter().zip(&indexes).filter(|(_, i)| i.is_some_and(|i| !permits(&i))) {
             // Only a warning, because an error would block narrowing a class.
-            let what = format!(
-                "{} forbids the country of cluster `{}`, so it gets no pod",
-                fleet.class_name(class),
-                name.value
-            );
+            let class = fleet.class_name(class);
+            let what = format!("{class} forbids the country of cluster `{}`, so it gets no pod", name.value);
             sink.warn(&doc.src, name.line, "spec.clusters", what, "remove the cluster from the list");
         }
         found = &found & &indexes.into_iter().collect::<Option<BTreeSet<usize>>>()?;
@@ -211,12 +202,10 @@ pub(super) fn merge<'a>(
             continue;
         };
         match conflict(first, &next, fleet) {
-            Some((what, fix)) => {
-                let what = format!(
-                    "Deployment {} is shared with `{}`, {what}",
-                    next.placement.deployment, first.placement.name
-                );
-                sink.error(&next.doc.src, next.doc.spec.target.deployment.line, "spec.target.deployment", what, fix);
+            Some((what, hint)) => {
+                let (deployment, owner) = (&next.placement.deployment, &first.placement.name);
+                let what = format!("Deployment {deployment} is shared with `{owner}`, {what}");
+                sink.error(&next.doc.src, next.doc.spec.target.deployment.line, "spec.target.deployment", what, hint);
             }
             None => {
                 first.placement.classes.extend(next.placement.classes);
@@ -239,10 +228,8 @@ fn conflict(first: &DeclaredPlacement, next: &DeclaredPlacement, fleet: &Fleet) 
             let country = fleet.regions[cluster.region.at()].jurisdiction;
             let what =
                 format!("and may run in `{}` ({country}), which {} forbids", cluster.name, fleet.class_name(*class));
-            return Some((
-                what,
-                "give each class its own Deployment, or list in `clusters` only those that all permit",
-            ));
+            let hint = "give each class its own Deployment, or list in `clusters` only those that all permit";
+            return Some((what, hint));
         }
     }
     let same = first.clusters == next.clusters
