@@ -10,11 +10,10 @@ use crate::reconcile::committer::{CommitOutcome, Committer, NextStep};
 use crate::reconcile::cycle::{Urgency, with_previous_weights};
 use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Findings;
-use crate::reconcile::reload::{self, ReloadOptions};
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
-use crate::reconcile::{admission, overrides, recovery, requests};
-use crate::state::change::{CommandAction, ConfigSwitch, QueuedCommand, Requester, StateChange};
+use crate::reconcile::{admission, overrides, recovery, reload, requests};
+use crate::state::change::{CommandAction, CommandQueue, ConfigSwitch, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
 use crate::state::decisions::Decisions;
@@ -22,9 +21,8 @@ use crate::state::model::Model;
 use crate::state::schedule::Schedule;
 use crate::state::stages::CanaryEvent;
 use crate::storage::outbox::Outbox;
-use std::collections::VecDeque;
 use std::sync::Arc;
-use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
+use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Mono};
 use tidegate_planner::cost::CostInput;
 use tidegate_store::record::{EventKind, LeaderRow};
 
@@ -40,7 +38,7 @@ pub struct Controller {
     /// Submitted configurations and the running canary.
     rollouts: Rollouts,
     findings: Findings,
-    commands: VecDeque<QueuedCommand>,
+    commands: CommandQueue,
     out: Outbox,
 }
 
@@ -85,14 +83,17 @@ impl Controller {
                 let requester = Requester { ticket: Some(ticket), by, reason, description: command.description() };
                 self.enqueue(requester, command, now);
             }
-            Input::Refused { by, reason, request: reply, why } => {
-                self.out.note(now, &by, &reason, EventKind::Refused { request: reply, why });
+            Input::Refused { by, reason, request, why } => {
+                self.out.note(now, &by, &reason, EventKind::Refused { request, why });
             }
             Input::Joined { vantage } => {
                 self.out.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
             }
             Input::EvictionNotice { by, reason, endpoint, duration } => {
-                self.record_eviction_notice(&by, &reason, &endpoint, duration, now)
+                let (about, active) = (format!("endpoint {endpoint}"), duration.0 > 0);
+                let finding = format!("under an eviction notice reported by {by}");
+                let kind = EventKind::FindingChanged { about, finding, active, evidence: format!("for {duration}") };
+                self.out.note(now, &by, &reason, kind);
             }
             Input::Finding { about, finding, evidence } => {
                 self.out.note(now, "server", "", EventKind::FindingChanged { about, finding, active: true, evidence });
@@ -109,14 +110,14 @@ impl Controller {
                 self.nacked(node, resource_type, generation, message, now);
             }
             Input::Members(reachable) => {
-                let none = Fleet::default();
-                let fleet = self.current.fleet().unwrap_or(&none);
+                let empty = Fleet::default();
+                let fleet = self.current.fleet().unwrap_or(&empty);
                 self.schedule.dirty |= self.observed.members.update(fleet, reachable, now.mono);
             }
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.on_progress(generation, acked, &outstanding, &mut self.out, now)
             }
-            Input::Canary { id, state: edge_state } => self.on_canary_edge_state(id, edge_state, now),
+            Input::Canary { id, state } => self.on_canary_edge_state(id, state, now),
             Input::Followed(loaded) => self.on_followed(*loaded, now),
             Input::Leader { revision, leader } => self.election.on_leader_row(revision, leader, now),
             Input::CampaignResult(answer) => self.on_campaign_result(answer, now),
@@ -228,8 +229,8 @@ impl Controller {
     /// Applies a load report received by `server` at `at`. `None` means this server.
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
-        let new = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
-        if let (true, LoadEvent::Reported { group, classes, .. }) = (new, load) {
+        let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
+        if let (true, LoadEvent::Reported { group, classes, .. }) = (accepted, load) {
             self.observed.demand.record(&self.observed.names, group, classes, at);
             if !self.rollouts.take_canary_report(load, at) {
                 self.observed.window.record(&live.fleet, &self.observed.names, load, at);
@@ -238,26 +239,15 @@ impl Controller {
     }
 
     /// Journals a rejected xDS resource, and rolls back the canary if its edge rejected it.
-    fn nacked(&mut self, node: String, resource_type: String, generation: u64, api_overrides: String, now: Now) {
+    fn nacked(&mut self, node: String, resource_type: String, generation: u64, message: String, now: Now) {
         let version = format!("generation {generation}");
         let canary_decision = self.rollouts.canary_decision(&node);
         let decision = canary_decision.or_else(|| self.decisions.of_generation(generation));
-        let message = format!("{resource_type}: {api_overrides}");
-        self.out.note_of(
-            now,
-            "edge",
-            decision,
-            EventKind::Nacked { node, resource_type, version, message: api_overrides },
-        );
+        let detail = format!("{resource_type}: {message}");
+        self.out.note_of(now, "edge", decision, EventKind::Nacked { node, resource_type, version, message });
         if canary_decision.is_some() {
-            self.on_canary_event(CanaryEvent::Refused, &message, now);
+            self.on_canary_event(CanaryEvent::Refused, &detail, now);
         }
-    }
-
-    fn record_eviction_notice(&mut self, by: &str, reason: &str, endpoint: &str, duration: Millis, now: Now) {
-        let (about, active) = (format!("endpoint {endpoint}"), duration.0 > 0);
-        let (finding, evidence) = (format!("under an eviction notice reported by {by}"), format!("for {duration}"));
-        self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, active, evidence });
     }
 
     /// When the next cost evaluation is due. `None` if there is nothing to evaluate, or a write in flight may change
@@ -274,14 +264,8 @@ impl Controller {
         let due = self.next_cost_evaluation().filter(|at| *at <= now.mono);
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
         let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
-        let input = CostInput {
-            fleet: &live.fleet,
-            mask: &live.mask,
-            state: &self.current.state,
-            view: &view,
-            quotes: &[],
-            now: now.mono,
-        };
+        let (fleet, mask, state) = (&live.fleet, &live.mask, &self.current.state);
+        let input = CostInput { fleet, mask, state, view: &view, quotes: &[], now: now.mono };
         Arc::make_mut(&mut self.observed.economy).tick(input, due, tick, now);
         self.schedule.mark_dirty();
     }
@@ -294,10 +278,7 @@ impl Controller {
             }
             return;
         }
-        let mode = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.commands.is_empty());
-        if self.committer.pending.is_none()
-            && mode.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
-        {
+        if self.awaits_cluster_agents(now) {
             if self.schedule.due(now) {
                 let view = self.context().view(&self.current.intents, now);
                 self.findings.save_edge_measurements(&view, &mut self.observed.reports.onsets, false, now.mono);
@@ -305,8 +286,8 @@ impl Controller {
             }
             return;
         }
-        if let Some((state, options)) = self.rollouts.watch_canary(self.current.fleet(), now) {
-            self.on_canary_event(state, &options, now);
+        if let Some((event, detail)) = self.rollouts.watch_canary(self.current.fleet(), now) {
+            self.on_canary_event(event, &detail, now);
         }
         if self.committer.pending.is_some() {
             let due = self.schedule.due(now);
@@ -316,8 +297,8 @@ impl Controller {
             return;
         }
         self.current.announce_expiries(&mut self.out, now);
-        let waits = self.committer.backoff.ordinary(now) || self.rollouts.canary.is_some();
-        let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
+        let postponed = self.committer.backoff.ordinary(now) || self.rollouts.canary.is_some();
+        let expiry = if postponed { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
             // Run a due cycle first, so that safety moves never wait behind commands.
             self.decide(expiry.unwrap_or_default(), now);
@@ -327,10 +308,16 @@ impl Controller {
         // Handle one command per step, because each replans. The next step follows immediately.
         if self.committer.pending.is_none()
             && !self.promote_canary(now)
-            && let Some(waiting) = self.commands.pop_front()
+            && let Some((requester, command)) = self.commands.pop_front()
         {
-            self.begin_command(waiting, now);
+            self.begin_command(requester, command, now);
         }
+    }
+
+    /// Whether the first plan should wait for cluster agents that have not reported yet.
+    fn awaits_cluster_agents(&self, now: Now) -> bool {
+        let idle = self.current.state.plan.is_none() && self.commands.is_empty() && self.committer.pending.is_none();
+        idle && self.current.fleet().is_some_and(|fleet| self.observed.clusters.are_awaited(fleet, now.mono))
     }
 
     /// Queues a request, or rejects it at once.
@@ -342,61 +329,45 @@ impl Controller {
         match admission::rejection(&self.election, &self.committer, loaded, self.commands.len()) {
             Some(denial) if !loaded || self.election.stopped => requester.deny(denial, &mut self.out),
             Some(denial) => self.refuse(&requester, denial, now),
-            None => self.commands.push_back(QueuedCommand { requester, command }),
+            None => self.commands.push_back((requester, command)),
         }
     }
 
-    fn begin_command(&mut self, QueuedCommand { requester, command }: QueuedCommand, now: Now) {
+    fn begin_command(&mut self, requester: Requester, command: OperatorCommand, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let cx = self.context();
-        let change = match command {
-            OperatorCommand::Drain { location, service, duration, grace, dry_run } => requests::request_drain(
-                cx,
-                &live,
-                &requester,
-                (&location, service.as_deref()),
-                (duration, grace),
-                dry_run,
-                now,
-            ),
+        let action = match command {
+            OperatorCommand::Drain(drain) => requests::request_drain(cx, &live, &requester, &drain, now),
             OperatorCommand::Restore { location, service, dry_run } => {
                 requests::request_restore(cx, &live, &requester, (&location, service.as_deref()), dry_run, now)
             }
             OperatorCommand::Automation { pause, safety, economic, duration } => {
                 overrides::request_automation(cx, &requester, pause, (safety, economic), duration.map(|l| now.wall + l))
             }
-            OperatorCommand::Invite { vantage, ttl: duration } => {
-                requests::request_invite(&live.fleet, &requester, &vantage, now.wall + duration, &mut self.out, now)
+            OperatorCommand::Invite { vantage, ttl } => {
+                requests::request_invite(&live.fleet, &requester, &vantage, now.wall + ttl, &mut self.out, now)
             }
             OperatorCommand::ProviderApi { provider, impaired, duration } => {
                 overrides::request_provider_api(cx, &live, &requester, &provider, impaired, (duration, now.wall))
             }
-            OperatorCommand::Database { database, command: order } => {
-                Ok(requests::request_database(cx, &requester, database, order))
+            OperatorCommand::Database { database, command } => {
+                Ok(requests::request_database(cx, &requester, database, command))
             }
             OperatorCommand::Ramp(ramp) => Ok(overrides::request_ramp(cx, &requester, ramp, now)),
-            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, mode, dry_run } => {
-                let options = ReloadOptions { from, removals, yes_remove, accept_gap, changes, mode, dry_run };
-                reload::request_reload(cx, &self.rollouts, &live, &requester, *candidate, options, now)
+            OperatorCommand::Reload(reload) => {
+                reload::request_reload(cx, &self.rollouts, &live, &requester, *reload, now)
             }
             OperatorCommand::Withdraw { id } => self.rollouts.request_withdraw(&requester, id, &mut self.out, now),
         };
-        match change {
+        match action {
             Ok(CommandAction::Reply(answer)) => requester.grant(answer, &mut self.out),
             Ok(CommandAction::Persist(change, answer)) => {
                 self.decide(StateChange { reply: Some((requester, answer)), ..*change }, now)
             }
-            Ok(CommandAction::Canary(canary_decision, answer)) => {
-                let (validated, change) = *canary_decision;
-                match transaction::propose_canary(
-                    self.context(),
-                    self.election.term,
-                    &live,
-                    validated,
-                    &change,
-                    &requester,
-                    now,
-                ) {
+            Ok(CommandAction::Canary(proposal, answer)) => {
+                let (validated, change) = *proposal;
+                let (cx, term) = (self.context(), self.election.term);
+                match transaction::propose_canary(cx, term, &live, validated, &change, &requester, now) {
                     Ok(mut transaction) => {
                         transaction.pending.reply = Some((requester, answer));
                         self.send(transaction, now);
@@ -418,26 +389,26 @@ impl Controller {
 
     /// Rejects the request of an abandoned write and all queued requests.
     fn deny_all(&mut self, pending: Option<PendingWrite>, denial: &Denial) {
-        let requesters = pending.and_then(|p| p.reply).map(|(requester, _)| requester).into_iter();
-        for requester in requesters.chain(self.commands.drain(..).map(|w| w.requester)) {
+        let writing = pending.and_then(|p| p.reply).map(|(requester, _)| requester);
+        for requester in writing.into_iter().chain(self.commands.drain(..).map(|(requester, _)| requester)) {
             requester.deny(denial.clone(), &mut self.out);
         }
     }
 
     fn on_canary_edge_state(&mut self, id: u64, edge_state: CanaryEdgeState, now: Now) {
-        if let Some((state, options)) = self.rollouts.edge_event(id, edge_state) {
-            self.on_canary_event(state, &options, now);
+        if let Some((event, detail)) = self.rollouts.edge_event(id, edge_state) {
+            self.on_canary_event(event, &detail, now);
         }
     }
 
     /// Reports an event to the canary, unless its promotion is being written.
-    fn on_canary_event(&mut self, state: CanaryEvent, options: &str, now: Now) {
+    fn on_canary_event(&mut self, event: CanaryEvent, detail: &str, now: Now) {
         // While the promotion is being written, only its rejection matters.
         let promoting = self.committer.pending.as_ref().is_some_and(|p| p.config_change.is_some());
-        if promoting && state != CanaryEvent::Declined {
+        if promoting && event != CanaryEvent::Declined {
             return;
         }
-        self.rollouts.on_event(state, options, &mut self.out, now);
+        self.rollouts.on_event(event, detail, &mut self.out, now);
     }
 
     /// Promotes a canary that has passed to all edges. Returns whether a promotion was started.
@@ -451,12 +422,8 @@ impl Controller {
     fn decide(&mut self, change: StateChange, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
         let (input, live) = self.context().cycle_input(&old, &change, now);
-        self.findings.save_edge_measurements(
-            &input.view,
-            &mut self.observed.reports.onsets,
-            change.config_change.is_some(),
-            now.mono,
-        );
+        let reconfigures = change.config_change.is_some();
+        self.findings.save_edge_measurements(&input.view, &mut self.observed.reports.onsets, reconfigures, now.mono);
         // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.mark_cycled(now);
@@ -468,8 +435,7 @@ impl Controller {
         // Non-urgent automatic moves wait a few seconds for a running canary, because they would end it.
         let can_wait = !urgent && change.intents.is_none() && self.rollouts.canary.is_some();
         if moved && change.reply.is_none() && (can_wait || self.committer.backoff.is_active(safety, now)) {
-            // This also covers backoff after a rejected write: verdicts advance, weights wait. Held moves are counted
-            // at rejection.
+            // Verdicts advance while the weights wait. The committer has already counted a move held by backoff.
             return self.adopt(with_previous_weights(&input, output), now);
         }
         if !moved && change.intents.is_none() {
@@ -514,10 +480,9 @@ impl Controller {
 
     /// Makes a cycle's output the current state.
     fn adopt(&mut self, output: CycleOutput, now: Now) {
-        // The first decision made with this verdict known: the one just persisted, or the next.
-        let decision = self.decisions.decision_id
-            + 1
-            + u64::from(self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some()));
+        // Events name the first decision that can reflect them: the one just persisted, or else the next.
+        let in_flight = self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some());
+        let decision = self.decisions.decision_id + 1 + u64::from(in_flight);
         self.schedule.wake = output.wake;
         self.findings.adopt(output, &mut self.current, &self.observed.reports.onsets, decision, &mut self.out, now);
     }
@@ -535,11 +500,8 @@ impl Controller {
             Err(failure) => {
                 let EncodeFailure { error, reply, outcome: CycleOutcome { input, output, .. } } = *failure;
                 self.committer.hold_all(now);
-                let (change, violation) = (
-                    StateChange { reply, ..StateChange::default() },
-                    format!("the decision cannot be recorded: {error}"),
-                );
-                self.not_authorised(change, &input, output, violation, now);
+                let violation = format!("the decision cannot be recorded: {error}");
+                self.not_authorised(StateChange { reply, ..StateChange::default() }, &input, output, violation, now);
             }
         }
     }
@@ -550,7 +512,7 @@ impl Controller {
             return;
         }
         let draft = self.out.journal.draft(now, Vec::new());
-        self.send(Transaction { draft, blobs: BlobBatch::default(), pending: PendingWrite::of_events() }, now);
+        self.send(Transaction { draft, blobs: BlobBatch::default(), pending: PendingWrite::default() }, now);
     }
 
     /// Adds the unsaved rollout rows to a transaction and sends it to the store.
@@ -560,7 +522,6 @@ impl Controller {
         self.committer.send(transaction, rows, &self.election, &mut self.out, now);
     }
 
-    /// Acts on the outcome of a write.
     fn finish_write(&mut self, result: Option<CommitOutcome>, now: Now) {
         let Some(result) = result else { return };
         match result {
@@ -578,7 +539,7 @@ impl Controller {
         self.current.documents_stored |= pending.documents;
         self.rollouts.on_persisted(&pending.rows);
         self.out.extend(pending.notifications.into_iter().map(Effect::Notify));
-        let newer = pending.observed_since && pending.config_change.is_none();
+        let has_newer_observations = pending.observed_since && pending.config_change.is_none();
         if let Some(ConfigSwitch { live: new, documents }) = pending.config_change {
             self.current.documents = documents;
             self.switch_config(&new);
@@ -594,10 +555,12 @@ impl Controller {
             (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
             self.rollouts.begin_canary(*canary, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
         }
-        if let Some(output) = pending.output {
+        if let Some(mut output) = pending.output {
             let plan = output.state.plan.clone();
-            let (state, wake) = (&self.current.state, self.schedule.wake);
-            self.adopt(if newer { self.findings.with_newer_observations(output, state, wake) } else { output }, now);
+            if has_newer_observations {
+                output = self.findings.with_newer_observations(output, &self.current.state, self.schedule.wake);
+            }
+            self.adopt(output, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
                 let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
@@ -616,10 +579,8 @@ impl Controller {
         }
         let why = "another server has written to this store: this one has lost its term and stops deciding";
         self.election.stopped = true;
-        self.deny_all(
-            Some(pending),
-            &Denial::new(DenialKind::Unavailable, why, "send the request to the other server"),
-        );
+        let denial = Denial::new(DenialKind::Unavailable, why, "send the request to the other server");
+        self.deny_all(Some(pending), &denial);
         self.out.push(Effect::Stop { why: why.to_owned() });
     }
 
@@ -656,11 +617,8 @@ impl Controller {
 
     /// Loads the stored state and starts a term after winning an election.
     fn on_campaign_result(&mut self, answer: CampaignResult, now: Now) {
-        let Some(Takeover { name, term, loaded }) =
-            self.election.on_campaign_result(answer, self.decisions.generation, now)
-        else {
-            return;
-        };
+        let takeover = self.election.on_campaign_result(answer, self.decisions.generation, now);
+        let Some(Takeover { name, term, loaded }) = takeover else { return };
         let store_empty = loaded.committed.is_none();
         let orphaned_drains = self.apply_loaded(*loaded, now);
         if store_empty {
@@ -670,7 +628,7 @@ impl Controller {
         }
         self.take_term(&name, term, &orphaned_drains, now);
         self.findings.reannounce = true;
-        // Restart all settle times, because nobody watched the last moves meanwhile. Safety moves are not delayed.
+        // Restart all settle times, because no leader has watched the last moves. This does not delay safety moves.
         let all = vec![Some(now.mono); self.current.state.moved.len()];
         let state = Arc::make_mut(&mut self.current.state);
         (state.moved, state.forced) = (all.clone(), all);
@@ -723,20 +681,10 @@ impl Controller {
 
     /// Applies persisted state and publishes its plan if it is new. Returns the drains whose location no longer exists.
     fn apply_loaded(&mut self, loaded: LoadedState, now: Now) -> Vec<u64> {
-        let LoadedState {
-            end_revision,
-            end,
-            committed,
-            committed_fleet,
-            decision_sequence,
-            decision,
-            rollout,
-            canary,
-            ..
-        } = loaded;
         self.election.observe_term(loaded.term);
-        self.committer.end_revision = end_revision;
-        self.out.journal.end = end;
+        self.committer.end_revision = loaded.end_revision;
+        self.out.journal.end = loaded.end;
+        let LoadedState { committed, committed_fleet, decision, decision_sequence, rollout, canary, .. } = loaded;
         let canary_decision =
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
         self.rollouts.newest = rollout;
@@ -756,14 +704,14 @@ impl Controller {
             self.current.state = Arc::new(observed_state);
             return orphaned_drains;
         };
-        let changes =
+        let is_new =
             self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
         let decision = committed.decision;
         (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(canary_decision));
         self.decisions.remember_decision(committed.generation, decision);
         let plan =
             recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);
-        if let Some(plan) = plan.filter(|_| changes).cloned() {
+        if let Some(plan) = plan.filter(|_| is_new).cloned() {
             // Publish immediately, so that connecting edges get the last good plan without waiting for a change.
             let plan = Arc::new(plan);
             self.decisions.published = Some(Arc::clone(&plan));

@@ -9,12 +9,12 @@ use tidegate_domain::{Fleet, GroupIx, Millis, Mono, RegionIx, ServiceIx, Traffic
 
 /// Windows needed before a baseline is used.
 const LEARNED_MIN: u64 = 6;
-/// A window's weight in the baseline is at least one over this.
-const WEIGHT_MAX: u64 = 64;
-/// A window's mean is capped at this multiple of the baseline plus `PULL_FLOOR_US` microseconds, so that a brief
+/// The baseline is a running mean over at most this many windows.
+const WINDOWS_MAX: u64 = 64;
+/// A window's mean is capped at this multiple of the baseline plus `CAP_MARGIN_US` microseconds, so that a brief
 /// slowdown is not learned at once.
-const PULL_TIMES: u64 = 2;
-const PULL_FLOOR_US: u64 = 10_000;
+const CAP_FACTOR: u64 = 2;
+const CAP_MARGIN_US: u64 = 10_000;
 
 /// Client group, service and region.
 pub(crate) type Key = (GroupIx, ServiceIx, RegionIx);
@@ -25,15 +25,15 @@ pub(crate) type LatencySum = (u64, u64);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct LatencyBaseline {
     us: u64,
-    /// Windows learned, capped at the maximum weight.
+    /// Windows learned, capped at `WINDOWS_MAX`.
     windows: u64,
 }
 
 impl LatencyBaseline {
     fn learn(&mut self, mean_us: u64) {
-        let pull = self.us.saturating_mul(PULL_TIMES).saturating_add(PULL_FLOOR_US);
-        let mean = u128::from(if self.windows < LEARNED_MIN { mean_us } else { mean_us.min(pull) });
-        self.windows = (self.windows + 1).min(WEIGHT_MAX);
+        let cap = self.us.saturating_mul(CAP_FACTOR).saturating_add(CAP_MARGIN_US);
+        let mean = u128::from(if self.windows < LEARNED_MIN { mean_us } else { mean_us.min(cap) });
+        self.windows = (self.windows + 1).min(WINDOWS_MAX);
         let n = u128::from(self.windows);
         self.us = u64::try_from((u128::from(self.us) * (n - 1) + mean) / n).unwrap_or(u64::MAX);
     }
@@ -57,9 +57,9 @@ fn mean_us((requests, millis): LatencySum) -> Option<u64> {
 }
 
 /// Returns the slowness if these samples are slow compared with the baseline `baseline_us`.
-pub(crate) fn slow(baseline_us: Option<u64>, of: LatencySum) -> Option<Slowness> {
-    let (baseline_us, (requests, took)) = (baseline_us?, of);
-    if !TrafficStats::is_slow(mean_us(of)?, baseline_us) {
+pub(crate) fn slow(baseline_us: Option<u64>, sum: LatencySum) -> Option<Slowness> {
+    let (baseline_us, (requests, took)) = (baseline_us?, sum);
+    if !TrafficStats::is_slow(mean_us(sum)?, baseline_us) {
         return None;
     }
     let baseline = u128::from(baseline_us) * u128::from(requests) / 1_000;
@@ -82,8 +82,8 @@ impl LatencyBaselines {
     /// Learns from a window's sums.
     pub(crate) fn learn(&mut self, sums: &BTreeMap<Key, LatencySum>, now: Mono) {
         self.learned = Some(now);
-        for (key, of) in sums {
-            if let Some(mean) = mean_us(*of) {
+        for (key, sum) in sums {
+            if let Some(mean) = mean_us(*sum) {
                 self.baselines.entry(*key).or_default().learn(mean);
             }
         }

@@ -35,8 +35,7 @@ struct Preference<'a> {
     name: &'a str,
 }
 
-/// Chooses the canary edge: `named`, or else the one with the least at risk among those that leave the fewest changes
-/// unexercised.
+/// Chooses the canary edge: `named` if it is given, or else the best by [`Preference`].
 pub(crate) fn choose<'a>(
     (old, new): (&Fleet, &Fleet),
     named: Option<&str>,
@@ -58,15 +57,9 @@ pub(crate) fn choose<'a>(
     }
     let preference = |edge: &&'a ConnectedEdge| {
         let (name, stats) = (edge.name.as_str(), stats(&edge.name));
-        let requests = i128::from(stats.issued);
-        let idle = !stats.is_significant();
-        Preference {
-            idle,
-            unexercised: count_unexercised(name),
-            remote: edge.remote,
-            requests: if idle { -requests } else { requests },
-            name,
-        }
+        let (issued, idle) = (i128::from(stats.issued), !stats.is_significant());
+        let requests = if idle { -issued } else { issued };
+        Preference { idle, unexercised: count_unexercised(name), remote: edge.remote, requests, name }
     };
     eligible.iter().copied().min_by_key(preference).ok_or_else(|| {
         let why =
@@ -89,20 +82,14 @@ mod tests {
 
     #[test]
     fn canary_is_the_least_busy_non_idle_edge() {
-        let group = |n: &str| ClientGroup {
-            name: Name::new(n).unwrap(),
-            area: AreaIx(0),
-            jurisdiction: Jurisdiction::new("DE").unwrap(),
-        };
+        let jurisdiction = Jurisdiction::new("DE").unwrap();
+        let group = |name: &str| ClientGroup { name: Name::new(name).unwrap(), area: AreaIx(0), jurisdiction };
         let old = Fleet { groups: vec![group("de"), group("gone")], ..Fleet::default() };
         let new = Fleet { groups: vec![group("de"), group("fresh")], ..Fleet::default() };
-        let here = |name: &str, group: &str| ConnectedEdge {
-            name: name.to_owned(),
-            group: group.to_owned(),
-            remote: name == "far",
-        };
-        let edges = [here("busy", "de"), here("calm", "de"), here("idle", "de"), here("least", "gone")];
-        let of = |name: &str| {
+        let edge =
+            |name: &str, group: &str| ConnectedEdge { name: name.into(), group: group.into(), remote: name == "far" };
+        let edges = [edge("busy", "de"), edge("calm", "de"), edge("idle", "de"), edge("least", "gone")];
+        let stats = |name: &str| {
             let issued = match name {
                 "busy" => 900,
                 "calm" => 40,
@@ -112,18 +99,14 @@ mod tests {
             RequestStats { issued, ..RequestStats::default() }
         };
         let choose = |named: Option<&str>, edges: &[ConnectedEdge]| {
-            super::choose((&old, &new), named, edges, of, |_| 0)
-                .map(|e| e.name.clone())
-                .map_err(|d| (d.kind, d.details.join("")))
+            let chosen = super::choose((&old, &new), named, edges, stats, |_| 0);
+            chosen.map(|e| e.name.clone()).map_err(|d| (d.kind, d.details.join("")))
         };
         assert_eq!(choose(None, &edges).unwrap(), "calm");
         assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "an idle edge is better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
-        assert_eq!(
-            choose(None, &[here("far", "de"), here("busy", "de")]).unwrap(),
-            "busy",
-            "a local edge is preferred"
-        );
+        let remote_and_local = [edge("far", "de"), edge("busy", "de")];
+        assert_eq!(choose(None, &remote_and_local).unwrap(), "busy", "a local edge is preferred");
         let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();
         assert_eq!((kind, eligible.as_str()), (DenialKind::NoCanaryEdge, "eligible edges: busy, calm, idle"));
         assert_eq!(choose(None, &edges[3..]).unwrap_err().0, DenialKind::NoCanaryEdge);

@@ -2,7 +2,9 @@
 
 use crate::protocol::input::ClusterUpdate;
 use std::collections::BTreeMap;
-use tidegate_domain::{ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodView, PoolObservation};
+use tidegate_domain::{
+    ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodPool, PodView, PoolObservation,
+};
 
 const FRESH: Millis = ClusterObservation::FRESH;
 /// The first plan of an empty store waits at most this long for the agents, so that it does not favour the fastest.
@@ -11,6 +13,7 @@ const FIRST_PLAN_WAIT: Millis = Millis(10_000);
 #[derive(Debug, Default)]
 struct ClusterState {
     reported: Option<Mono>,
+    /// When the cluster's API last answered the agent.
     answered: Option<Mono>,
     api_error: String,
     pools: BTreeMap<DeploymentName, PoolObservation>,
@@ -50,18 +53,14 @@ impl Clusters {
             let state = self.by_name.get(name);
             let since = state.and_then(|s| s.answered).or(self.expected.get(name).copied()).unwrap_or(now);
             let connected = state.filter(|s| s.reported.is_some_and(|at| now.since(at) < FRESH));
-            ClusterObservation {
-                age: now.since(since),
-                api_error: connected.map(|s| s.api_error.clone()).unwrap_or_default(),
-            }
+            let api_error = connected.map(|s| s.api_error.clone()).unwrap_or_default();
+            ClusterObservation { age: now.since(since), api_error }
         };
         let pool = |(pool, _)| {
             let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { return PoolObservation::default() };
             let observed = state.pools.get(&fleet.placement_of(pool).deployment).cloned().unwrap_or_default();
-            PoolObservation {
-                fresh: observed.fresh && state.answered.is_some_and(|at| now.since(at) < FRESH),
-                ..observed
-            }
+            let fresh = observed.fresh && state.answered.is_some_and(|at| now.since(at) < FRESH);
+            PoolObservation { fresh, ..observed }
         };
         let clusters = fleet.kubernetes.clusters.iter().map(|cluster| observe(&cluster.name)).collect();
         PodView { clusters, pools: fleet.pools().map(pool).collect(), ..PodView::default() }
@@ -70,10 +69,8 @@ impl Clusters {
     /// Whether a first plan should still wait for a report.
     pub(crate) fn are_awaited(&self, fleet: &Fleet, now: Mono) -> bool {
         let waiting = self.expected.values().any(|since| now.since(*since) < FIRST_PLAN_WAIT);
-        waiting
-            && fleet
-                .pools()
-                .zip(self.view(fleet, now).pools)
-                .any(|((_, pool), observed)| pool.endpoint.is_some() && !observed.fresh)
+        let unreported =
+            |((_, pool), observed): ((_, &PodPool), PoolObservation)| pool.endpoint.is_some() && !observed.fresh;
+        waiting && fleet.pools().zip(self.view(fleet, now).pools).any(unreported)
     }
 }

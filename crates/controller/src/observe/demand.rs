@@ -4,7 +4,7 @@
 //! immediately, falls after a delay, and moves in steps.
 
 use crate::observe::names::NameIndex;
-use crate::protocol::input::ClassLoad;
+use crate::protocol::input::{ClassLoad, RegionLoad};
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, GroupIx, MilliRps, Millis, Mono};
 
@@ -42,14 +42,12 @@ impl Demand {
     /// demand. Shed requests count as demand.
     pub(crate) fn record(&mut self, names: &NameIndex, group: &str, classes: &[ClassLoad], now: Mono) {
         let Some(group) = names.group(group) else { return };
-        for of in classes {
-            let sum = |f: fn(&crate::protocol::input::RegionLoad) -> u64| {
-                of.regions.iter().map(f).fold(0, u64::saturating_add)
-            };
-            let count = sum(|p| p.issued).saturating_sub(sum(|p| p.errors)).saturating_add(of.dropped);
-            let Some(class) = names.class(&of.class).filter(|_| count > 0) else { continue };
+        for load in classes {
+            let sum = |count: fn(&RegionLoad) -> u64| load.regions.iter().map(count).fold(0, u64::saturating_add);
+            let count = sum(|p| p.issued).saturating_sub(sum(|p| p.errors)).saturating_add(load.dropped);
+            let Some(class) = names.class(&load.class).filter(|_| count > 0) else { continue };
             if self.pairs.len() < PAIRS_MAX || self.pairs.contains_key(&(class, group)) {
-                self.pairs.entry((class, group)).or_default().count(count, of.interval, now);
+                self.pairs.entry((class, group)).or_default().count(count, load.interval, now);
             }
         }
     }
@@ -74,9 +72,7 @@ impl Demand {
 
     /// Returns the levels for the planner, in fleet order.
     pub(crate) fn measured(&self) -> Vec<(ClassIx, GroupIx, MilliRps)> {
-        let level =
-            |((class, group), pair): (&(ClassIx, GroupIx), &PairDemand)| Some((*class, *group, MilliRps(pair.level?)));
-        self.pairs.iter().filter_map(level).collect()
+        self.pairs.iter().filter_map(|((class, group), pair)| Some((*class, *group, MilliRps(pair.level?)))).collect()
     }
 }
 
@@ -118,12 +114,12 @@ impl PairDemand {
         } else if step_up(rate).saturating_add(level / 16) >= level && wanted.is_some() {
             self.lower = None;
         } else {
-            let (since, most) = self.lower.unwrap_or((now, 0));
-            let most = most.max(rate);
+            let (since, peak) = self.lower.unwrap_or((now, 0));
+            let peak = peak.max(rate);
             if now.since(since) >= FALL_DELAY {
-                (self.level, self.lower) = ((most > floor).then(|| step_up(most)), None);
+                (self.level, self.lower) = ((peak > floor).then(|| step_up(peak)), None);
             } else {
-                self.lower = Some((since, most));
+                self.lower = Some((since, peak));
             }
         }
     }

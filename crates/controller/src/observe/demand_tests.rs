@@ -1,18 +1,12 @@
 //! Tests demand levels against given counts and times.
 
 use super::*;
-use crate::protocol::input::RegionLoad;
+use crate::observe::fixtures::{class_load, fleet, region_load};
 
 const S: u64 = 1_000_000_000;
 
-fn fleet() -> Fleet {
-    tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet
-}
-
 fn load(class: &str, issued: u64, errors: u64, dropped: u64) -> ClassLoad {
-    let regions =
-        vec![RegionLoad { region: "aws/us-east-1".to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
-    ClassLoad { class: class.to_owned(), interval: Millis(1_000), dropped, regions }
+    ClassLoad { dropped, ..class_load(class, region_load("aws/us-east-1", issued, errors)) }
 }
 
 /// The levels after each second of the given requests, all of `payroll/eu` at `edge-de`, which declares 90 a second.
@@ -48,8 +42,7 @@ fn noise_moves_no_level() {
 
 #[test]
 fn level_rises_immediately_falls_late_and_expires() {
-    let measured =
-        levels(std::iter::repeat_n(180, 30).chain(std::iter::repeat_n(360, 20)).chain(std::iter::repeat_n(0, 40)));
+    let measured = levels([&[180; 30][..], &[360; 20], &[0; 40]].concat());
     assert!(measured[43] >= 360_000, "{measured:?}");
     assert_eq!(measured[51], measured[49], "held at first");
     assert_eq!(measured[89], 0, "without reports, declared demand applies");

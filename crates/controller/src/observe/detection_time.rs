@@ -41,7 +41,7 @@ impl FailureOnsets {
         }
         let known = &mut self.vantages[new.vantage.at()];
         let eligible = |r: &VantageReport| not_eligible(fleet, Some(r), new.arrived).is_none();
-        if !before.is_some_and(|b| b.incarnation == new.incarnation && eligible(b)) || !eligible(new) {
+        if !before.is_some_and(|old| old.incarnation == new.incarnation && eligible(old)) || !eligible(new) {
             known.clear();
         }
         if !eligible(new) {
@@ -65,15 +65,15 @@ impl FailureOnsets {
 
     /// Records the edge measurements in a cycle's view.
     pub(crate) fn record_edges(&mut self, view: &Observations, now: Mono) {
-        let mut against: BTreeMap<EdgeTarget, u32> = BTreeMap::new();
+        let mut complaints: BTreeMap<EdgeTarget, u32> = BTreeMap::new();
         let sites = view.traffic.iter().map(|t| (None, t));
         for (endpoint, t) in sites.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
             let TrafficStats { service, region, degraded, failing, slow, .. } = *t;
-            *against.entry((service, region, endpoint)).or_default() += degraded + failing + slow;
+            *complaints.entry((service, region, endpoint)).or_default() += degraded + failing + slow;
         }
-        against.retain(|_, edges| *edges >= 2);
-        self.edges.retain(|target, _| against.contains_key(target));
-        for target in against.into_keys() {
+        complaints.retain(|_, edges| *edges >= 2);
+        self.edges.retain(|target, _| complaints.contains_key(target));
+        for target in complaints.into_keys() {
             self.edges.entry(target).or_insert(now);
         }
     }
@@ -86,13 +86,12 @@ impl FailureOnsets {
     /// When the vantage began reporting enough unhealthy endpoints to fail the region.
     fn of_region(&self, fleet: &Fleet, vantage: VantageIx, region: RegionIx, health: Health) -> Option<Mono> {
         let own = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
-        let mut since: Vec<Mono> = own().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
-        since.sort_unstable();
+        let since = own().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
         let enough = (own().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
-        since.get(usize::try_from(enough).ok()?.checked_sub(1)?).copied()
+        nth(since, usize::try_from(enough).ok()?)
     }
     /// When the vantage began reporting a verdict's subject as unhealthy.
-    fn of(&self, fleet: &Fleet, vantage: VantageIx, subject: Subject, health: Health) -> Option<Mono> {
+    fn of_subject(&self, fleet: &Fleet, vantage: VantageIx, subject: Subject, health: Health) -> Option<Mono> {
         match subject {
             Subject::Endpoint(e) => self.of_endpoint(vantage, e.at(), health),
             Subject::Region(r) => self.of_region(fleet, vantage, r, health),
@@ -114,20 +113,20 @@ impl FailureOnsets {
         let agrees = |kind: VoteKind| kind == VoteKind::Down || (verdict.health == Health::Degraded && kind.is_gray());
         let mut first: BTreeMap<ProviderIx, Mono> = BTreeMap::new();
         for vote in verdict.votes.iter().filter(|v| agrees(v.kind)) {
-            let Some(since) = self.of(fleet, vote.vantage, verdict.subject, verdict.health) else { continue };
+            let Some(since) = self.of_subject(fleet, vote.vantage, verdict.subject, verdict.health) else { continue };
             let provider = fleet.provider_of(fleet.vantages[vote.vantage.at()].region);
             first.entry(provider).and_modify(|f| *f = since.min(*f)).or_insert(since);
         }
         nth(first.into_values().collect(), 2)
     }
 
-    /// When two vantages on that side first failed to reach the region.
+    /// When two vantages at the path's source first failed to reach the region.
     fn not_reached(&self, fleet: &Fleet, from: PathFrom, to: RegionIx) -> Option<Mono> {
-        let side = |v: &VantageIx| match from {
+        let at_source = |v: &VantageIx| match from {
             PathFrom::Group(g) => probers_near(fleet, g).contains(v),
             PathFrom::Provider(p) => fleet.provider_of(fleet.vantages[v.at()].region) == p,
         };
-        let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(side);
+        let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(at_source);
         nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
     }
 
@@ -167,17 +166,17 @@ impl FailureOnsets {
         state: &PlannerState,
     ) -> Vec<DetectionLatency> {
         let mut found = Vec::new();
-        let mut passive =
-            |kind: &'static str, b: &PassiveFailure, endpoint: Option<EndpointIx>, before: Option<&PassiveFailure>| {
-                let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);
-                let since = self.edges.get(&(b.service, b.region, endpoint)).filter(|_| new);
-                if let (Some(label), Some(since)) = (health_label(b.health), since) {
-                    found.push(DetectionLatency { kind, found: label, by: "edges", after: b.since.since(*since) });
-                }
-            };
-        for b in &state.passive_failures {
-            let before = previous.passive_failures.iter().find(|o| (o.service, o.region) == (b.service, b.region));
-            passive("place", b, None, before);
+        let mut passive = |kind, failure: &PassiveFailure, endpoint, before: Option<&PassiveFailure>| {
+            let new = before.is_none_or(|old| old.health != failure.health && old.health != Health::Down);
+            let since = self.edges.get(&(failure.service, failure.region, endpoint)).filter(|_| new);
+            if let (Some(label), Some(since)) = (health_label(failure.health), since) {
+                found.push(DetectionLatency { kind, found: label, by: "edges", after: failure.since.since(*since) });
+            }
+        };
+        for failure in &state.passive_failures {
+            let site = (failure.service, failure.region);
+            let before = previous.passive_failures.iter().find(|old| (old.service, old.region) == site);
+            passive("place", failure, None, before);
         }
         for o in &state.outliers {
             let before = previous.outliers.iter().find(|old| old.endpoint == o.endpoint);
@@ -186,12 +185,8 @@ impl FailureOnsets {
         let existed = |from, to| previous.paths.iter().any(|p| (p.from, p.to) == (from, to));
         for p in state.paths.iter().filter(|p| !existed(p.from, p.to)) {
             if let Some(since) = self.not_reached(fleet, p.from, p.to) {
-                found.push(DetectionLatency {
-                    kind: "path",
-                    found: "down",
-                    by: "probers",
-                    after: p.since.since(since),
-                });
+                let after = p.since.since(since);
+                found.push(DetectionLatency { kind: "path", found: "down", by: "probers", after });
             }
         }
         found
@@ -214,13 +209,13 @@ fn health_label(health: Health) -> Option<&'static str> {
 
 /// Whether the verdict comes from the edges and not from a quorum of probers.
 fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &PlannerState) -> bool {
-    let here = |b: &PassiveFailure| match verdict.subject {
-        Subject::Endpoint(e) => fleet.endpoints[e.at()].region == b.region,
-        Subject::Region(r) => r == b.region,
-        Subject::Provider(p) => fleet.provider_of(b.region) == p,
+    let here = |failure: &PassiveFailure| match verdict.subject {
+        Subject::Endpoint(e) => fleet.endpoints[e.at()].region == failure.region,
+        Subject::Region(r) => r == failure.region,
+        Subject::Provider(p) => fleet.provider_of(failure.region) == p,
     };
     let passive = state.passive_failures.iter().chain(state.outliers.iter().map(|o| &o.failure));
-    !verdict.is_by_probers() && passive.filter(|b| health_label(b.health).is_some()).any(here)
+    !verdict.is_by_probers() && passive.filter(|f| health_label(f.health).is_some()).any(here)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ fn fleet() -> Fleet {
     }
 }
 
-/// The same with two more regions of the first provider, an endpoint in each, and thirty vantages outside it.
+/// Adds two regions with one endpoint each to the first provider, and has thirty vantages in the other providers.
 fn large() -> Fleet {
     let mut fleet = fleet();
     for i in 1..=2_u16 {
@@ -61,20 +61,12 @@ struct OnsetFixture {
 }
 
 impl OnsetFixture {
-    fn new() -> Self {
-        Self::of(fleet())
-    }
-    fn of(fleet: Fleet) -> Self {
+    fn new(fleet: Fleet) -> Self {
         Self { newest: vec![None; fleet.vantages.len()], fleet, onsets: FailureOnsets::default() }
     }
-    /// Applies a vantage's report for the given incarnation.
-    fn report(
-        &mut self,
-        vantage: u16,
-        ms: u64,
-        (incarnation, locally_unhealthy): (u64, bool),
-        targets: impl Into<Vec<TargetState>>,
-    ) {
+    /// Applies a report. `prober` holds its incarnation and whether its local health is poor.
+    fn report(&mut self, vantage: u16, ms: u64, prober: (u64, bool), targets: impl Into<Vec<TargetState>>) {
+        let (incarnation, locally_unhealthy) = prober;
         let local_health = VantageHealth { unreliable: locally_unhealthy, ..VantageHealth::default() };
         let new = VantageReport {
             vantage: VantageIx(vantage),
@@ -109,54 +101,55 @@ impl OnsetFixture {
     }
 }
 
-const FIT: (u64, bool) = (1, false);
-const BAD: [TargetState; 2] = [TargetState::Failing; 2];
-const GOOD: [TargetState; 2] = [TargetState::Ok; 2];
-const ONE: Subject = Subject::Endpoint(EndpointIx(0));
+const ELIGIBLE: (u64, bool) = (1, false);
+const FAILING: [TargetState; 2] = [TargetState::Failing; 2];
+const HEALTHY: [TargetState; 2] = [TargetState::Ok; 2];
+const ENDPOINT: Subject = Subject::Endpoint(EndpointIx(0));
 
 #[test]
 fn onset_is_when_the_second_provider_agrees() {
-    let mut h = OnsetFixture::new();
-    h.report(0, 1_000, FIT, BAD);
-    assert_eq!(h.agreed(ONE, &[0]), None);
-    h.report(1, 1_500, FIT, BAD);
-    h.report(0, 2_000, FIT, BAD);
-    h.report(2, 2_100, FIT, BAD);
-    assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(1_500)));
-    assert_eq!(h.agreed(ONE, &[0, 2]), Some(at(2_100)), "a vantage that does not vote does not count");
+    let mut fixture = OnsetFixture::new(fleet());
+    fixture.report(0, 1_000, ELIGIBLE, FAILING);
+    assert_eq!(fixture.agreed(ENDPOINT, &[0]), None);
+    fixture.report(1, 1_500, ELIGIBLE, FAILING);
+    fixture.report(0, 2_000, ELIGIBLE, FAILING);
+    fixture.report(2, 2_100, ELIGIBLE, FAILING);
+    assert_eq!(fixture.agreed(ENDPOINT, &[0, 1, 2]), Some(at(1_500)));
+    assert_eq!(fixture.agreed(ENDPOINT, &[0, 2]), Some(at(2_100)), "a vantage that does not vote does not count");
     // One vantage briefly reports the target healthy.
-    h.report(1, 2_500, FIT, GOOD);
-    h.report(1, 3_000, FIT, BAD);
-    assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(2_100)));
+    fixture.report(1, 2_500, ELIGIBLE, HEALTHY);
+    fixture.report(1, 3_000, ELIGIBLE, FAILING);
+    assert_eq!(fixture.agreed(ENDPOINT, &[0, 1, 2]), Some(at(2_100)));
 }
 
 #[test]
 fn onset_resets_after_silence_restart_or_poor_local_health() {
-    let again = [("a silence", 60_000, FIT), ("another start", 2_000, (2, false)), ("poor local health", 3_000, FIT)];
-    for (what, ms, then) in again {
-        let mut h = OnsetFixture::new();
-        h.report(0, 1_000, FIT, BAD);
+    let cases =
+        [("a silence", 60_000, ELIGIBLE), ("a restart", 2_000, (2, false)), ("poor local health", 3_000, ELIGIBLE)];
+    for (what, ms, prober) in cases {
+        let mut fixture = OnsetFixture::new(fleet());
+        fixture.report(0, 1_000, ELIGIBLE, FAILING);
         if what == "poor local health" {
-            h.report(0, 2_000, (1, true), BAD);
+            fixture.report(0, 2_000, (1, true), FAILING);
         }
-        h.report(0, ms, then, BAD);
-        h.report(1, ms - 10, FIT, BAD);
-        assert_eq!(h.agreed(ONE, &[0, 1]), Some(at(ms)), "{what}");
+        fixture.report(0, ms, prober, FAILING);
+        fixture.report(1, ms - 10, ELIGIBLE, FAILING);
+        assert_eq!(fixture.agreed(ENDPOINT, &[0, 1]), Some(at(ms)), "{what}");
     }
 }
 
 #[test]
 fn region_onset_is_when_enough_endpoints_fail() {
-    let mut h = OnsetFixture::new();
+    let mut fixture = OnsetFixture::new(fleet());
     let half = [TargetState::Failing, TargetState::Ok];
     for v in 0..3 {
-        h.report(v, 1_000, FIT, half);
-        h.report(v, 3_000, FIT, half);
-        h.report(v, 5_000 + u64::from(v), FIT, BAD);
+        fixture.report(v, 1_000, ELIGIBLE, half);
+        fixture.report(v, 3_000, ELIGIBLE, half);
+        fixture.report(v, 5_000 + u64::from(v), ELIGIBLE, FAILING);
     }
-    assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(1_000)));
+    assert_eq!(fixture.agreed(ENDPOINT, &[0, 1, 2]), Some(at(1_000)));
     for subject in [Subject::Region(RegionIx(0)), Subject::Provider(ProviderIx(0))] {
-        assert_eq!(h.agreed(subject, &[0, 1, 2]), Some(at(5_001)), "one of two endpoints was long dead");
+        assert_eq!(fixture.agreed(subject, &[0, 1, 2]), Some(at(5_001)), "one of two endpoints was long dead");
     }
 }
 
@@ -167,11 +160,11 @@ fn vantage_probing_one_region_votes_on_its_provider() {
     let probes = |v: u16, r: RegionIx| assigned(&fleet, r).contains(&VantageIx(v));
     let once = |v: &u16| [0, 4, 5].into_iter().filter(|r| probes(*v, RegionIx(*r))).count() == 1;
     let voters: Vec<u16> = (0..30).filter(once).collect();
-    let mut h = OnsetFixture::of(fleet.clone());
+    let mut fixture = OnsetFixture::new(fleet.clone());
     for v in &voters {
         let sees = |e: &Endpoint| if probes(*v, e.region) { TargetState::Failing } else { TargetState::Unseen };
-        h.report(*v, 1_000 + u64::from(*v), FIT, fleet.endpoints.iter().map(sees).collect::<Vec<_>>());
+        fixture.report(*v, 1_000 + u64::from(*v), ELIGIBLE, fleet.endpoints.iter().map(sees).collect::<Vec<_>>());
     }
     let second = voters.iter().find(|v| *v % 3 != voters[0] % 3).unwrap();
-    assert_eq!(h.agreed(Subject::Provider(ProviderIx(0)), &voters), Some(at(1_000 + u64::from(*second))));
+    assert_eq!(fixture.agreed(Subject::Provider(ProviderIx(0)), &voters), Some(at(1_000 + u64::from(*second))));
 }

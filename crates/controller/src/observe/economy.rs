@@ -34,7 +34,6 @@ pub struct Economy {
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
     /// Expiry of the eviction notice for each endpoint or host.
     pub notices: BTreeMap<String, Wall>,
-    /// Number of accepted readings.
     pub accepted: u64,
     /// Number of rejected readings, by reason.
     pub rejected: BTreeMap<ReadingRejection, u64>,
@@ -44,6 +43,7 @@ pub struct Economy {
     demand: BTreeMap<(ClassIx, GroupIx), (MilliRps, Wall)>,
     /// The latest problems and the solutions of those that have one.
     solved: Arc<(Vec<LayoutProblem>, Vec<LayoutProposal>)>,
+    /// When the next cost evaluation is due.
     pub(crate) next: Mono,
 }
 
@@ -69,7 +69,8 @@ impl Economy {
             }
             FeedFact::Demand { class, group, load } => {
                 let key = names.class(class).zip(names.group(group.as_str())).ok_or(ReadingRejection::Unknown)?;
-                // A wrong query would shed all traffic. A real surge of that size is also measured by the edges.
+                // Reject demand above all permitted capacity, because a wrong query would shed traffic. The edges
+                // measure a real surge of that size anyway.
                 let permitted =
                     fleet.regions.iter().filter(|r| fleet.classes[key.0.at()].permitted.contains(r.jurisdiction));
                 if u128::from(load.0) > permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum() {
@@ -104,12 +105,12 @@ impl Economy {
         let (previous, answers) = &*self.solved;
         let input = CostInput { quotes: &self.quotes, ..input };
         let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), answers, tick);
-        let turns = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
+        let rounds = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
         let mut solved = (Vec::new(), Vec::new());
-        for (problem, turn) in result.problems.into_iter().zip(self.evaluations..) {
+        for (problem, round) in result.problems.into_iter().zip(self.evaluations..) {
             let same = previous.binary_search_by_key(&problem.of, |p| p.of).is_ok_and(|at| previous[at] == problem);
             let last = answers.binary_search_by_key(&problem.of, |a| a.of).ok().map(|at| &answers[at]);
-            let resolve = !same && turn.is_multiple_of(turns);
+            let resolve = !same && round.is_multiple_of(rounds);
             solved.1.extend(if resolve { solve(&problem) } else { last.cloned() });
             solved.0.extend((same || resolve).then_some(problem));
         }
@@ -123,13 +124,13 @@ impl Economy {
     pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet) -> Self {
         let method = |f: &Fleet| f.economics.as_ref().map(|e| e.carbon_method);
         let quote = |name| old.region(name).and_then(|r| self.quotes.get(r.at())).copied().unwrap_or_default();
-        let counted = |q: Quote| Quote { carbon: q.carbon.filter(|_| method(old) == method(new)), ..q };
+        let keep_comparable_carbon = |q: Quote| Quote { carbon: q.carbon.filter(|_| method(old) == method(new)), ..q };
         let names = NameIndex::of(new);
         let demand = self.demand.iter().filter_map(|((class, group), read)| {
             Some(((names.class(&old.class_name(*class))?, new.group(&old.groups[group.at()].name)?), *read))
         });
         Self {
-            quotes: new.regions.iter().map(|r| counted(quote(&r.name))).collect(),
+            quotes: new.regions.iter().map(|r| keep_comparable_carbon(quote(&r.name))).collect(),
             cost_state: Arc::new(tidegate_planner::remap_cost_state(old, &self.cost_state, new)),
             evaluation: CostEvaluation { evicted: self.evicted(new), ..CostEvaluation::default() },
             demand: demand.collect(),

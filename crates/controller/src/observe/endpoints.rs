@@ -8,13 +8,13 @@ use tidegate_domain::{Millis, Mono, PoolAddresses};
 
 /// Probes rotate over at most this many addresses of a pool.
 const SAMPLE_MAX: usize = 32;
-/// When no pod is ready any more, the largest set of this period is published.
+/// When no pod is ready any more, the largest set of addresses seen within this period is published.
 const FALLBACK_PERIOD: Millis = Millis(60_000);
 
 /// The addresses that an agent reports for one pool.
 ///
-/// The published set is not emptied while pods exist. Kubernetes reports no ready pod when it loses contact with its nodes, though
-/// the pods still serve; the last addresses then stay, and probes decide.
+/// The published set is not emptied while pods exist. Kubernetes reports no ready pod when it loses contact with its
+/// nodes, though the pods still serve; the last addresses then stay, and probes decide.
 #[derive(Debug, Default)]
 pub struct AddressSet {
     reported: BTreeSet<SocketAddr>,
@@ -102,18 +102,16 @@ mod tests {
         range.map(|port| SocketAddr::from(([10, 0, 0, 1], port))).collect()
     }
 
-    fn with(count: u16) -> AddressSet {
+    fn ready_pods(count: u16) -> AddressSet {
         let mut set = AddressSet::default();
-        set.apply(
-            AddressChange { reset: true, added: pods(0..count), ready: count.into(), ..Default::default() },
-            Mono(0),
-        );
+        let change = AddressChange { reset: true, added: pods(0..count), ready: count.into(), ..Default::default() };
+        set.apply(change, Mono(0));
         set
     }
 
     #[test]
     fn all_addresses_return_when_readiness_falls_to_zero_in_steps() {
-        let mut set = with(10);
+        let mut set = ready_pods(10);
         let at = |seconds: u64| Mono(0) + Millis(3_600_000 + seconds * 1_000);
         assert!(set.apply(AddressChange { removed: pods(0..9), ready: 1, ..Default::default() }, at(0)));
         assert_eq!(set.published().all, pods(9..10));
@@ -126,7 +124,7 @@ mod tests {
 
     #[test]
     fn addresses_of_a_deployment_without_pods_are_withdrawn() {
-        let mut set = with(10);
+        let mut set = ready_pods(10);
         set.apply(AddressChange { removed: pods(0..10), ..Default::default() }, Mono(1));
         assert_eq!(set.published().all.len(), 10);
         assert!(set.apply(AddressChange { vacated: true, ..Default::default() }, Mono(2)));
@@ -136,7 +134,7 @@ mod tests {
 
     #[test]
     fn sample_is_bounded_and_unchanged_when_other_pods_leave() {
-        let mut set = with(5_000);
+        let mut set = ready_pods(5_000);
         let before = set.published().sample.clone();
         assert_eq!(before.len(), SAMPLE_MAX);
         let removed: Vec<SocketAddr> = pods(0..2_000).into_iter().filter(|pod| !before.contains(pod)).collect();

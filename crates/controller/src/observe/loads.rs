@@ -53,6 +53,7 @@ struct Edge {
     open: bool,
     /// Time of the last message.
     last_seen: Mono,
+    /// Time of the last load report.
     at: Option<Mono>,
     rows: BTreeMap<ClassRegion, Row>,
     unlisted: BTreeMap<ClassRegion, UnlistedLoad>,
@@ -116,7 +117,6 @@ struct ObservedLoad {
     open: u64,
     /// Edges that no longer list the location: name, requests open when last seen, and that time.
     unlisted: Vec<(String, u64, Mono)>,
-    /// Number of reporting edges.
     reporting: usize,
     /// Connected edges that are not reporting.
     silent: Vec<String>,
@@ -132,18 +132,18 @@ impl Loads {
             regions: (0..fleet.regions.len()).map(|r| fleet.regions[r].name.to_string()).collect(),
             by_group: BTreeMap::new(),
         };
-        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
+        let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let available: BTreeSet<(ServiceIx, RegionIx)> = (fleet.endpoints.iter().enumerate())
-            .filter(|(i, _)| !out.contains(&EndpointIx::from(*i)))
+            .filter(|(i, _)| !excluded.contains(&EndpointIx::from(*i)))
             .map(|(_, e)| (e.service, e.region))
             .collect();
         for split in plan.splits.iter().filter(|s| matches!(s.serving, Serving::Routed { .. })) {
-            let of = listed.by_group.entry(fleet.groups[split.group.at()].name.to_string()).or_default();
+            let keys = listed.by_group.entry(fleet.groups[split.group.at()].name.to_string()).or_default();
             let service = fleet.classes[split.class.at()].service;
             let regions =
                 available.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|(_, region)| *region);
             let permitted = regions.filter(|r| fleet.permits(split.class, *r));
-            of.extend(permitted.map(|r| (fleet.class_name(split.class), fleet.regions[r.at()].name.to_string())));
+            keys.extend(permitted.map(|r| (fleet.class_name(split.class), fleet.regions[r.at()].name.to_string())));
         }
         self.listed = Arc::new(listed);
     }
@@ -184,10 +184,8 @@ impl Loads {
         wanted: &dyn Fn(&ClassRegion) -> bool,
     ) -> ObservedLoad {
         let edges = &self.edges;
-        let mut observed = ObservedLoad::default();
-        observed
-            .silent
-            .extend(connected.iter().filter(|name| !edges.get(name.as_str()).is_some_and(|e| e.fresh(now))).cloned());
+        let silent = connected.iter().filter(|name| !edges.get(name.as_str()).is_some_and(|e| e.fresh(now)));
+        let mut observed = ObservedLoad { silent: silent.cloned().collect(), ..ObservedLoad::default() };
         for (name, edge) in edges.iter() {
             let fresh = edge.fresh(now);
             if !fresh && !connected.contains(&**name) {
@@ -278,7 +276,6 @@ impl Loads {
         }
         let listed = Arc::clone(&self.listed);
         let known = self.edges.entry(Arc::from(edge)).or_default();
-        // Ignore reports from a superseded stream.
         if !known.is_newest(server, stream, load, now) {
             return false;
         }
@@ -300,22 +297,15 @@ impl Listed {
     /// Returns the rows of a report whose class and region are in the fleet.
     fn rows(&self, classes: &[ClassLoad]) -> BTreeMap<ClassRegion, Row> {
         let mut rows: BTreeMap<ClassRegion, Row> = BTreeMap::new();
-        for of in classes.iter().filter(|c| self.classes.contains(&c.class)) {
-            for load in of.regions.iter().filter(|l| self.regions.contains(&l.region)) {
-                let row = rows.entry((of.class.clone(), load.region.clone())).or_default();
+        for class in classes.iter().filter(|c| self.classes.contains(&c.class)) {
+            for load in class.regions.iter().filter(|l| self.regions.contains(&l.region)) {
+                let row = rows.entry((class.class.clone(), load.region.clone())).or_default();
                 row.issued = row.issued.saturating_add(load.issued);
                 row.open = row.open.saturating_add(load.open);
-                row.interval_ms = of.interval.0.max(1);
+                row.interval_ms = class.interval.0.max(1);
             }
         }
         rows
-    }
-}
-
-impl ObservedLoad {
-    /// Whether there is any data: some edge reports the location, or did until it stopped listing it.
-    fn has_data(&self) -> bool {
-        self.reporting > 0 || !self.unlisted.is_empty()
     }
 }
 
@@ -327,20 +317,13 @@ impl Row {
 
 /// Whether a drain's scope contains a region.
 fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
-    match drain.scope {
-        Scope::Provider(p) => fleet.provider_of(region) == p,
-        Scope::Region(r) => region == r,
-    }
+    [Scope::Region(region), Scope::Provider(fleet.provider_of(region))].contains(&drain.scope)
 }
 
 /// Whether the plan has no weight in the drain's location.
 pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
-    !plan
-        .splits
-        .iter()
-        .filter(|s| covers_class(fleet, drain, s.class))
-        .flat_map(|s| &s.weights)
-        .any(|w| inside(fleet, drain, w.region))
+    let splits = plan.splits.iter().filter(|s| covers_class(fleet, drain, s.class));
+    !splits.flat_map(|s| &s.weights).any(|w| inside(fleet, drain, w.region))
 }
 
 /// Returns a predicate for the published names that a drain covers.
@@ -377,47 +360,33 @@ fn emptying(
     longest: Option<Millis>,
 ) -> Emptying {
     let may_be_open = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
-    let left: Vec<&(String, u64, Mono)> = observed.unlisted.iter().filter(|(_, _, at)| may_be_open(*at)).collect();
-    let open = left.iter().fold(observed.open, |sum, (_, open, _)| sum.saturating_add(*open));
-    if observed.reporting == 0 && left.is_empty() && unreachable.is_empty() {
-        let text = "no edge reports its load: whether streams are still open cannot be seen".to_owned();
+    let unlisted: Vec<&(String, u64, Mono)> = observed.unlisted.iter().filter(|(_, _, at)| may_be_open(*at)).collect();
+    let open = unlisted.iter().fold(observed.open, |sum, (_, open, _)| sum.saturating_add(*open));
+    if observed.reporting == 0 && unlisted.is_empty() && unreachable.is_empty() {
+        let text = "no edge reports its load, so open streams cannot be counted".to_owned();
         let waits = if observed.silent.is_empty() { Vec::new() } else { vec![text] };
         return Emptying { done: true, open, waits };
     }
-    let mut waits = Vec::new();
-    if !unreachable.is_empty() {
-        waits.push(format!(
-            "edges of unreachable servers, whose open streams cannot be seen: {}",
-            unreachable.join(", ")
-        ));
+    let mut by_edge: BTreeMap<&str, u64> = BTreeMap::new();
+    for (edge, open, _) in &unlisted {
+        *by_edge.entry(edge.as_str()).or_default() += open;
     }
-    if !left.is_empty() {
-        let mut by_edge: BTreeMap<&str, u64> = BTreeMap::new();
-        for (edge, open, _) in &left {
-            *by_edge.entry(edge.as_str()).or_default() += open;
-        }
-        let list: Vec<String> = by_edge.iter().map(|(edge, open)| format!("{edge} ({open} open)")).collect();
-        waits.push(format!(
-            "edges that used the place up to the end and do not report it any more: {}",
-            list.join(", ")
-        ));
-    }
-    if !observed.silent.is_empty() {
-        waits.push(format!(
-            "edges that do not report their load, whose open streams cannot be seen: {}",
-            observed.silent.join(", ")
-        ));
-    }
-    if !observed.outdated.is_empty() {
-        waits.push(format!("the next load report of {}", observed.outdated.join(", ")));
-    }
+    let stopped: Vec<String> = by_edge.iter().map(|(edge, open)| format!("{edge} ({open} open)")).collect();
+    let causes = [
+        ("unreachable servers, whose edges may still have open streams:", unreachable),
+        ("edges that had requests there when they stopped reporting the location:", &stopped),
+        ("edges that send no load reports and may still have open streams:", &observed.silent),
+        ("the next load report of", &observed.outdated),
+    ];
+    let causes = causes.iter().filter(|(_, names)| !names.is_empty());
+    let mut waits: Vec<String> = causes.map(|(cause, names)| format!("{cause} {}", names.join(", "))).collect();
     let pending = !waits.is_empty() || observed.milli_rps > 0 || observed.open > 0;
     let spent = now.since(since).0;
     let done = !pending || spent >= grace.0;
     if pending && done {
-        waits.push(format!("the grace of {} s has passed; what is open may be cut off", grace.0.div_ceil(1000)));
+        waits.push(format!("the {} s grace period has passed; open requests may be cut off", grace.0.div_ceil(1000)));
     } else if pending {
-        waits.push(format!("the grace for what is open ends in {} s", (grace.0 - spent).div_ceil(1000)));
+        waits.push(format!("the grace period for open requests ends in {} s", (grace.0 - spent).div_ceil(1000)));
     }
     Emptying { done, open, waits }
 }
@@ -476,17 +445,13 @@ pub(crate) fn progress(
         (false, _) => (DrainPhase::Stepping, observed.open, Vec::new()),
         (true, None) => (DrainPhase::Acking, observed.open, Vec::new()),
         (true, Some(since)) => {
-            let of = emptying(
-                &observed,
-                &connected.unreachable_servers,
-                (since, now),
-                drain.grace,
-                longest_timeout(fleet, drain),
-            );
-            (if of.done { DrainPhase::Done } else { DrainPhase::Emptying }, of.open, of.waits)
+            let (unreachable, longest) = (&connected.unreachable_servers, longest_timeout(fleet, drain));
+            let Emptying { done, open, waits } = emptying(&observed, unreachable, (since, now), drain.grace, longest);
+            (if done { DrainPhase::Done } else { DrainPhase::Emptying }, open, waits)
         }
     };
-    let reported = observed.has_data();
+    // There is data if some edge reports the location, or did so until it stopped listing it.
+    let reported = observed.reporting > 0 || !observed.unlisted.is_empty();
     let milli_rps = reported.then_some(observed.milli_rps);
     DrainProgress { phase, left, milli_rps, open: reported.then_some(open), waits }
 }

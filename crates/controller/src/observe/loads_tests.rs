@@ -1,13 +1,15 @@
 //! Tests drain phases against given load reports and times.
 
 use super::*;
-use crate::protocol::input::{EndpointLoads, RegionLoad};
+use crate::observe::fixtures::{class_load, fleet, region_load, reported};
+use crate::protocol::input::RegionLoad;
+use tidegate_domain::{ClassSplit, Weight};
 
 const S: u64 = 1_000_000_000;
 
 fn report(region: &str, issued: u64, open: u64) -> Vec<ClassLoad> {
-    let load = RegionLoad { region: region.to_owned(), issued, errors: 0, open, timed: 0, took: Millis(0) };
-    vec![ClassLoad { class: "pay/eu".to_owned(), interval: Millis(2_000), dropped: 0, regions: vec![load] }]
+    let load = RegionLoad { open, ..region_load(region, issued, 0) };
+    vec![ClassLoad { interval: Millis(2_000), ..class_load("pay/eu", load) }]
 }
 
 fn opened(loads: &mut Loads, stream: u64) {
@@ -15,12 +17,7 @@ fn opened(loads: &mut Loads, stream: u64) {
 }
 
 fn record_report(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: Mono) {
-    let group = "edge-de".to_owned();
-    loads.record(
-        None,
-        &LoadEvent::Reported { edge: "e1".to_owned(), group, stream, classes, endpoints: EndpointLoads::default() },
-        now,
-    );
+    loads.record(None, &reported("e1", stream, classes), now);
 }
 
 fn list(loads: &mut Loads, listed: &[&str]) {
@@ -38,7 +35,7 @@ fn aws(key: &ClassRegion) -> bool {
 }
 
 /// One connected edge that reported on a listed region at 1 s.
-fn one(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
+fn one_edge(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
     let mut loads = Loads::default();
     list(&mut loads, &["aws/a", "gcp/b"]);
     opened(&mut loads, 1);
@@ -54,21 +51,18 @@ fn evaluate(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Opti
 
 #[test]
 fn rates_are_per_second_and_unknown_names_are_dropped() {
-    let (mut loads, connected) = one(7, 2);
+    let (mut loads, connected) = one_edge(7, 2);
     record_report(&mut loads, 1, [report("aws/a", 7, 2), report("mars/x", 9, 9)].concat(), Mono(S));
     let observed = loads.observed_load(&connected, None, Mono(S), &aws);
     assert_eq!((observed.milli_rps, observed.open, observed.reporting), (3_500, 2, 1));
     assert_eq!(loads.by_region(Mono(S)), BTreeMap::from([("aws/a".into(), (3_500, 2)), ("gcp/b".into(), (0, 0))]));
-    assert_eq!(
-        loads.observed_load(&connected, None, Mono(9 * S), &aws).silent,
-        ["e1"],
-        "a stale report does not count"
-    );
+    let later = loads.observed_load(&connected, None, Mono(9 * S), &aws);
+    assert_eq!(later.silent, ["e1"], "a stale report does not count");
 }
 
 #[test]
 fn a_reported_stream_is_waited_for_until_it_ends() {
-    let (mut loads, connected) = one(4, 1);
+    let (mut loads, connected) = one_edge(4, 1);
     record_report(&mut loads, 1, report("aws/a", 0, 1), Mono(3 * S));
     assert_eq!((evaluate(&loads, &connected, 4, None).done, evaluate(&loads, &connected, 4, None).open), (false, 1));
     record_report(&mut loads, 1, report("aws/a", 1, 0), Mono(4 * S));
@@ -79,13 +73,13 @@ fn a_reported_stream_is_waited_for_until_it_ends() {
 
 #[test]
 fn drain_waits_for_requests_open_when_region_was_unlisted() {
-    let (mut loads, connected) = one(4, 3);
+    let (mut loads, connected) = one_edge(4, 3);
     list(&mut loads, &["gcp/b"]);
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     let waits = evaluate(&loads, &connected, 4, None);
     assert_eq!((waits.done, waits.open), (false, 3));
     assert!(waits.waits[0].contains("e1 (3 open)"), "{waits:?}");
-    assert_eq!(waits.waits[1], "the grace for what is open ends in 18 s");
+    assert_eq!(waits.waits[1], "the grace period for open requests ends in 18 s");
     // A route timeout bounds the wait.
     record_report(&mut loads, 1, Vec::new(), Mono(6 * S));
     assert!(!evaluate(&loads, &connected, 7, Some(Millis(5_000))).done);
@@ -103,7 +97,7 @@ fn drain_waits_for_requests_open_when_region_was_unlisted() {
 
 #[test]
 fn idle_region_is_drained_after_the_next_report() {
-    let (mut loads, connected) = one(0, 0);
+    let (mut loads, connected) = one_edge(0, 0);
     let before = evaluate(&loads, &connected, 3, None);
     assert!(!before.done && before.waits[0].contains("next load report of e1"), "{before:?}");
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
@@ -112,13 +106,13 @@ fn idle_region_is_drained_after_the_next_report() {
 
 #[test]
 fn edges_that_do_not_report_are_named() {
-    let (mut loads, mut connected) = one(0, 0);
+    let (mut loads, mut connected) = one_edge(0, 0);
     connected.insert("e2".to_owned());
     record_report(&mut loads, 1, Vec::new(), Mono(19 * S));
     let some = evaluate(&loads, &connected, 20, None);
-    assert!(!some.done && some.waits[0].ends_with("cannot be seen: e2"), "{some:?}");
+    assert!(!some.done && some.waits[0].ends_with("open streams: e2"), "{some:?}");
     record_report(&mut loads, 1, Vec::new(), Mono(21 * S));
-    assert!(evaluate(&loads, &connected, 22, None).done, "the grace has passed");
+    assert!(evaluate(&loads, &connected, 22, None).done, "the grace period has passed");
     let nobody = evaluate(&Loads::default(), &connected, 3, None);
     assert!(nobody.done && nobody.waits[0].starts_with("no edge reports"), "{nobody:?}");
 }
@@ -137,7 +131,7 @@ fn emptied_time_is_kept_while_weight_stays_zero() {
 
 #[test]
 fn superseded_stream_is_ignored() {
-    let (mut loads, connected) = one(0, 1);
+    let (mut loads, connected) = one_edge(0, 1);
     opened(&mut loads, 2);
     record_report(&mut loads, 1, report("aws/a", 0, 9), Mono(S));
     loads.record(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
@@ -149,26 +143,17 @@ fn superseded_stream_is_ignored() {
 /// arrive.
 #[test]
 fn an_edge_that_moved_between_servers_counts_once() {
-    let (mut loads, connected) = one(0, 1);
+    let (mut loads, connected) = one_edge(0, 1);
     let servers: [Arc<str>; 2] = ["server-2 7".into(), "server-3 9".into()];
     let send = |loads: &mut Loads, server: usize, stream, open: Option<u64>, at: u64| {
-        let (edge, group) = ("e1".to_owned(), "edge-de".to_owned());
-        let load = match open {
-            None => LoadEvent::Opened { edge, stream },
-            Some(open) => {
-                let (classes, endpoints) = (report("aws/a", 0, open), EndpointLoads::default());
-                LoadEvent::Reported { edge, group, stream, classes, endpoints }
-            }
-        };
+        let opened = LoadEvent::Opened { edge: "e1".to_owned(), stream };
+        let load = open.map_or(opened, |open| reported("e1", stream, report("aws/a", 0, open)));
         loads.record(Some(&servers[server]), &load, Mono(at * S))
     };
     let open = |loads: &Loads, at: u64| loads.observed_load(&connected, None, Mono(at * S), &aws).open;
     // The edge moved from this server, which has not seen the stream end yet, to the second and then the third.
     assert!(send(&mut loads, 1, 4, None, 4) && send(&mut loads, 1, 4, Some(3), 5));
-    assert!(
-        !send(&mut loads, 0, 70, None, 2) && !send(&mut loads, 0, 70, Some(9), 3),
-        "an older update that arrives late"
-    );
+    assert!(!send(&mut loads, 0, 70, None, 2) && !send(&mut loads, 0, 70, Some(9), 3), "an older update arrives late");
     record_report(&mut loads, 1, report("aws/a", 0, 5), Mono(5 * S));
     assert_eq!(open(&loads, 5), 3);
     // The event for its return is lost, so its reports count once the other stream is silent.
@@ -181,22 +166,22 @@ fn an_edge_that_moved_between_servers_counts_once() {
 /// The edges of an unreachable server cannot be observed, only waited for.
 #[test]
 fn drain_names_and_waits_for_unreachable_server() {
-    let (mut loads, connected) = one(0, 0);
+    let (mut loads, connected) = one_edge(0, 0);
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
-    let of = |unreachable: &[String], now: u64| {
+    let progress = |unreachable: &[String], now: u64| {
         let observed = loads.observed_load(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
         emptying(&observed, unreachable, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
     };
-    assert!(of(&[], 3).done);
-    let waits = of(&["server-2".to_owned()], 3);
-    assert!(!waits.done && waits.waits[0].ends_with("cannot be seen: server-2"), "{waits:?}");
-    assert!(of(&["server-2".to_owned()], 7).done, "the grace has passed");
+    assert!(progress(&[], 3).done);
+    let waits = progress(&["server-2".to_owned()], 3);
+    assert!(!waits.done && waits.waits[0].ends_with("open streams: server-2"), "{waits:?}");
+    assert!(progress(&["server-2".to_owned()], 7).done, "the grace period has passed");
 }
 
 /// An edge that keeps its own counts still reports an unlisted region, and its report ends the wait immediately.
 #[test]
 fn report_for_unlisted_region_ends_the_wait() {
-    let (mut loads, connected) = one(4, 3);
+    let (mut loads, connected) = one_edge(4, 3);
     list(&mut loads, &["gcp/b"]);
     record_report(&mut loads, 1, report("aws/a", 0, 3), Mono(3 * S));
     let waits = evaluate(&loads, &connected, 3, None);
@@ -211,20 +196,18 @@ fn report_for_unlisted_region_ends_the_wait() {
 /// stream.
 #[test]
 fn listed_regions_match_translated_assignments() {
-    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    let fleet = loaded.unwrap_or_else(|errors| panic!("{errors:?}")).fleet;
+    let fleet = fleet();
     let mut plan = Plan { fleet: fleet.revision, ..Plan::default() };
-    for class in (0..fleet.classes.len()).map(tidegate_domain::ClassIx::from) {
-        for group in (0..fleet.groups.len()).map(tidegate_domain::GroupIx::from) {
+    for class in (0..fleet.classes.len()).map(ClassIx::from) {
+        for group in (0..fleet.groups.len()).map(GroupIx::from) {
             let first = (0..fleet.regions.len()).map(RegionIx::from).find(|r| fleet.permits(class, *r));
-            let share = tidegate_domain::Bps::FULL;
             let serving = match fleet.permits_group(class, group) {
                 true if group.at() == 1 => Serving::NoRegion,
-                true => Serving::Routed { shed: tidegate_domain::Bps::ZERO },
+                true => Serving::Routed { shed: Bps::ZERO },
                 false => Serving::WrongJurisdiction,
             };
-            let weights = first.map(|region| tidegate_domain::Weight { region, share }).into_iter().collect();
-            plan.splits.push(tidegate_domain::ClassSplit { class, group, serving, weights, spill: Vec::new() });
+            let weights = first.map(|region| Weight { region, share: Bps::FULL }).into_iter().collect();
+            plan.splits.push(ClassSplit { class, group, serving, weights, spill: Vec::new() });
         }
     }
     // One region is ejected entirely.
@@ -251,13 +234,11 @@ fn listed_regions_match_translated_assignments() {
 
 #[test]
 fn group_is_not_measured_while_a_large_part_of_its_proxies_is_disconnected() {
-    let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
+    let fleet = fleet();
     for (lost, at, measured) in [(100, 30, false), (5, 30, true), (100, 700, true)] {
-        let (mut loads, _) = one(lost, 0);
+        let (mut loads, _) = one_edge(lost, 0);
         loads.record(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
-        let (edge, group, classes) = ("e2".to_owned(), "edge-de".to_owned(), report("aws/a", 100, 0));
-        let load = LoadEvent::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
-        loads.record(None, &load, Mono(at * S));
+        loads.record(None, &reported("e2", 2, report("aws/a", 100, 0)), Mono(at * S));
         let mut view = PodView::default();
         loads.describe_use(&NameIndex::of(&fleet), Mono(at * S), &mut view);
         assert_eq!(view.measured_groups.len(), usize::from(measured), "{lost} lost, at {at} s");

@@ -8,6 +8,8 @@ pub(crate) mod demand;
 pub(crate) mod detection_time;
 pub(crate) mod economy;
 pub(crate) mod endpoints;
+#[cfg(test)]
+mod fixtures;
 pub(crate) mod loads;
 pub(crate) mod members;
 pub(crate) mod names;

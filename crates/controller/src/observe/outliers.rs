@@ -108,10 +108,8 @@ mod tests {
             (&[], &[]),
         ];
         for (counts, found) in cases {
-            let pool = |(i, c): (usize, &(u64, u64))| {
-                (EndpointIx::from(i), EndpointTotals { issued: c.0, errors: c.1, timed: 0, slow: 0 })
-            };
-            let pools = counts.iter().enumerate().map(pool).collect();
+            let totals = counts.iter().map(|&(issued, errors)| EndpointTotals { issued, errors, timed: 0, slow: 0 });
+            let pools = (0..).map(EndpointIx).zip(totals).collect();
             let worse: Vec<u32> = find_outliers(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
             assert_eq!(worse, found, "{counts:?}");
         }
@@ -119,13 +117,13 @@ mod tests {
 
     #[test]
     fn outliers_are_capped_and_include_slow_endpoints() {
-        let of = |all: u32, bad: u32, slow: u32| {
+        let outliers = |all: u32, bad: u32, slow: u32| {
             let pool = |e| EndpointTotals { issued: 50, errors: if e < bad { 40 } else { 0 }, timed: 3, slow };
             let pools = (0..all)
                 .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
             find_outliers(&pools.collect()).map_or(0, |found| found.len())
         };
-        assert_eq!((of(100, 5, 0), of(100, 5, 2), of(100, 5, 1)), (5, 6, 5));
-        assert_eq!((of(100, 16, 0), of(100, 30, 0)), (16, 0), "with too many outliers the site is reported as a whole");
+        assert_eq!((outliers(100, 5, 0), outliers(100, 5, 2), outliers(100, 5, 1)), (5, 6, 5));
+        assert_eq!((outliers(100, 16, 0), outliers(100, 30, 0)), (16, 0), "with too many, the whole site is reported");
     }
 }

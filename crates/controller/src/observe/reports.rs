@@ -5,7 +5,7 @@ use crate::protocol::input::IncomingReport;
 use std::collections::BTreeMap;
 use tidegate_domain::{Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageReport};
 
-/// Why a report was discarded. Each reason is counted.
+/// Why a report was discarded. The variant names are values of a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiscardReason {
     /// No such vantage is configured.
@@ -48,8 +48,7 @@ impl TargetMapping {
         Self { revision: old.revision, to_new: to_new.chain(apis).collect() }
     }
 
-    /// Maps sparse per-target values.
-    fn apply_some<T: Copy>(&self, old: &[(u32, T)]) -> Vec<(u32, T)> {
+    fn apply_sparse<T: Copy>(&self, old: &[(u32, T)]) -> Vec<(u32, T)> {
         let to = |at: u32| u32::try_from((*self.to_new.get(at as usize)?)?).ok();
         let mut new: Vec<(u32, T)> = old.iter().filter_map(|(at, value)| Some((to(*at)?, *value))).collect();
         new.sort_unstable_by_key(|(at, _)| *at);
@@ -96,7 +95,7 @@ impl Reports {
                 revision: new.revision,
                 targets: mapping.apply(&r.targets, new.targets()),
                 rtt: mapping.apply(&r.rtt, new.targets()),
-                causes: mapping.apply_some(&r.causes),
+                causes: mapping.apply_sparse(&r.causes),
                 ..r.clone()
             });
         }
@@ -105,17 +104,8 @@ impl Reports {
 
     /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
     /// every second, and a cycle for each repeat would scale with the number of vantages.
-    pub(crate) fn record(
-        &mut self,
-        fleet: &Fleet,
-        report: IncomingReport,
-        arrived: Mono,
-    ) -> Result<bool, DiscardReason> {
-        let result = self.insert(fleet, report, arrived);
-        if let Err(reason) = result {
-            *self.discarded.entry(reason).or_default() += 1;
-        }
-        result
+    pub(crate) fn record(&mut self, fleet: &Fleet, report: IncomingReport, now: Mono) -> Result<bool, DiscardReason> {
+        self.insert(fleet, report, now).inspect_err(|reason| *self.discarded.entry(*reason).or_default() += 1)
     }
 
     fn insert(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
@@ -139,7 +129,7 @@ impl Reports {
             let old_count = mapping.to_new.len();
             let (targets, rtt): (Vec<TargetState>, Vec<RttClass>) =
                 (fit(report.targets, old_count)?, fit(report.rtt, old_count)?);
-            (mapping.apply(&targets, count), mapping.apply(&rtt, count), mapping.apply_some(&report.causes))
+            (mapping.apply(&targets, count), mapping.apply(&rtt, count), mapping.apply_sparse(&report.causes))
         };
         let report = VantageReport {
             vantage,

@@ -19,16 +19,16 @@ impl RequestCounts {
     pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
         Self { issued: issued.max(errors), errors, timed: (timed, took.0) }
     }
-    pub(crate) fn add(&mut self, of: Self) {
-        self.issued = self.issued.saturating_add(of.issued);
-        self.errors = self.errors.saturating_add(of.errors);
-        self.timed = (self.timed.0.saturating_add(of.timed.0), self.timed.1.saturating_add(of.timed.1));
+    pub(crate) fn add(&mut self, other: Self) {
+        self.issued = self.issued.saturating_add(other.issued);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.timed = (self.timed.0.saturating_add(other.timed.0), self.timed.1.saturating_add(other.timed.1));
     }
-    pub(crate) fn without(self, of: Self) -> Self {
+    pub(crate) fn without(self, other: Self) -> Self {
         Self {
-            issued: self.issued.saturating_sub(of.issued),
-            errors: self.errors.saturating_sub(of.errors),
-            timed: (self.timed.0.saturating_sub(of.timed.0), self.timed.1.saturating_sub(of.timed.1)),
+            issued: self.issued.saturating_sub(other.issued),
+            errors: self.errors.saturating_sub(other.errors),
+            timed: (self.timed.0.saturating_sub(other.timed.0), self.timed.1.saturating_sub(other.timed.1)),
         }
     }
 }

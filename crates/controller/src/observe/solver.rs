@@ -17,10 +17,8 @@ pub(crate) fn solve(problem: &LayoutProblem) -> Option<LayoutProposal> {
     let shares: Vec<_> = open().map(|r| (r, share(r))).collect();
     program.add_constraint(shares.iter().map(|(_, share)| (*share, 1.0)), ComparisonOp::Eq, 10_000.0);
     for limit in &problem.limits {
-        let terms = shares
-            .iter()
-            .filter(|(r, _)| limit.coefficients[*r] > 0)
-            .map(|(r, share)| (*share, limit.coefficients[*r] as f64));
+        let limited = shares.iter().filter(|(r, _)| limit.coefficients[*r] > 0);
+        let terms = limited.map(|(r, share)| (*share, limit.coefficients[*r] as f64));
         program.add_constraint(terms, ComparisonOp::Le, limit.bound as f64);
     }
     let solution = program.solve().ok()?.into_solution().ok()?;

@@ -6,11 +6,12 @@
 use crate::observe::baseline::{self, Key, LatencyBaselines, LatencySum};
 use crate::observe::config_diff::AffectedRequests;
 use crate::observe::names::NameIndex;
-use crate::observe::outliers::{self, OutlierSplit};
+use crate::observe::outliers::{self, EndpointTotals, OutlierSplit};
 use crate::observe::sample::{RequestCounts, Site};
 use crate::observe::{canary, sorted};
-use crate::protocol::input::LoadEvent;
+use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::slice;
 use tidegate_domain::{
     ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, TrafficStats,
 };
@@ -41,7 +42,7 @@ struct Report {
 }
 
 impl Report {
-    fn of(&self, selector: RowSelector<'_>) -> Option<RequestCounts> {
+    fn counts(&self, selector: RowSelector<'_>) -> Option<RequestCounts> {
         let endpoint = |site: Site, endpoint: EndpointIx| sorted::get(&self.endpoints, &(site, endpoint)).copied();
         match selector {
             RowSelector::Endpoint(site, one) => endpoint(site, one),
@@ -99,7 +100,7 @@ impl Edge {
     fn totals(&self, selector: RowSelector<'_>, now: Mono) -> WindowTotals {
         let mut totals = WindowTotals::default();
         for (report, is_latest) in self.newest_first(now) {
-            if let Some(row) = report.of(selector) {
+            if let Some(row) = report.counts(selector) {
                 totals.add(row, report.at, is_latest);
             }
         }
@@ -152,7 +153,6 @@ pub(crate) struct TrafficWindow {
 }
 
 impl TrafficWindow {
-    /// Adds an edge's report.
     pub(crate) fn record(&mut self, fleet: &Fleet, names: &NameIndex, load: &LoadEvent, now: Mono) {
         let LoadEvent::Reported { edge, group, classes, endpoints, .. } = load else { return };
         let Some(group) = names.group(group) else { return };
@@ -160,27 +160,25 @@ impl TrafficWindow {
             return;
         }
         let mut sites: Vec<(Site, RequestCounts)> = Vec::new();
-        for of in classes {
-            let Some(service) = names.service_of(&of.class) else { continue };
-            for place in &of.regions {
-                let Some(region) = names.region(&place.region) else { continue };
-                sites
-                    .push(((service, region), RequestCounts::new(place.issued, place.errors, place.timed, place.took)));
+        for class in classes {
+            let Some(service) = names.service_of(&class.class) else { continue };
+            for load in &class.regions {
+                let Some(region) = names.region(&load.region) else { continue };
+                sites.push(((service, region), RequestCounts::new(load.issued, load.errors, load.timed, load.took)));
             }
         }
         // Endpoint indexes are valid for one revision only.
-        let single = endpoints.rows.iter().filter(|_| endpoints.revision == fleet.revision).filter_map(|of| {
-            let known = fleet.endpoints.get(of.endpoint.at())?;
+        let rows = endpoints.rows.iter().filter(|_| endpoints.revision == fleet.revision).filter_map(|row| {
+            let known = fleet.endpoints.get(row.endpoint.at())?;
             let site = (known.service, known.region);
-            Some(((site, of.endpoint), RequestCounts::new(of.issued, of.errors, of.timed, of.took)))
+            Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors, row.timed, row.took)))
         });
         let (sites, endpoints) =
-            (sorted::folded(sites, RequestCounts::add), sorted::folded(single.collect(), RequestCounts::add));
+            (sorted::folded(sites, RequestCounts::add), sorted::folded(rows.collect(), RequestCounts::add));
         let stats = canary::request_stats(classes);
-        let classes = classes
-            .iter()
-            .filter_map(|of| Some((names.class(&of.class)?, canary::request_stats(std::slice::from_ref(of)))));
-        let classes = sorted::folded(classes.collect(), RequestStats::append);
+        let by_class =
+            |load: &ClassLoad| Some((names.class(&load.class)?, canary::request_stats(slice::from_ref(load))));
+        let classes = sorted::folded(classes.iter().filter_map(by_class).collect(), RequestStats::append);
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
         known.reports.push_back(Report { at: now, stats, classes, sites, endpoints });
@@ -189,10 +187,14 @@ impl TrafficWindow {
         }
     }
 
+    fn reports_of(&self, edge: &str, now: Mono) -> impl Iterator<Item = &Report> {
+        self.edges.get(edge).into_iter().flat_map(move |edge| edge.window(now))
+    }
+
     /// Returns one edge's request statistics over all sites.
     pub(crate) fn request_stats(&self, edge: &str, now: Mono) -> RequestStats {
         let mut sum = RequestStats::default();
-        self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).for_each(|r| sum.append(r.stats));
+        self.reports_of(edge, now).for_each(|r| sum.append(r.stats));
         sum
     }
 
@@ -204,18 +206,18 @@ impl TrafficWindow {
         now: Mono,
     ) -> BTreeMap<String, RequestStats> {
         let mut all = BTreeMap::<String, RequestStats>::new();
-        let each = self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).flat_map(|r| &r.classes);
+        let each = self.reports_of(edge, now).flat_map(|r| &r.classes);
         each.for_each(|(class, stats)| all.entry(fleet.class_name(*class)).or_default().append(*stats));
         all
     }
 
     /// Counts an edge's matching requests in the window.
     pub(crate) fn issued(&self, edge: &str, which: AffectedRequests, now: Mono) -> u64 {
-        let of = |report: &Report| match which {
+        let issued = |report: &Report| match which {
             AffectedRequests::Class(class) => sorted::get(&report.classes, &class).map(|stats| stats.issued),
             AffectedRequests::Site(site) => sorted::get(&report.sites, &site).map(|row| row.issued),
         };
-        self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).filter_map(of).fold(0, u64::saturating_add)
+        self.reports_of(edge, now).filter_map(issued).fold(0, u64::saturating_add)
     }
 
     /// Drops reports that have left the window.
@@ -260,26 +262,20 @@ impl TrafficWindow {
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
         let mut sums = self.site_traffic(now);
         let pools = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
-        let (mut single, mut left, mut split_sites) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
+        let (mut outlier_rows, mut left, mut split_sites) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
         for (site, pools) in pools {
-            let found = outliers::find_outliers(&pools).filter(|found| found.len() <= left);
-            let Some((found, OutlierSplit { rest, rows })) =
-                found.and_then(|f| Some((f.len(), self.split_outliers(site, &f, now)?)))
-            else {
-                continue;
-            };
-            left -= found;
-            single.extend(rows);
+            let Some(found) = outliers::find_outliers(&pools).filter(|found| found.len() <= left) else { continue };
+            let Some(OutlierSplit { rest, rows }) = self.split_outliers(site, &found, now) else { continue };
+            left -= found.len();
+            outlier_rows.extend(rows);
             split_sites.insert(site, rest);
         }
         if !split_sites.is_empty() {
             sums.retain(|(site, _), _| !split_sites.contains_key(site));
-            sums.extend(
-                split_sites.into_iter().flat_map(|(site, rest)| rest.into_iter().map(move |t| ((site, t.group), t))),
-            );
+            sums.extend(split_sites.into_values().flatten().map(|t| (((t.service, t.region), t.group), t)));
         }
-        single.sort_unstable();
-        (sums.into_values().collect(), single)
+        outlier_rows.sort_unstable();
+        (sums.into_values().collect(), outlier_rows)
     }
 
     /// Sums traffic per site and group.
@@ -290,10 +286,8 @@ impl TrafficWindow {
             sorted::merge(rows, edge.sites(now), |(service, region), group_traffic: &mut GroupTraffic, totals| {
                 let key = (edge.group, service, region);
                 let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
-                count(
-                    &mut group_traffic.traffic,
-                    edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now),
-                );
+                let traffic = edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now);
+                accumulate(&mut group_traffic.traffic, traffic);
             });
         }
         let keyed = |(group, rows): (GroupIx, Vec<(Site, GroupTraffic)>)| {
@@ -303,12 +297,8 @@ impl TrafficWindow {
     }
 
     /// Sums traffic per endpoint of `sites`, which must be sorted, over the edges with enough samples there.
-    fn endpoint_totals(
-        &self,
-        sites: &[Site],
-        now: Mono,
-    ) -> BTreeMap<Site, BTreeMap<EndpointIx, outliers::EndpointTotals>> {
-        let mut all: Vec<((Site, EndpointIx), outliers::EndpointTotals)> = Vec::new();
+    fn endpoint_totals(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> {
+        let mut all: Vec<((Site, EndpointIx), EndpointTotals)> = Vec::new();
         for edge in self.edges.values().filter(|_| !sites.is_empty()) {
             let (site_totals, rows) = (edge.sites(now), edge.endpoints(sites, now));
             let reporting = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
@@ -319,16 +309,12 @@ impl TrafficWindow {
                 let baseline_us = self.baselines.known((edge.group, site.0, site.1));
                 Some(own.iter().map(move |(at, row)| (*at, (*row, baseline_us))))
             });
-            sorted::merge(
-                &mut all,
-                reporting.flatten(),
-                |_, pool: &mut outliers::EndpointTotals, (row, baseline_us)| {
-                    let slow = baseline::slow(baseline_us, row.timed).is_some();
-                    pool.add(row, row.timed.0 >= TrafficStats::SAMPLES_MIN, slow);
-                },
-            );
+            sorted::merge(&mut all, reporting.flatten(), |_, pool: &mut EndpointTotals, (row, baseline_us)| {
+                let slow = baseline::slow(baseline_us, row.timed).is_some();
+                pool.add(row, row.timed.0 >= TrafficStats::SAMPLES_MIN, slow);
+            });
         }
-        let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, outliers::EndpointTotals>> = BTreeMap::new();
+        let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> = BTreeMap::new();
         for ((site, endpoint), pool) in all {
             pools.entry(site).or_default().insert(endpoint, pool);
         }
@@ -344,16 +330,12 @@ impl TrafficWindow {
             let key = (edge.group, site.0, site.1);
             let baseline_us = self.baselines.known(key);
             let measure = |selector, enough| edge_traffic(key, &edge.totals(selector, now), baseline_us, enough, now);
-            count(
-                rest.entry(edge.group).or_default(),
-                measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN),
-            );
+            let others = measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN);
+            accumulate(rest.entry(edge.group).or_default(), others);
             for endpoint in found {
                 // An endpoint has enough samples if its site does.
-                count(
-                    rows.entry((*endpoint, edge.group)).or_default(),
-                    measure(RowSelector::Endpoint(site, *endpoint), 1),
-                );
+                let outlier = measure(RowSelector::Endpoint(site, *endpoint), 1);
+                accumulate(rows.entry((*endpoint, edge.group)).or_default(), outlier);
             }
         }
         // An outlier means nothing without enough data on the other endpoints.
@@ -399,7 +381,7 @@ fn edge_traffic(
 }
 
 /// Adds one edge's traffic row to a sum.
-fn count(sum: &mut Option<TrafficStats>, addend: Option<TrafficStats>) {
+fn accumulate(sum: &mut Option<TrafficStats>, addend: Option<TrafficStats>) {
     let Some(addend) = addend else { return };
     let Some(sum) = sum else {
         *sum = Some(addend);

@@ -2,47 +2,40 @@
 
 use super::*;
 use crate::observe::demand::Demand;
-use crate::protocol::input::{ClassLoad, EndpointLoad, EndpointLoads, RegionLoad};
+use crate::observe::fixtures::{at, class_load, fleet, region_load, reported};
+use crate::protocol::input::{EndpointLoad, EndpointLoads, RegionLoad};
 use std::time::{Duration, Instant};
-use tidegate_domain::RegionIx;
-use tidegate_domain::{Millis, Name};
+use tidegate_domain::{Name, RegionIx};
 
-fn fleet() -> Fleet {
-    tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet
+const REGION: &str = "aws/eu-central-1";
+
+/// Records `load` at `ms` into the test.
+fn record(window: &mut TrafficWindow, fleet: &Fleet, load: &LoadEvent, ms: u64) {
+    window.record(fleet, &NameIndex::of(fleet), load, at(ms));
 }
 
-fn at(ms: u64) -> Mono {
-    Mono(1_000_000_000_000) + Millis(ms)
+/// The traffic at `at_ms` of an edge that has four good seconds, and then one second per (issued, errors) in `last`.
+fn after_good_seconds(last: &[(u64, u64)], at_ms: u64) -> TrafficStats {
+    let (fleet, mut window) = (fleet(), TrafficWindow::default());
+    for (second, (issued, errors)) in (0..).zip([(200, 0); 4].iter().chain(last)) {
+        record(&mut window, &fleet, &report("a", REGION, *issued, *errors), second * 1_000);
+    }
+    window.traffic(at(at_ms)).0[0]
 }
 
 fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadEvent {
-    let regions = vec![RegionLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
-    let class = |name: &str| ClassLoad {
-        class: name.to_owned(),
-        interval: Millis(1_000),
-        dropped: 0,
-        regions: regions.clone(),
-    };
     // Two classes of one service count as one site.
-    let classes = vec![class("payroll/eu"), class("payroll/open"), class("nothing/known")];
-    LoadEvent::Reported {
-        edge: edge.to_owned(),
-        group: "edge-de".to_owned(),
-        stream: 1,
-        classes,
-        endpoints: EndpointLoads::default(),
-    }
+    let classes = ["payroll/eu", "payroll/open", "nothing/known"];
+    reported(edge, 1, classes.map(|class| class_load(class, region_load(region, issued, errors))).into())
 }
 
 #[test]
 fn edges_are_classified_by_error_rate_given_enough_samples() {
-    let fleet = fleet();
-    let names = NameIndex::of(&fleet);
-    let mut window = TrafficWindow::default();
+    let (fleet, mut window) = (fleet(), TrafficWindow::default());
     for (edge, issued, errors) in [("a", 10, 10), ("b", 100, 5), ("c", 100, 4), ("d", 9, 9), ("e", 0, 10)] {
-        window.record(&fleet, &names, &report(edge, "aws/eu-central-1", issued, errors), at(0));
+        record(&mut window, &fleet, &report(edge, REGION, issued, errors), 0);
     }
-    window.record(&fleet, &names, &report("a", "mars/x", 100, 100), at(0));
+    record(&mut window, &fleet, &report("a", "mars/x", 100, 100), 0);
     let (traffic, outliers) = window.traffic(at(5_000));
     assert!(outliers.is_empty());
     assert_eq!(traffic.len(), 1);
@@ -54,11 +47,9 @@ fn edges_are_classified_by_error_rate_given_enough_samples() {
 
 #[test]
 fn old_reports_expire() {
-    let fleet = fleet();
-    let names = NameIndex::of(&fleet);
-    let mut window = TrafficWindow::default();
-    window.record(&fleet, &names, &report("a", "aws/eu-central-1", 50, 50), at(0));
-    window.record(&fleet, &names, &report("a", "aws/eu-central-1", 50, 0), at(3_000));
+    let (fleet, mut window) = (fleet(), TrafficWindow::default());
+    record(&mut window, &fleet, &report("a", REGION, 50, 50), 0);
+    record(&mut window, &fleet, &report("a", REGION, 50, 0), 3_000);
     assert_eq!(window.traffic(at(5_000)).0[0].errors, 100);
     assert_eq!(window.traffic(at(5_001)).0[0].errors, 0);
     window.expire(at(8_001));
@@ -69,21 +60,11 @@ fn old_reports_expire() {
 /// those failures.
 #[test]
 fn recent_error_run_overrides_the_window_once_it_has_lasted() {
-    let fleet = fleet();
-    let names = NameIndex::of(&fleet);
-    let region_load = "aws/eu-central-1";
     let measure = |last: &[(u64, u64)], at_ms: u64| {
-        let mut window = TrafficWindow::default();
-        for second in 0..4 {
-            window.record(&fleet, &names, &report("a", region_load, 200, 0), at(second * 1_000));
-        }
-        for (i, (issued, errors)) in last.iter().enumerate() {
-            window.record(&fleet, &names, &report("a", region_load, *issued, *errors), at(4_000 + i as u64 * 1_000));
-        }
-        let t = window.traffic(at(at_ms)).0[0];
+        let t = after_good_seconds(last, at_ms);
         (t.degraded, t.failing, t.errors)
     };
-    // Two classes of one service: all counts twice. 18 of 60 failed, then nothing was sent.
+    // The report has two classes of one service, so every count is doubled. 18 of 60 fail, then nothing is sent.
     assert_eq!(measure(&[(60, 18), (0, 0)], 5_000), (0, 0, 36), "the run has not lasted two seconds");
     assert_eq!(measure(&[(60, 18), (0, 0), (0, 0)], 6_000), (1, 0, 36));
     assert_eq!(measure(&[(60, 40), (0, 0), (0, 0)], 6_000), (0, 1, 80));
@@ -95,18 +76,8 @@ fn recent_error_run_overrides_the_window_once_it_has_lasted() {
 /// An edge that has ejected a site or fallen silent counts as getting no responses there, whatever it got just before.
 #[test]
 fn answered_depends_only_on_the_newest_report() {
-    let fleet = fleet();
-    let names = NameIndex::of(&fleet);
-    let region_load = "aws/eu-central-1";
     let measure = |last: Option<(u64, u64)>, at_ms: u64| {
-        let mut window = TrafficWindow::default();
-        for second in 0..4 {
-            window.record(&fleet, &names, &report("a", region_load, 200, 0), at(second * 1_000));
-        }
-        if let Some((issued, errors)) = last {
-            window.record(&fleet, &names, &report("a", region_load, issued, errors), at(4_000));
-        }
-        let t = window.traffic(at(at_ms)).0[0];
+        let t = after_good_seconds(last.as_slice(), at_ms);
         (t.edges, t.succeeding)
     };
     assert_eq!(measure(None, 4_500), (1, 1));
@@ -117,11 +88,10 @@ fn answered_depends_only_on_the_newest_report() {
 }
 
 #[test]
-fn slow_excludes_erroring_edges_and_unhealthy_sites_freeze_the_baseline() {
+fn edges_with_errors_are_not_slow_and_unhealthy_sites_freeze_the_baseline() {
     let fleet = fleet();
-    let names = NameIndex::of(&fleet);
     let measure = |edge: &str, errors: u64, ms: u64| {
-        let mut load = report(edge, "aws/eu-central-1", 50, errors);
+        let mut load = report(edge, REGION, 50, errors);
         let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
         for region_load in classes.iter_mut().flat_map(|c| &mut c.regions) {
             (region_load.timed, region_load.took) = (50, Millis(50 * ms));
@@ -131,7 +101,7 @@ fn slow_excludes_erroring_edges_and_unhealthy_sites_freeze_the_baseline() {
     let mut window = TrafficWindow::default();
     let mut second = |s: u64, ms: u64, failures: &[PassiveFailure]| {
         for (edge, errors) in [("a", 0), ("b", 0), ("c", 5)] {
-            window.record(&fleet, &names, &measure(edge, errors, ms), at(s * 1_000));
+            record(&mut window, &fleet, &measure(edge, errors, ms), s * 1_000);
         }
         window.expire(at(s * 1_000));
         window.learn(failures, at(s * 1_000));
@@ -173,23 +143,15 @@ fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64
     };
     let rows: Vec<EndpointLoad> = own.zip(rows).map(row).collect();
     let sum = |of: fn(&EndpointLoad) -> u64| rows.iter().map(of).sum::<u64>();
-    let region = fleet.regions[site.1.at()].name.to_string();
-    let region_load = RegionLoad {
-        region,
-        issued: sum(|r| r.issued),
-        errors: sum(|r| r.errors),
-        open: 0,
-        timed: sum(|r| r.timed),
-        took: Millis(sum(|r| r.took.0)),
-    };
-    let class = format!("{}/eu", fleet.services[site.0.at()].name);
-    let classes = vec![ClassLoad { class, interval: Millis(1_000), dropped: 0, regions: vec![region_load] }];
+    let counts = region_load(&fleet.regions[site.1.at()].name.to_string(), sum(|r| r.issued), sum(|r| r.errors));
+    let load = RegionLoad { timed: sum(|r| r.timed), took: Millis(sum(|r| r.took.0)), ..counts };
+    let classes = vec![class_load(&format!("{}/eu", fleet.services[site.0.at()].name), load)];
     let endpoints = EndpointLoads { revision: fleet.revision, rows };
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
 }
 
 /// The example's first site, extended to four endpoints.
-fn four() -> (Fleet, Site, Vec<EndpointIx>) {
+fn site_of_four() -> (Fleet, Site, Vec<EndpointIx>) {
     let mut fleet = fleet();
     let (service, region) = (fleet.endpoints[0].service, fleet.endpoints[0].region);
     let spare = fleet.endpoints.iter_mut().filter(|e| (e.service, e.region) != (service, region)).take(2);
@@ -202,15 +164,14 @@ fn four() -> (Fleet, Site, Vec<EndpointIx>) {
 
 #[test]
 fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
-    let (fleet, site, own) = four();
-    let names = NameIndex::of(&fleet);
+    let (fleet, site, own) = site_of_four();
     let measure = |rows: &[(u64, u64, u64)], revision: tidegate_domain::Revision| {
         let mut window = TrafficWindow::default();
         for edge in ["a", "b", "c"] {
             let mut load = endpoint_report(&fleet, edge, site, rows);
             let LoadEvent::Reported { endpoints, .. } = &mut load else { unreachable!() };
             endpoints.revision = revision;
-            window.record(&fleet, &names, &load, at(0));
+            record(&mut window, &fleet, &load, 0);
         }
         let (traffic, outliers) = window.traffic(at(0));
         let outliers: Vec<_> = outliers.iter().map(|e| (e.endpoint, e.traffic.edges, e.traffic.errors)).collect();
@@ -229,17 +190,12 @@ fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
 
 #[test]
 fn slow_endpoint_is_an_outlier() {
-    let (fleet, site, own) = four();
-    let names = NameIndex::of(&fleet);
+    let (fleet, site, own) = site_of_four();
     let mut window = TrafficWindow::default();
     let mut second = |s: u64, ms: u64| {
         for edge in ["a", "b"] {
-            window.record(
-                &fleet,
-                &names,
-                &endpoint_report(&fleet, edge, site, &[(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)]),
-                at(s * 1_000),
-            );
+            let rows = [(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)];
+            record(&mut window, &fleet, &endpoint_report(&fleet, edge, site, &rows), s * 1_000);
         }
         window.expire(at(s * 1_000));
         window.learn(&[], at(s * 1_000));
@@ -248,35 +204,30 @@ fn slow_endpoint_is_an_outlier() {
     assert!((0..40).all(|s| second(s, 20).1.is_empty()));
     let (region_load, outliers) = (40..46).map(|s| second(s, 400)).last().unwrap();
     assert_eq!((region_load[0].slow, region_load[0].edges), (0, 2));
-    let of = &outliers[0];
-    assert_eq!((outliers.len(), of.endpoint, of.traffic.slow, of.traffic.edges), (1, own[2], 2, 2));
-    assert!(of.traffic.slow_duration.0 / of.traffic.slow_requests > 300);
+    let slow = &outliers[0];
+    assert_eq!((outliers.len(), slow.endpoint, slow.traffic.slow, slow.traffic.edges), (1, own[2], 2, 2));
+    assert!(slow.traffic.slow_duration.0 / slow.traffic.slow_requests > 300);
 }
 
 /// Two thousand endpoints, every tenth of which fails: the view stays small.
 #[test]
 fn rows_are_bounded() {
-    let (mut fleet, site, _) = four();
-    let names = NameIndex::of(&fleet);
-    let like = fleet.endpoints[0].clone();
+    let (mut fleet, site, _) = site_of_four();
+    let template = fleet.endpoints[0].clone();
     let regions: Vec<RegionIx> =
         (0..fleet.regions.len()).filter(|r| !fleet.regions[*r].vantage_only).map(RegionIx::from).collect();
     fleet.endpoints.clear();
     for i in 0..2_000 {
-        fleet.endpoints.push(tidegate_domain::Endpoint { region: regions[i % regions.len()], ..like.clone() });
+        fleet.endpoints.push(tidegate_domain::Endpoint { region: regions[i % regions.len()], ..template.clone() });
     }
     let mut window = TrafficWindow::default();
     for region in &regions {
-        let of = fleet.endpoints.iter().filter(|e| e.region == *region).count();
+        let count = fleet.endpoints.iter().filter(|e| e.region == *region).count();
         // Few enough that all fit, except in the last regions.
-        let rows: Vec<(u64, u64, u64)> = (0..of).map(|i| if i < 16 { (20, 20, 1) } else { (20, 0, 1) }).collect();
+        let rows: Vec<(u64, u64, u64)> = (0..count).map(|i| if i < 16 { (20, 20, 1) } else { (20, 0, 1) }).collect();
         for edge in ["a", "b"] {
-            window.record(
-                &fleet,
-                &names,
-                &endpoint_report(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows),
-                at(0),
-            );
+            let load = endpoint_report(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows);
+            record(&mut window, &fleet, &load, 0);
         }
     }
     let (traffic, outliers) = window.traffic(at(0));
@@ -306,23 +257,9 @@ fn bench_thousand_edges() {
     let fleet = large(services);
     let names = NameIndex::of(&fleet);
     let (mut window, mut demand) = (TrafficWindow::default(), Demand::default());
-    let region_load = |ms: u64| RegionLoad {
-        region: "aws/eu-central-1".to_owned(),
-        issued: 20,
-        errors: 0,
-        open: 0,
-        timed: 20,
-        took: Millis(20 * ms),
-    };
-    let class = |i| ClassLoad {
-        class: format!("s{i}/all"),
-        interval: Millis(1_000),
-        dropped: 0,
-        regions: vec![region_load(20)],
-    };
-    let mut load = report("", "aws/eu-central-1", 0, 0);
-    let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
-    *classes = (0..services).map(class).collect();
+    let timed = RegionLoad { timed: 20, took: Millis(400), ..region_load(REGION, 20, 0) };
+    let class = |i| class_load(&format!("s{i}/all"), timed.clone());
+    let mut load = reported("", 1, (0..services).map(class).collect());
     let (mut taken, mut cycled) = (Duration::ZERO, Duration::ZERO);
     for second in 0..6 {
         let (now, begun) = (at(second * 1_000), Instant::now());

@@ -34,14 +34,9 @@ pub enum PolicyError {
     Empty,
     #[error("the bundle has {bytes} bytes, more than {SIZE_MAX_BYTES}; shorten it")]
     TooLarge { bytes: usize },
-    /// A file uses an impure builtin.
+    /// A file uses an impure builtin. Lines count from 1.
     #[error("{file}:{line}: `{name}` is not allowed; a policy's result must depend only on its input")]
-    Impure {
-        file: String,
-        /// Line, from 1.
-        line: usize,
-        name: String,
-    },
+    Impure { file: String, line: usize, name: String },
     /// A file is not valid Rego, or refers to something undefined.
     #[error("{file}:{line}: {message}")]
     Compile {
@@ -51,18 +46,20 @@ pub enum PolicyError {
         line: usize,
         message: String,
     },
-    /// No file declares the decision rule.
     #[error("no file declares `decision` in `package tidegate.residency`")]
     NoDecision,
 }
 
-/// A compiled policy. Answers are cached by input hash for the bundle's lifetime.
+/// A compiled policy. Answers are cached by input hash for the bundle's lifetime. The default bundle has no rules, so
+/// it denies every move.
+#[derive(Default)]
 pub struct Bundle {
     hash: [u8; 32],
     files: Vec<(String, String)>,
     inner: Mutex<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     engine: Engine,
     cache: BTreeMap<[u8; 32], PolicyAnswer>,
@@ -78,9 +75,7 @@ impl fmt::Debug for Bundle {
 /// The result of one evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PolicyEvaluation {
-    /// Evaluated now.
     Fresh(PolicyAnswer),
-    /// Served from the cache.
     Cached(PolicyAnswer),
     /// Evaluation failed, or its result was undefined or malformed.
     Failed(String),
@@ -114,7 +109,7 @@ impl Bundle {
 
     /// Evaluates one JSON input, given with its hash.
     pub(crate) fn query(&self, input: &str, input_hash: [u8; 32]) -> PolicyEvaluation {
-        // A poisoned lock means a panic inside the engine: its memory is rebuilt by the next `set_input`.
+        // The lock is poisoned if the engine panicked. The next `set_input` resets the engine's state.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(answer) = inner.cache.get(&input_hash) {
             return PolicyEvaluation::Cached(answer.clone());
@@ -199,18 +194,15 @@ struct EvaluationError(String);
 
 fn evaluate(engine: &mut Engine, input: &str) -> Result<PolicyAnswer, EvaluationError> {
     engine.set_input_json(input).map_err(|e| EvaluationError(format!("the input was rejected: {e}")))?;
-    let value = engine
-        .eval_rule(RULE.to_owned())
-        .map_err(|e| match compile_error(&e.to_string()) {
-            PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
-            PolicyError::Compile { message, .. } => message,
-            other => other.to_string(),
-        })
-        .map_err(EvaluationError)?;
-    answer(&value)
+    let describe = |error: &str| match compile_error(error) {
+        PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
+        PolicyError::Compile { message, .. } => message,
+        other => other.to_string(),
+    };
+    answer(&engine.eval_rule(RULE.to_owned()).map_err(|e| EvaluationError(describe(&e.to_string())))?)
 }
 
-/// Exactly `{"allow": bool, "reason": string}`, with a reason on a denial.
+/// Parses an answer, which must be exactly `{"allow": bool, "reason": string}`, with a reason on a denial.
 fn answer(value: &Value) -> Result<PolicyAnswer, EvaluationError> {
     const REASON_MAX_CHARS: usize = 512;
     let Value::Object(object) = value else {
@@ -219,9 +211,8 @@ fn answer(value: &Value) -> Result<PolicyAnswer, EvaluationError> {
             other => format!("the answer is not an object: {}", shortened(&other.to_string())),
         }));
     };
-    if let Some((key, _)) =
-        object.iter().find(|(k, _)| !matches!(k, Value::String(s) if matches!(&**s, "allow" | "reason")))
-    {
+    let is_known = |key: &Value| matches!(key, Value::String(s) if matches!(&**s, "allow" | "reason"));
+    if let Some((key, _)) = object.iter().find(|(key, _)| !is_known(key)) {
         return Err(EvaluationError(format!("the answer has an unknown key: {}", shortened(&key.to_string()))));
     }
     let Value::Bool(allow) = value["allow"] else {

@@ -18,8 +18,8 @@ use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, Permitted};
 /// | `kind` | `safety`, `voluntary` or `economic` |
 #[must_use]
 pub fn policy_input(fleet: &Fleet, class: ClassIx, country: Jurisdiction, kind: MoveKind) -> String {
-    let of = &fleet.classes[class.at()];
-    let (anywhere, countries) = match &of.permitted {
+    let class = &fleet.classes[class.at()];
+    let (anywhere, countries) = match &class.permitted {
         Permitted::Anywhere => (true, Vec::new()),
         Permitted::Only(set) => (false, set.iter().map(Jurisdiction::as_str).collect()),
     };
@@ -27,13 +27,13 @@ pub fn policy_input(fleet: &Fleet, class: ClassIx, country: Jurisdiction, kind: 
     let providers: BTreeSet<&str> = regions.map(|r| fleet.providers[r.provider.at()].name.as_str()).collect();
     // Keys are in alphabetical order, so the bytes are the same whether or not serde_json sorts them.
     json!({
-        "class": of.name.as_str(),
-        "client_can_set": of.client_can_set,
+        "class": class.name.as_str(),
+        "client_can_set": class.client_can_set,
         "kind": kind.as_str(),
         "permitted": { "anywhere": anywhere, "countries": countries },
         "place": { "jurisdiction": country.as_str(), "providers": providers },
-        "priority": of.priority,
-        "service": fleet.services[of.service.at()].name.as_str(),
+        "priority": class.priority,
+        "service": fleet.services[class.service.at()].name.as_str(),
         "version": 1,
     })
     .to_string()

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use tidegate_domain::{Fleet, Jurisdiction, MoveKind, PolicyMask};
 
-/// Describes each denial that ends. Moves newly permitted by the configuration itself are left out, because its own
-/// diff reports them.
+/// Describes each denial that is lifted. Moves newly permitted by the configuration itself are left out, because its
+/// own diff reports them.
 #[must_use]
 pub fn lifted_denials(old: (&Fleet, &PolicyMask), new: (&Fleet, &PolicyMask)) -> Vec<String> {
     let (denied, allowed) = (answered(old, false), answered(new, true));
@@ -15,9 +15,7 @@ pub fn lifted_denials(old: (&Fleet, &PolicyMask), new: (&Fleet, &PolicyMask)) ->
 }
 
 fn answered((fleet, mask): (&Fleet, &PolicyMask), allow: bool) -> BTreeSet<(String, Jurisdiction, MoveKind)> {
-    let matching = mask
-        .answers
-        .iter()
-        .filter(|((class, to, _), a)| a.allow == allow && fleet.classes[class.at()].permitted.contains(*to));
-    matching.map(|((class, to, kind), _)| (fleet.class_name(*class), *to, *kind)).collect()
+    let matching = mask.answers.iter().filter(|(_, answer)| answer.allow == allow).map(|(key, _)| key);
+    let permitted = matching.filter(|(class, to, _)| fleet.classes[class.at()].permitted.contains(*to));
+    permitted.map(|(class, to, kind)| (fleet.class_name(*class), *to, *kind)).collect()
 }

@@ -11,7 +11,6 @@ use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, PolicyAnswer, Poli
 /// The source of a logged answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AnswerOrigin {
-    /// Evaluated now.
     Evaluated,
     /// Evaluation failed, and the previous mask's answer applies.
     LastAnswer,
@@ -102,33 +101,23 @@ impl Bundle {
         let (class, country, kind) = key;
         let input = policy_input(fleet, class, country, kind);
         let input_hash = hash(&input);
-        let (answer, origin) = match self.query(&input, input_hash) {
+        let (mut answer, origin) = match self.query(&input, input_hash) {
             PolicyEvaluation::Cached(answer) => (answer, None),
             PolicyEvaluation::Fresh(answer) => (answer, Some(AnswerOrigin::Evaluated)),
-            PolicyEvaluation::Failed(error) => {
+            PolicyEvaluation::Failed(message) => {
                 let last = previous.and_then(|p| p.answers.get(&key)).cloned();
-                let name = fleet.class_name(class);
-                let used_previous = last.is_some();
-                out.errors.push(PolicyEvaluationError {
-                    class: name,
-                    country,
-                    kind,
-                    input_hash,
-                    message: error.clone(),
-                    used_previous,
-                });
-                let denied = || PolicyAnswer { allow: false, reason: format!("policy failed: {error}") };
+                let (class, used_previous) = (fleet.class_name(class), last.is_some());
+                let denied = PolicyAnswer { allow: false, reason: format!("policy failed: {message}") };
+                out.errors.push(PolicyEvaluationError { class, country, kind, input_hash, message, used_previous });
                 let origin = if used_previous { AnswerOrigin::LastAnswer } else { AnswerOrigin::Denied };
-                (last.unwrap_or_else(denied), Some(origin))
+                (last.unwrap_or(denied), Some(origin))
             }
         };
         let permitted = fleet.classes[class.at()].permitted.contains(country);
         let widening_refused = answer.allow && !permitted;
-        let answer = if widening_refused {
-            PolicyAnswer { allow: false, reason: format!("the configuration does not permit {country}") }
-        } else {
-            answer
-        };
+        if widening_refused {
+            answer = PolicyAnswer { allow: false, reason: format!("the configuration does not permit {country}") };
+        }
         if let Some(origin) = origin {
             out.decisions.push(DecisionLogEntry {
                 bundle: self.hash(),

@@ -26,7 +26,7 @@ pub(crate) fn forbidden(text: &str) -> Option<(usize, String)> {
         let end = at + bytes[at..].iter().take_while(|b| word(**b)).count();
         // What follows a dot is a field, as in `input.time`.
         let field = code[..at].trim_end().ends_with('.');
-        if let Some(name) = (!field).then(|| family(&code[at..end], code[end..].trim_start())).flatten() {
+        if let Some(name) = (!field).then(|| forbidden_call(&code[at..end], code[end..].trim_start())).flatten() {
             return Some((1 + code[..at].matches('\n').count(), name));
         }
         at = end;
@@ -34,7 +34,7 @@ pub(crate) fn forbidden(text: &str) -> Option<(usize, String)> {
     None
 }
 
-fn family(head: &str, rest: &str) -> Option<String> {
+fn forbidden_call(head: &str, rest: &str) -> Option<String> {
     let (_, member) = FORBIDDEN.iter().find(|(h, _)| *h == head)?;
     let rest = rest.strip_prefix(['.', '['])?.trim_start();
     let called: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
@@ -46,19 +46,17 @@ fn family(head: &str, rest: &str) -> Option<String> {
 /// Returns the first line where brackets nest deeper than `most`.
 pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
     let mut depth = 0_usize;
-    code_of(text)
-        .lines()
-        .position(|line| {
-            line.chars().any(|c| {
-                match c {
-                    '(' | '[' | '{' => depth += 1,
-                    ')' | ']' | '}' => depth = depth.saturating_sub(1),
-                    _ => {}
-                }
-                depth > most
-            })
-        })
-        .map(|at| at + 1)
+    let exceeds = |c: char| {
+        match c {
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > most
+    };
+    let code = code_of(text);
+    let offset = code.find(exceeds)?;
+    Some(1 + code[..offset].matches('\n').count())
 }
 
 /// Returns `text` with comments and string contents blanked, preserving line numbers.

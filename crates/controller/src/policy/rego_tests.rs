@@ -26,22 +26,19 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
     let is_test = |path: &&String| path.rsplit('.').next().is_some_and(|last| last.starts_with("test_"));
     let names: BTreeSet<String> = compiled.get_rules().keys().filter(is_test).cloned().collect();
     // Rego ORs rules of the same name, so a passing test would hide a failing one.
-    if let Some((name, again)) =
-        names.iter().find_map(|name| Some((name, compiled.get_rules().get(name)?.get(1)?.span())))
-    {
+    let duplicate = names.iter().find_map(|name| Some((name, compiled.get_rules().get(name)?.get(1)?.span())));
+    if let Some((name, again)) = duplicate {
         let message = format!("`{name}` is defined twice; give each test a name of its own");
         return Err(PolicyError::Compile { file: again.source.file().clone(), line: again.line as usize, message });
     }
-    Ok(names
-        .into_iter()
-        .map(|name| {
-            let failure = match engine.eval_rule(name.clone()) {
-                Ok(Value::Bool(true)) => String::new(),
-                Ok(Value::Undefined) => "undefined: one of its expressions is not true".to_owned(),
-                Ok(other) => format!("{other}, not true"),
-                Err(error) => compile_error(&error.to_string()).to_string(),
-            };
-            TestOutcome { name, passed: failure.is_empty(), failure }
-        })
-        .collect())
+    let run = |name: String| {
+        let failure = match engine.eval_rule(name.clone()) {
+            Ok(Value::Bool(true)) => String::new(),
+            Ok(Value::Undefined) => "undefined: one of its expressions is not true".to_owned(),
+            Ok(other) => format!("{other}, not true"),
+            Err(error) => compile_error(&error.to_string()).to_string(),
+        };
+        TestOutcome { name, passed: failure.is_empty(), failure }
+    };
+    Ok(names.into_iter().map(run).collect())
 }

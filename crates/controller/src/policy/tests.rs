@@ -69,20 +69,14 @@ fn fleet() -> Fleet {
             user_path: None,
         },
     };
+    let regions = [(0, "aws/de", "DE"), (0, "aws/nl", "NL"), (1, "gcp/be", "BE"), (1, "gcp/nl", "NL")];
+    let eu = Permitted::Only(BTreeSet::from([country("DE"), country("NL")]));
     Fleet {
         providers: vec![Provider { name: name("aws") }, Provider { name: name("gcp") }],
         areas: vec![Area { name: name("europe"), rings: vec![vec![AreaIx(0)]] }],
-        regions: vec![
-            region(0, "aws/de", "DE"),
-            region(0, "aws/nl", "NL"),
-            region(1, "gcp/be", "BE"),
-            region(1, "gcp/nl", "NL"),
-        ],
+        regions: regions.map(|(provider, name, code)| region(provider, name, code)).into(),
         services: vec![service],
-        classes: vec![
-            class("eu", Permitted::Only(BTreeSet::from([country("DE"), country("NL")]))),
-            class("open", Permitted::Anywhere),
-        ],
+        classes: vec![class("eu", eu), class("open", Permitted::Anywhere)],
         ..Fleet::default()
     }
 }
@@ -154,7 +148,7 @@ fn input_is_canonical_json() {
 }
 
 #[test]
-fn the_hash_is_of_names_and_texts_whatever_their_order() {
+fn hash_covers_names_and_texts_in_any_order() {
     let a = ("a.rego".to_owned(), SHIPPED.to_owned());
     let b = ("b.rego".to_owned(), "package tidegate.more\n".to_owned());
     let one = Bundle::compile(vec![a.clone(), b.clone()]).expect("compiles").hash();
@@ -322,7 +316,7 @@ fn deep_nesting_is_refused_not_a_crash() {
     assert!(Bundle::compile(files(&deep)).is_err());
 }
 
-/// The gate is p99 ≤ 1 ms in a release build; a debug build has to stay within a loose multiple of it.
+/// The target is p99 ≤ 1 ms in a release build; a debug build has to stay within a loose multiple of it.
 #[test]
 fn an_evaluation_is_fast() {
     let (mut fleet, bundle) = (fleet(), bundle(SHIPPED));

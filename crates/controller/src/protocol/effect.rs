@@ -76,9 +76,9 @@ pub enum Effect {
 /// A server's name and operator API address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerIdentity {
-    /// Its name, unique among the servers of a store.
+    /// Unique among the servers of a store.
     pub name: String,
-    /// Its operator API: `http://10.0.0.1:8400`.
+    /// URL of the operator API, such as `http://10.0.0.1:8400`.
     pub api: String,
 }
 
@@ -88,7 +88,7 @@ pub struct LeaderClaim {
     /// Expected revision of the leader row. 0 means that it must be absent. `None` accepts any, because the leader is
     /// stepping down.
     pub row: Option<u64>,
-    /// The highest term ever seen. A wiped store has lost it, and its holder may still write.
+    /// The highest term ever seen. A wiped store has forgotten that term, but its leader may still be writing.
     pub above: u64,
 }
 
@@ -136,7 +136,6 @@ pub struct EventNotification {
     pub at: Wall,
     /// Monotonic time, for local measurements.
     pub mono: Mono,
-    /// The related decision.
     pub decision: Option<u64>,
     /// `verdict`, `decision`, `acked`, ...
     pub kind: &'static str,
@@ -156,7 +155,6 @@ pub struct CommandReply {
     pub messages: Vec<String>,
     /// The current and final plans, if the request moves traffic.
     pub plans: Option<(Arc<Plan>, Arc<Plan>)>,
-    /// Whether anything changed.
     pub changed: bool,
 }
 
@@ -170,18 +168,16 @@ impl CommandReply {
     }
 }
 
-/// Why a request was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DenialKind {
     /// No object has that name.
     NotFound,
-    /// The request is invalid.
     BadRequest,
     /// The request would violate a safety rule.
     Unsafe,
     /// A broader drain covers the location to restore.
     Covered,
-    /// Too many are already active.
+    /// Too many drains or overrides are already active.
     TooMany,
     /// The resulting plan failed the independent check.
     Checker,
@@ -195,7 +191,6 @@ pub enum DenialKind {
     NoCanaryEdge,
     /// Some failure would have no authorised plan.
     Gap,
-    /// The store is full.
     Full,
     /// The store did not answer.
     Unavailable,
@@ -220,6 +215,12 @@ pub struct Denial {
 impl Denial {
     pub(crate) fn new(kind: DenialKind, why: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { kind, why: why.into(), remedy: remedy.into(), details: Vec::new(), leader_url: None }
+    }
+
+    /// Refuses a name that the fleet does not have. `kind` is a noun such as `service`.
+    pub(crate) fn unknown_name(kind: &str, name: &str, known: impl Iterator<Item = impl ToString>) -> Self {
+        let known = known.map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+        Self::new(DenialKind::NotFound, format!("the fleet has no {kind} `{name}`"), format!("name one of: {known}"))
     }
 
     /// The reason, details and remedy in one line.

@@ -1,7 +1,6 @@
 //! The controller's inputs, as one closed enum. The I/O task supplies the timestamps.
 
 use crate::policy::Bundle;
-use std::hash::Hash;
 use std::sync::Arc;
 use tidegate_domain::{
     AvailableReading, DeploymentName, EndpointIx, Fleet, Millis, Mono, Name, PoolObservation, ProbeFailure, Revision,
@@ -53,10 +52,9 @@ pub enum LoadEvent {
         /// Stream number, increasing with each new stream.
         stream: u64,
     },
-    /// One report.
     Reported {
         edge: String,
-        /// Its client group.
+        /// The edge's client group.
         group: String,
         stream: u64,
         /// Classes with a non-zero count.
@@ -104,7 +102,7 @@ pub struct EndpointLoad {
 }
 
 /// One region of a class in a load report.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegionLoad {
     /// `aws/us-east-1`.
     pub region: String,
@@ -121,7 +119,7 @@ pub struct RegionLoad {
 }
 
 /// A configuration ready to apply: validated by `config`, with its policy compiled by `policy`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Candidate {
     pub fleet: Arc<Fleet>,
     pub bundle: Arc<Bundle>,
@@ -130,9 +128,10 @@ pub struct Candidate {
 }
 
 /// How a new configuration is rolled out.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum RolloutMode {
     /// All edges, at once.
+    #[default]
     All,
     /// One canary edge first.
     Canary {
@@ -147,7 +146,7 @@ pub enum RolloutMode {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectedEdge {
     pub name: String,
-    /// Its client group.
+    /// The edge's client group.
     pub group: String,
     /// Whether it is connected to another server, which learns that a canary has ended only through the store.
     pub remote: bool,
@@ -168,30 +167,18 @@ pub enum CanaryEdgeState {
 #[derive(Debug, Clone)]
 pub enum OperatorCommand {
     /// Move traffic off a location.
-    Drain {
-        /// `aws` or `aws/us-east-1`.
-        location: String,
-        /// Only this service.
-        service: Option<String>,
-        /// Expire after this duration.
-        duration: Option<Millis>,
-        /// Grace period for open streams.
-        grace: Millis,
-        /// Preview only.
-        dry_run: bool,
-    },
+    Drain(DrainCommand),
     /// Let a location receive traffic again.
     Restore {
         /// `aws` or `aws/us-east-1`.
         location: String,
-        /// Only this service.
+        /// Restore only this service.
         service: Option<String>,
-        /// Preview only.
         dry_run: bool,
     },
     /// Pause or resume automation.
     Automation {
-        /// Pause, or resume.
+        /// `false` resumes.
         pause: bool,
         /// Applies to safety moves.
         safety: bool,
@@ -226,23 +213,7 @@ pub enum OperatorCommand {
         duration: Millis,
     },
     /// Apply a new configuration atomically.
-    Reload {
-        /// The new fleet and policy.
-        candidate: Box<Candidate>,
-        /// The revision that it was compared with, which may no longer be current.
-        from: Revision,
-        /// Removals that the comparison found too large.
-        removals: Vec<String>,
-        /// Allow those removals.
-        yes_remove: bool,
-        /// Apply even if some failure has no authorised plan.
-        accept_gap: bool,
-        /// Human-readable list of changes.
-        changes: Vec<String>,
-        mode: RolloutMode,
-        /// Preview only.
-        dry_run: bool,
-    },
+    Reload(Box<ReloadCommand>),
     /// Withdraw a canary configuration.
     Withdraw {
         /// Rollout id. `None` means the running canary.
@@ -250,21 +221,52 @@ pub enum OperatorCommand {
     },
 }
 
+/// A request to drain a location. Once accepted, it is stored as a [`tidegate_domain::Drain`].
+#[derive(Debug, Clone, Default)]
+pub struct DrainCommand {
+    /// `aws` or `aws/us-east-1`.
+    pub location: String,
+    /// Drain only this service.
+    pub service: Option<String>,
+    /// `None` lasts until the location is restored.
+    pub duration: Option<Millis>,
+    /// Grace period for open streams.
+    pub grace: Millis,
+    pub dry_run: bool,
+}
+
+/// A request to apply a new configuration.
+#[derive(Debug, Clone, Default)]
+pub struct ReloadCommand {
+    pub candidate: Candidate,
+    /// The revision that the candidate was compared with, which may no longer be current.
+    pub from: Revision,
+    /// Removals that the comparison found too large. They are refused unless `yes_remove` is set.
+    pub removals: Vec<String>,
+    pub yes_remove: bool,
+    /// Apply even if some failure has no authorised plan.
+    pub accept_gap: bool,
+    /// Human-readable list of changes.
+    pub changes: Vec<String>,
+    pub mode: RolloutMode,
+    pub dry_run: bool,
+}
+
 impl OperatorCommand {
     /// Describes the command as a noun phrase, for recording a rejection.
     #[must_use]
     pub fn description(&self) -> String {
-        let of = |location: &str, service: &Option<String>| match service {
+        let target = |location: &str, service: &Option<String>| match service {
             None => location.to_owned(),
             Some(service) => format!("{location} for {service}"),
         };
         let preview = |dry_run: bool, noun: String| if dry_run { format!("a preview of {noun}") } else { noun };
         match self {
-            Self::Drain { location, service, dry_run, .. } => {
-                preview(*dry_run, format!("the drain of {}", of(location, service)))
+            Self::Drain(DrainCommand { location, service, dry_run, .. }) => {
+                preview(*dry_run, format!("the drain of {}", target(location, service)))
             }
             Self::Restore { location, service, dry_run } => {
-                preview(*dry_run, format!("the restore of {}", of(location, service)))
+                preview(*dry_run, format!("the restore of {}", target(location, service)))
             }
             Self::Automation { pause, safety, economic, .. } => {
                 let what = if *pause { "a pause" } else { "a resumption" };
@@ -290,10 +292,10 @@ impl OperatorCommand {
             Self::Ramp(RampCommand::Pause) => "a pause of the ramps".to_owned(),
             Self::Ramp(RampCommand::Resume) => "a resumption of the ramps".to_owned(),
             Self::Ramp(RampCommand::Abort) => "an abort of the ramps".to_owned(),
-            Self::Reload { candidate, yes_remove, accept_gap, dry_run, .. } => {
-                let remove = if *yes_remove { " with --yes-remove" } else { "" };
-                let gap = if *accept_gap { " with --accept-gap" } else { "" };
-                preview(*dry_run, format!("the configuration {}{remove}{gap}", candidate.fleet.revision))
+            Self::Reload(reload) => {
+                let remove = if reload.yes_remove { " with --yes-remove" } else { "" };
+                let gap = if reload.accept_gap { " with --accept-gap" } else { "" };
+                preview(reload.dry_run, format!("the configuration {}{remove}{gap}", reload.candidate.fleet.revision))
             }
         }
     }
@@ -375,11 +377,9 @@ pub enum Input {
         load: LoadEvent,
     },
     Command {
-        /// Identifies the reply.
         ticket: Ticket,
         /// Subject of the token.
         by: String,
-        /// The operator's reason.
         reason: String,
         command: OperatorCommand,
     },
@@ -387,7 +387,6 @@ pub enum Input {
     Refused {
         /// Subject of the token.
         by: String,
-        /// The operator's reason.
         reason: String,
         /// The request, such as `the drain of aws`.
         request: String,
@@ -397,7 +396,6 @@ pub enum Input {
     EvictionNotice {
         /// The source of the notice.
         by: String,
-        /// The operator's reason.
         reason: String,
         /// An endpoint, or a host.
         endpoint: String,
@@ -412,15 +410,13 @@ pub enum Input {
         finding: String,
         evidence: String,
     },
-    /// The result of the write with this number.
+    /// The result of the [`crate::Effect::Persist`] with this number.
     Stored {
-        /// `Effect::Persist::number`.
         number: u64,
         answer: WriteResult,
     },
     /// The result of the [`crate::Effect::ReadHead`] with this number.
     Head {
-        /// `Effect::ReadHead::number`.
         number: u64,
         head: HeadRead,
     },
@@ -441,7 +437,7 @@ pub enum Input {
         generation: u64,
         /// Subscribers that have acknowledged all of it.
         acked: u32,
-        /// Those that have not.
+        /// Names of the subscribers that have not.
         outstanding: Vec<String>,
     },
     /// The state of the canary edge changed.
@@ -467,9 +463,9 @@ pub enum Input {
     CampaignResult(CampaignResult),
     /// Store health as seen by a follower. Sent on every change.
     StoreHealth(StoreState),
-    /// The result of the [`crate::Effect::Heartbeat`] with this number. `WriteResult::Conflict` means that the term has ended.
+    /// The result of the [`crate::Effect::Heartbeat`] with this number. `WriteResult::Conflict` means that the term has
+    /// ended.
     HeartbeatResult {
-        /// `Effect::Heartbeat::number`.
         number: u64,
         answer: WriteResult,
     },
@@ -478,11 +474,10 @@ pub enum Input {
 }
 
 /// Persisted state at startup, and the fleet to run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LoadedState {
     /// Revision of [`crate::keys::END`]; 0 for an empty store.
     pub end_revision: u64,
-    /// End of the journal.
     pub end: ChainLink,
     /// The last term used. This server takes the next one.
     pub term: u64,
@@ -492,9 +487,7 @@ pub struct LoadedState {
     pub committed_fleet: Option<Fleet>,
     /// Journal sequence of the plan's decision, or 0 if there is none.
     pub decision_sequence: u64,
-    /// That decision.
     pub decision: Option<Decision>,
-    /// Active intents.
     pub intents: Option<NamedIntents>,
     /// The most recent rollout, if any is recorded.
     pub rollout: Option<Rollout>,
@@ -512,32 +505,18 @@ impl LoadedState {
     /// The state of an empty store, for callers that run without one.
     #[must_use]
     pub fn empty(candidate: Candidate, version: &str) -> Self {
-        Self {
-            end_revision: 0,
-            end: ChainLink::default(),
-            term: 0,
-            committed: None,
-            committed_fleet: None,
-            decision_sequence: 0,
-            decision: None,
-            intents: None,
-            rollout: None,
-            canary: None,
-            documents: None,
-            candidate,
-            version: version.to_owned(),
-        }
+        Self { candidate, version: version.to_owned(), ..Self::default() }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum StoreState {
-    /// Writes succeed.
+    /// Accepts all writes.
     #[default]
     Healthy,
-    /// Full: safety moves only.
+    /// Only safety moves can be written.
     Full { message: String },
-    /// No answer.
+    /// Accepts no writes.
     Unavailable { message: String },
     /// The store was rolled back to an older copy under running servers, and none of them will lead on it.
     RolledBack {

@@ -7,10 +7,9 @@ use crate::protocol::effect::{Denial, DenialKind, Effect};
 use crate::protocol::input::{HeadRead, Now, StoreState, WriteResult};
 use crate::reconcile::election::Election;
 use crate::reconcile::transaction::{PendingWrite, Transaction, WritePhase};
-use crate::state::change::{QueuedCommand, Requester};
+use crate::state::change::{CommandQueue, Requester};
 use crate::storage::keys;
 use crate::storage::outbox::Outbox;
-use std::collections::VecDeque;
 use tidegate_domain::{Millis, Mono};
 
 /// Retry delay after the store rejects an ordinary write.
@@ -54,13 +53,13 @@ impl PendingWrite {
 
 #[derive(Debug)]
 pub(crate) enum CommitOutcome {
-    /// It is durable, and must now be applied.
+    /// The write is durable, and must now be applied.
     Committed(PendingWrite),
     /// Another server wrote first.
     Conflict(PendingWrite),
-    /// It was not stored. Holds the request that must be rejected, if there was one.
+    /// The write was not stored. Holds the request that must be rejected, if there was one.
     Rejected(Option<(Requester, Denial)>),
-    /// It stays pending until the journal's head shows whether it was stored.
+    /// The write stays pending until the journal's head shows whether it was stored.
     Unknown,
 }
 
@@ -79,6 +78,7 @@ pub(crate) struct Committer {
     pub(crate) end_revision: u64,
     pub(crate) store: StoreState,
     pub(crate) backoff: WriteBackoff,
+    /// Number of decisions that the store failed to write.
     pub(crate) held: u64,
 }
 
@@ -120,13 +120,12 @@ impl Committer {
         &mut self,
         number: u64,
         answer: WriteResult,
-        commands: &mut VecDeque<QueuedCommand>,
+        commands: &mut CommandQueue,
         out: &mut Outbox,
         now: Now,
     ) -> Option<CommitOutcome> {
-        let open = |phase| matches!(phase, WritePhase::InFlight(_) | WritePhase::Overdue);
-        let known = |p: &mut PendingWrite| p.number == number && open(p.phase);
-        let mut pending = self.pending.take_if(known)?;
+        let awaits_result = |phase| matches!(phase, WritePhase::InFlight(_) | WritePhase::Overdue);
+        let mut pending = self.pending.take_if(|p| p.number == number && awaits_result(p.phase))?;
         Some(match answer {
             WriteResult::Done { revision } => self.on_committed(pending, revision),
             WriteResult::Conflict => CommitOutcome::Conflict(pending),
@@ -149,7 +148,7 @@ impl Committer {
         &mut self,
         pending: &mut PendingWrite,
         message: String,
-        commands: &mut VecDeque<QueuedCommand>,
+        commands: &mut CommandQueue,
         out: &mut Outbox,
         now: Now,
     ) {
@@ -160,9 +159,9 @@ impl Committer {
         if let Some((requester, _)) = pending.reply.take_if(|(requester, _)| requester.ticket.is_some()) {
             requester.refuse(denial.clone(), out, now);
         }
-        for waiting in std::mem::take(commands) {
-            let denial = Denial { remedy: "nothing was changed; try again".to_owned(), ..denial.clone() };
-            waiting.requester.refuse(denial, out, now);
+        let denial = Denial { remedy: "nothing was changed; try again".to_owned(), ..denial };
+        for (requester, _) in std::mem::take(commands) {
+            requester.refuse(denial.clone(), out, now);
         }
     }
 
@@ -174,8 +173,7 @@ impl Committer {
         out: &mut Outbox,
         now: Now,
     ) -> Option<CommitOutcome> {
-        let reply = |p: &mut PendingWrite| p.number == number && p.phase == WritePhase::ReadingHead;
-        let mut pending = self.pending.take_if(reply)?;
+        let mut pending = self.pending.take_if(|p| p.number == number && p.phase == WritePhase::ReadingHead)?;
         Some(match head {
             HeadRead::Found { end, revision } if *end == pending.end => self.on_committed(pending, *revision),
             HeadRead::Found { revision, .. } if *revision == self.end_revision => {
@@ -195,7 +193,7 @@ impl Committer {
     pub(crate) fn wait_for_store(
         &mut self,
         due: bool,
-        commands: &mut VecDeque<QueuedCommand>,
+        commands: &mut CommandQueue,
         out: &mut Outbox,
         now: Now,
     ) -> NextStep {
@@ -240,7 +238,7 @@ impl Committer {
         }
         CommitOutcome::Rejected(pending.reply.map(|(requester, _)| {
             let remedy = match kind {
-                DenialKind::Full => "free space on the store's disk, or make room under its etcd's quota",
+                DenialKind::Full => "free some space on the store's disk or in its etcd quota",
                 _ => "check the server's log; the committed plan stays published",
             };
             (requester, Denial::new(kind, message, remedy))

@@ -30,7 +30,6 @@ const CAMPAIGN_TIMEOUT: Millis = Millis(10_000);
 /// A prober reports every second, and counts as silent after missing two reports.
 const PROBER_SILENCE: Millis = Millis(2_000);
 
-/// This server's role in the election.
 #[derive(Debug, Default)]
 enum ElectionRole {
     /// The only server of its store.
@@ -45,31 +44,24 @@ enum ElectionRole {
         /// A takeover attempt went unanswered and may have succeeded.
         may_have_won: bool,
     },
-    /// This server is the leader.
     Leader {
         me: ServerIdentity,
+        /// When the next heartbeat is due.
         next: Mono,
         in_flight: Option<PendingHeartbeat>,
         /// A new leader does not step down before this time, so that prober reports can reach it.
         grace_until: Mono,
-        /// Its last heartbeat reported that it hears from too few probers.
+        /// The last heartbeat offered to step down, because too few probers report to this server.
         stepping_down: bool,
         /// Its last heartbeat went unanswered.
         unanswered: bool,
     },
 }
 
-/// A heartbeat in flight.
 #[derive(Debug, Clone, Copy)]
 struct PendingHeartbeat {
     number: u64,
     at: Mono,
-}
-impl PendingHeartbeat {
-    /// Whether it still delays the next heartbeat.
-    fn delays_next(in_flight: Option<Self>, now: Now) -> bool {
-        in_flight.is_some_and(|a| now.mono.since(a.at) < OVERDUE)
-    }
 }
 
 /// The leader row as last seen.
@@ -118,17 +110,10 @@ pub(crate) struct Election {
 }
 
 impl Election {
-    /// Starts as a follower.
     pub(crate) fn follower(me: ServerIdentity) -> Self {
-        Self {
-            role: ElectionRole::Follower {
-                me,
-                observed: ObservedLeader::default(),
-                next_attempt: Mono(0),
-                may_have_won: false,
-            },
-            ..Self::default()
-        }
+        let observed = ObservedLeader::default();
+        let role = ElectionRole::Follower { me, observed, next_attempt: Mono(0), may_have_won: false };
+        Self { role, ..Self::default() }
     }
 
     /// Whether this is the only server of its store.
@@ -150,25 +135,22 @@ impl Election {
         }
     }
 
-    fn row(
-        &self,
-        ServerIdentity { name, api }: &ServerIdentity,
-        stepping_down: bool,
-        schedule: &Schedule,
-    ) -> LeaderRow {
-        LeaderRow { term: self.term, heartbeat: schedule.cycles, name: name.clone(), api: api.clone(), stepping_down }
+    fn row(&self, me: &ServerIdentity, stepping_down: bool, schedule: &Schedule) -> LeaderRow {
+        let ServerIdentity { name, api } = me.clone();
+        LeaderRow { term: self.term, heartbeat: schedule.cycles, name, api, stepping_down }
     }
 
     /// On a follower, returns a denial that redirects to the leader or explains why there is none.
     pub(crate) fn follower_denial(&self, store: &StoreState, now: Now) -> Option<Denial> {
         let ElectionRole::Follower { me, observed, .. } = &self.role else { return None };
         if let Some(LeaderRow { name, api, .. }) = observed.leader(me, now.mono) {
-            let (why, remedy) = (format!("this server is a follower; {name} is the leader"), format!("ask {api}"));
+            let (why, remedy) =
+                (format!("this server is a follower; {name} is the leader"), format!("send it to {api}"));
             return Some(Denial { leader_url: Some(api.clone()), ..Denial::new(DenialKind::NotLeader, why, remedy) });
         }
         let (why, remedy) = match store {
             StoreState::Healthy | StoreState::Full { .. } => {
-                ("no server is the leader now".to_owned(), "one takes over within seconds: try again")
+                ("no server is the leader now".to_owned(), "a leader is elected within seconds: try again")
             }
             StoreState::Unavailable { message } => (
                 format!("this server sees no leader, because its store does not answer: {message}"),
@@ -198,21 +180,21 @@ impl Election {
             ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
                 let Some(revision) = observed.revision else { return };
                 let silent = observed.silent_at(me, *may_have_won) <= now.mono;
-                let stepping_down = sees_probers && observed.leader.as_ref().is_some_and(|d| d.stepping_down);
+                let stepping_down = sees_probers && observed.leader.as_ref().is_some_and(|row| row.stepping_down);
                 if *next_attempt > now.mono || !(silent || stepping_down) {
                     return;
                 }
-                let others = observed.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
-                if !sees_probers && revision > 0 && now.mono < others {
-                    *next_attempt = others;
+                let delayed = observed.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
+                if !sees_probers && revision > 0 && now.mono < delayed {
+                    *next_attempt = delayed;
                     return;
                 }
                 *next_attempt = now.mono + CAMPAIGN_TIMEOUT;
-                let observed = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
-                out.push(Effect::Campaign { claim: observed, me: me.clone() });
+                let claim = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
+                out.push(Effect::Campaign { claim, me: me.clone() });
             }
             ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
-                if PendingHeartbeat::delays_next(*in_flight, now) || *next > now.mono {
+                if in_flight.is_some_and(|sent| now.mono.since(sent.at) < OVERDUE) || *next > now.mono {
                     return;
                 }
                 *next = now.mono + HEARTBEAT_INTERVAL;
@@ -229,15 +211,15 @@ impl Election {
 
     /// When [`Self::run_election`] next has work if no input arrives.
     pub(crate) fn election_deadline(&self) -> Option<Mono> {
-        let after =
-            |in_flight: &Option<PendingHeartbeat>, due: Mono| in_flight.map_or(due, |a| (a.at + OVERDUE).max(due));
         match &self.role {
             ElectionRole::Standalone => None,
             ElectionRole::Follower { observed: ObservedLeader { revision: None, .. }, .. } => None,
             ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
                 Some(observed.silent_at(me, *may_have_won).max(*next_attempt))
             }
-            ElectionRole::Leader { next, in_flight, .. } => Some(after(in_flight, *next)),
+            ElectionRole::Leader { next, in_flight, .. } => {
+                Some(in_flight.map_or(*next, |sent| (sent.at + OVERDUE).max(*next)))
+            }
         }
     }
 
@@ -257,7 +239,7 @@ impl Election {
         let ElectionRole::Follower { me, observed, next_attempt, may_have_won } = &mut self.role else { return None };
         match answer {
             CampaignResult::Won { term, loaded }
-                if observed.leader.as_ref().is_some_and(|d| d.term > term)
+                if observed.leader.as_ref().is_some_and(|row| row.term > term)
                     || loaded.committed.as_ref().is_some_and(|c| c.generation < generation) =>
             {
                 // This server stalled after taking the term, and another leader has since moved on.
@@ -267,14 +249,8 @@ impl Election {
                 let me = std::mem::take(me);
                 let (name, grace_until) = (me.name.clone(), now.mono + PROBER_SILENCE);
                 // Become the leader first, so that another server's canary is not served. The caller rolls it back.
-                self.role = ElectionRole::Leader {
-                    me,
-                    next: now.mono,
-                    in_flight: None,
-                    grace_until,
-                    stepping_down: false,
-                    unanswered: false,
-                };
+                let (next, in_flight, stepping_down, unanswered) = (now.mono, None, false, false);
+                self.role = ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered };
                 return Some(Takeover { name, term, loaded });
             }
             // Another server's heartbeat or takeover came first, and its row will arrive.

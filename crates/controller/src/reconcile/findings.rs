@@ -48,12 +48,10 @@ impl Findings {
         };
         self.pods = Arc::default();
         let new_subjects = by_name(new);
-        let moved = by_name(old)
-            .into_iter()
-            .filter_map(|(name, was)| Some((*new_subjects.get(&name)?, *self.announced.get(&was)?)));
-        (self.announced, self.reindexed) = (moved.collect(), true);
-        let lives = |(a, h): (&Subject, &Health)| matches!(h, Health::Healthy | Health::Degraded).then_some(*a);
-        self.seen_alive = self.announced.iter().filter_map(lives).collect();
+        let carry_over = |(name, was)| Some((*new_subjects.get(&name)?, *self.announced.get(&was)?));
+        (self.announced, self.reindexed) = (by_name(old).into_iter().filter_map(carry_over).collect(), true);
+        let alive = self.announced.iter().filter(|(_, health)| matches!(health, Health::Healthy | Health::Degraded));
+        self.seen_alive = alive.map(|(subject, _)| *subject).collect();
     }
 
     /// Saves a cycle's edge measurements for readers, unless they use the indexes of a fleet that is not persisted yet.
@@ -86,32 +84,22 @@ impl Findings {
         let Some(live) = current.live.clone() else { return };
         let CycleOutput { state, verdicts, report, .. } = output;
         let found = tidegate_planner::why::findings(&state, &live.fleet);
-        let last = if std::mem::take(&mut self.reindexed) || self.reannounce {
-            Arc::default()
-        } else {
-            Arc::clone(&self.verdicts)
-        };
+        let compare_all = std::mem::take(&mut self.reindexed) || self.reannounce;
+        let last = if compare_all { Arc::default() } else { Arc::clone(&self.verdicts) };
         let same =
             |at: usize, v: &Verdict| last.get(at).is_some_and(|l| (l.subject, l.health) == (v.subject, v.health));
         for (_, verdict) in verdicts.iter().enumerate().filter(|(at, v)| !same(*at, v)) {
             let from = self.announced.insert(verdict.subject, verdict.health).unwrap_or(Health::Unknown);
             let changed = from != verdict.health;
             if changed {
-                out.extend(
-                    onsets
-                        .verdict_latency(&mut self.seen_alive, &live.fleet, verdict, from, &state)
-                        .map(Effect::Detected),
-                );
+                let latency = onsets.verdict_latency(&mut self.seen_alive, &live.fleet, verdict, from, &state);
+                out.extend(latency.map(Effect::Detected));
             }
             if changed || (self.reannounce && should_reannounce(&live.fleet, &state, verdict)) {
                 let (subject, to) = (live.fleet.subject_name(verdict.subject), verdict.health);
                 let evidence = verdict.evidence(&live.fleet, &found);
-                out.note_of(
-                    now,
-                    "electorate",
-                    Some(decision),
-                    EventKind::VerdictChanged { subject, from, to, evidence },
-                );
+                let kind = EventKind::VerdictChanged { subject, from, to, evidence };
+                out.note_of(now, "electorate", Some(decision), kind);
             }
         }
         out.extend(onsets.other_latencies(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
@@ -178,10 +166,10 @@ impl Findings {
     }
 }
 
-/// Whether an unchanged verdict is announced again in a new term. Unmentioned subjects are implicitly healthy, and an
-/// unmentioned endpoint has its region's health.
+/// Whether an unchanged verdict is announced again in a new term. Readers of the journal assume that a subject without
+/// an entry is healthy, and that an endpoint without one has its region's health.
 fn should_reannounce(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> bool {
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
-    let by_itself = !matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
-    verdict.health != Health::Healthy && by_itself
+    let differs_from_region = !matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
+    verdict.health != Health::Healthy && differs_from_region
 }

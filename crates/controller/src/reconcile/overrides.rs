@@ -6,7 +6,7 @@ use crate::state::change::{CommandAction, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
-use crate::storage::journal::{clip, event};
+use crate::storage::journal::clip;
 use tidegate_domain::{ApiOverride, AutomationSwitch, Millis, MoveKind, Principal, ProviderIx, Wall};
 use tidegate_store::record::EventKind;
 
@@ -45,15 +45,12 @@ pub(crate) fn request_automation(
             ("on", EventKind::AutomationResumed { kind })
         };
         messages.push(format!("automation of {} moves is {state}", kind.as_str()));
-        events.push(event(&requester.by, &requester.reason, event_kind));
+        events.push(requester.event(event_kind));
     }
     if events.is_empty() {
-        return Ok(CommandAction::Reply(CommandReply::unchanged(vec![
-            "automation is already in that state".to_owned(),
-        ])));
+        return Ok(CommandAction::unchanged("automation is already in that state"));
     }
-    let answer = CommandReply::applied(0, messages);
-    Ok(CommandAction::set_intents(intents, events, answer))
+    Ok(CommandAction::set_intents(intents, events, CommandReply::applied(0, messages)))
 }
 
 /// Sets or replaces the override of a provider's API health. An `impaired` of `None` clears it.
@@ -67,31 +64,21 @@ pub(crate) fn request_provider_api(
 ) -> Result<CommandAction, Denial> {
     let fleet = &live.fleet;
     if impaired.is_some() && !(API_OVERRIDE_MIN..=API_OVERRIDE_MAX).contains(&duration) {
-        let (why, remedy) = (
-            format!("an override cannot last {duration}"),
-            "give a duration from 1s to 7d; the override can be renewed",
-        );
-        return Err(Denial::new(DenialKind::BadRequest, why, remedy));
+        let remedy = "give a duration from 1s to 7d; the override can be renewed";
+        return Err(Denial::new(DenialKind::BadRequest, format!("an override cannot last {duration}"), remedy));
     }
-    let found = fleet.providers.iter().position(|p| p.name.as_str() == name);
-    let Some(provider) = found.map(ProviderIx::from) else {
-        let known: Vec<&str> = fleet.providers.iter().map(|p| p.name.as_str()).collect();
-        let (why, remedy) =
-            (format!("the fleet has no provider `{name}`"), format!("name one of: {}", known.join(", ")));
-        return Err(Denial::new(DenialKind::NotFound, why, remedy));
-    };
+    let names = || fleet.providers.iter().map(|p| &p.name);
+    let found = names().position(|known| known.as_str() == name).map(ProviderIx::from);
+    let provider = found.ok_or_else(|| Denial::unknown_name("provider", name, names()))?;
     let (mut intents, until) = (cx.current.intents.clone(), wall + duration);
-    let existed = intents.api_overrides.iter().any(|w| w.provider == provider);
-    intents.api_overrides.retain(|w| w.provider != provider);
-    let of = fleet.providers[provider.at()].name.clone();
+    let existed = intents.api_overrides.iter().any(|entry| entry.provider == provider);
+    intents.api_overrides.retain(|entry| entry.provider != provider);
+    let provider_name = fleet.providers[provider.at()].name.clone();
     let (message, kind) = match impaired {
-        None if !existed => {
-            let nothing = vec![format!("the API of {name} has no override")];
-            return Ok(CommandAction::Reply(CommandReply::unchanged(nothing)));
-        }
+        None if !existed => return Ok(CommandAction::unchanged(format!("the API of {name} has no override"))),
         None => {
             let message = format!("probes determine the health of the API of {name} again");
-            (message, EventKind::ApiOverrideEnded { provider: of })
+            (message, EventKind::ApiOverrideEnded { provider: provider_name })
         }
         Some(_) if intents.api_overrides.len() >= API_OVERRIDE_COUNT_MAX => {
             let why = format!("the APIs of {API_OVERRIDE_COUNT_MAX} providers already have overrides");
@@ -100,17 +87,15 @@ pub(crate) fn request_provider_api(
         Some(impaired) => {
             let (reason, by) = (clip(&requester.reason, REASON_MAX), Principal(clip(&requester.by, SUBJECT_MAX)));
             intents.api_overrides.push(ApiOverride { provider, impaired, reason, by, until });
-            intents.api_overrides.sort_by_key(|w| w.provider);
+            intents.api_overrides.sort_by_key(|entry| entry.provider);
             let message = match impaired {
-                true => format!("{name} keeps its traffic; nothing but safety moves changes what it carries"),
+                true => format!("{name} keeps its current traffic; only safety moves can change its share"),
                 false => format!("the API of {name} counts as healthy, whatever the probes see"),
             };
-            (message, EventKind::ApiOverrideSet { provider: of, impaired, until })
+            (message, EventKind::ApiOverrideSet { provider: provider_name, impaired, until })
         }
     };
-    let events = vec![event(&requester.by, &requester.reason, kind)];
-    let answer = CommandReply::applied(0, vec![message]);
-    Ok(CommandAction::set_intents(intents, events, answer))
+    Ok(CommandAction::set_intents(intents, vec![requester.event(kind)], CommandReply::applied(0, vec![message])))
 }
 
 pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampCommand, now: Now) -> CommandAction {
@@ -127,25 +112,23 @@ pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampComm
         }
         RampCommand::Abort => {
             intents.ramps_aborted_until = Some(now.wall + intents::ABORT_DURATION);
-            ("ramps end where they are; nothing voluntary or economic moves for an hour", EventKind::RampsAborted)
+            ("ramps stop at their current weights; only safety moves run for an hour", EventKind::RampsAborted)
         }
     };
     if intents == cx.current.intents {
-        return CommandAction::Reply(CommandReply::unchanged(vec!["ramps are already in that state".to_owned()]));
+        return CommandAction::unchanged("ramps are already in that state");
     }
-    let events = vec![event(&requester.by, &requester.reason, event_kind)];
     let answer = CommandReply::applied(0, vec![message.to_owned()]);
-    CommandAction::set_intents(intents, events, answer)
+    CommandAction::set_intents(intents, vec![requester.event(event_kind)], answer)
 }
 
 /// Returns a change that removes expired intents, if there are any.
 pub(crate) fn expiry(current: &Current, now: Now) -> Option<StateChange> {
     let live = current.live.as_ref()?;
-    let mut expired = current.intents.clone();
-    let ended = intents::expire(&mut expired, now.wall);
+    let mut remaining = current.intents.clone();
+    let ended = intents::expire(&mut remaining, now.wall);
     if ended.is_empty() {
         return None;
     }
-    let events = ended.events(&live.fleet);
-    Some(StateChange { intents: Some(expired), events, ..StateChange::default() })
+    Some(StateChange { intents: Some(remaining), events: ended.events(&live.fleet), ..StateChange::default() })
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use tidegate_domain::{ClassIx, Fleet, PidState, Plan, PlannerState, PolicyMask, Ramp, RampPhase};
 use tidegate_store::record::{BlobHash, CommittedPlan, CommittedRamp, Decision, NamedIntents, Rollout};
 
-/// Chooses the configuration for a store whose documents are `stored`. A wiped store has none, and then the active one
-/// stays: the candidate dates from this server's start and may permit what has since been forbidden.
+/// Chooses the configuration to run, given the root hash of the stored documents. A wiped store has none. The active
+/// configuration then stays, because the candidate dates from this server's start and may permit more.
 pub(crate) fn configuration(
     current: &mut Current,
     candidate: Candidate,
@@ -54,12 +54,11 @@ pub(crate) fn restore_intents(
     has_plan: bool,
     generation: u64,
 ) -> Vec<u64> {
-    let mut gone = Vec::new();
     // A server that has seen a plan but finds none is refilling a wiped store.
     current.intents_stored = stored.is_some() || has_plan || generation == 0;
-    if let Some(named) = stored {
-        (current.intents, gone) = named.resolve(fleet);
-    }
+    let Some(named) = stored else { return Vec::new() };
+    let (intents, gone) = named.resolve(fleet);
+    current.intents = intents;
     gone
 }
 
@@ -80,18 +79,18 @@ pub(crate) fn restore_plan<'a>(
     fleet: &Fleet,
     now: Now,
 ) -> Option<&'a Plan> {
-    let same_fleet = committed_fleet.is_none_or(|then| then.revision == fleet.revision);
+    let same_fleet = committed_fleet.is_none_or(|stored| stored.revision == fleet.revision);
     let state = merge_committed(observed, committed, committed_fleet.filter(|_| !same_fleet), fleet, now);
     current.state = Arc::new(state);
     current.state.plan.as_ref().filter(|p| same_fleet && p.fleet == fleet.revision)
 }
 
-/// Merges the committed plan with local observations. `then` is the plan's fleet, if it differs from the current one.
-/// Only a server that saw a class move knows when it did. Otherwise every wait restarts in full.
+/// Merges the committed plan with local observations. `plan_fleet` is set if it differs from the current fleet.
+/// Move times are not stored, so a class's waits restart in full unless this server saw its last move.
 fn merge_committed(
     observed: PlannerState,
     committed: CommittedPlan,
-    then: Option<&Fleet>,
+    plan_fleet: Option<&Fleet>,
     fleet: &Fleet,
     now: Now,
 ) -> PlannerState {
@@ -111,8 +110,8 @@ fn merge_committed(
         ramps: committed.ramps.iter().map(ramp).collect(),
         ..PlannerState::default()
     };
-    if let Some(then) = then {
-        persisted = tidegate_planner::remap_state(then, &persisted, fleet);
+    if let Some(plan_fleet) = plan_fleet {
+        persisted = tidegate_planner::remap_state(plan_fleet, &persisted, fleet);
     }
     let PlannerState { plan, returning, displaced, ramps, .. } = persisted;
     let moved = (0..fleet.classes.len()).map(ClassIx::from).map(|class| {
@@ -127,8 +126,8 @@ fn merge_committed(
 
 /// Whether a class has the same splits in both plans.
 fn same_shares(a: &Plan, b: &Plan, class: ClassIx) -> bool {
-    let of = |plan: &Plan| {
+    let range = |plan: &Plan| {
         plan.splits.partition_point(|s| s.class < class)..plan.splits.partition_point(|s| s.class <= class)
     };
-    a.fleet == b.fleet && a.splits[of(a)] == b.splits[of(b)]
+    a.fleet == b.fleet && a.splits[range(a)] == b.splits[range(b)]
 }

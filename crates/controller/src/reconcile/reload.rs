@@ -3,7 +3,7 @@
 use crate::observe::canary;
 use crate::observe::config_diff::{self, ChangedItem};
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
-use crate::protocol::input::{Candidate, ConnectedEdge, Now, RolloutMode};
+use crate::protocol::input::{Candidate, ConnectedEdge, Now, ReloadCommand, RolloutMode};
 use crate::reconcile::rollouts::Rollouts;
 use crate::state::change::{CommandAction, ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
@@ -14,7 +14,7 @@ use crate::storage::journal::{clip, event};
 use crate::storage::persist;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::Complete;
-use tidegate_domain::{Fleet, Principal, Revision, RolloutStage};
+use tidegate_domain::{Fleet, Principal, Revision};
 use tidegate_store::record::{Event, EventKind, NamedIntents, Rollout};
 
 /// Maximum ended drains listed in the journal. The reply lists all of them.
@@ -27,18 +27,6 @@ const UNEXERCISED_MAX: usize = 8;
 /// Maximum lines of changes in a rollout row, and bytes per line. The row must fit in one store value.
 const CHANGES_MAX: usize = 64;
 const CHANGE_MAX: usize = 300;
-
-#[derive(Debug, Clone)]
-pub(crate) struct ReloadOptions {
-    /// The revision that the I/O task compared with.
-    pub(crate) from: Revision,
-    pub(crate) removals: Vec<String>,
-    pub(crate) yes_remove: bool,
-    pub(crate) accept_gap: bool,
-    pub(crate) changes: Vec<String>,
-    pub(crate) mode: RolloutMode,
-    pub(crate) dry_run: bool,
-}
 
 /// Builds a warning about changes that the canary will not exercise.
 fn warning(edge: &str, untried: &[&str]) -> Option<String> {
@@ -53,55 +41,45 @@ pub(crate) fn request_reload(
     rollouts: &Rollouts,
     live: &ActiveConfig,
     requester: &Requester,
-    candidate: Candidate,
-    options: ReloadOptions,
+    command: ReloadCommand,
     now: Now,
 ) -> Result<CommandAction, Denial> {
-    let Candidate { fleet, bundle, sources } = candidate;
-    let outcome = bundle.mask(&fleet, None);
+    let outcome = command.candidate.bundle.mask(&command.candidate.fleet, None);
     if !outcome.errors.is_empty() {
         let remedy = "fix the policy; the current configuration stays active";
-        let mut denial = Denial::new(DenialKind::BadRequest, "the policy does not answer every question", remedy);
-        denial.details =
-            outcome.errors.iter().map(|f| format!("{} to {}: {}", f.class, f.country, f.message)).collect();
-        return Err(denial);
+        let details = outcome.errors.iter().map(|e| format!("{} to {}: {}", e.class, e.country, e.message)).collect();
+        return Err(Denial { details, ..Denial::new(DenialKind::BadRequest, "the policy failed to evaluate", remedy) });
     }
     let mask = Arc::new(outcome.mask);
-    check_comparison(&options, live)?;
+    check_comparison(&command, live)?;
+    let ReloadCommand { candidate, yes_remove, accept_gap, changes, mode, dry_run, .. } = command;
+    let Candidate { fleet, sources, .. } = candidate;
     if fleet.revision == live.fleet.revision && mask == live.mask {
         // Released CLIs choose the exit code of a dry run by the words "hold already".
-        let messages = vec![format!("nothing to change: revision {} and its policy hold already", fleet.revision)];
-        return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
+        let message = format!("nothing to change: revision {} and its policy hold already", fleet.revision);
+        return Ok(CommandAction::unchanged(message));
     }
     let changed = config_diff::between(&live.fleet, &fleet);
-    let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &options.mode, now)?;
+    let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &mode, now)?;
     let gaps = tidegate_planner::gaps(&fleet, &mask);
-    if !gaps.is_empty() && !options.accept_gap {
-        let why = format!("under revision {} {} losses have no authorised plan", fleet.revision, gaps.len());
+    if !gaps.is_empty() && !accept_gap {
+        let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
         let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
         return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, remedy) });
     }
     let lifted = crate::policy::lifted_denials((&live.fleet, &live.mask), (&fleet, &mask));
     let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
-    let row = row_of(
-        cx,
-        live,
-        &fleet.revision,
-        &sources,
-        requester,
-        ([widens.clone(), options.changes].concat(), edge),
-        now,
-    )?;
+    let changes = [widens.clone(), changes].concat();
+    let row = new_rollout(cx, live, &fleet.revision, &sources, requester, (changes, edge), now)?;
     let config_change = ConfigSwitch { live: ActiveConfig { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
-    let validated =
-        ValidatedConfig { config_change, row, yes_remove: options.yes_remove, accept_gap: options.accept_gap };
+    let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens);
     if !validated.row.edge.is_empty() {
         answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
         answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));
     }
-    if options.dry_run {
+    if dry_run {
         return Ok(CommandAction::Reply(CommandReply::unchanged(answer.messages)));
     }
     if validated.row.edge.is_empty() {
@@ -111,18 +89,16 @@ pub(crate) fn request_reload(
 }
 
 /// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
-fn check_comparison(options: &ReloadOptions, live: &ActiveConfig) -> Result<(), Denial> {
-    if options.from != live.fleet.revision {
-        let why = format!(
-            "revision {} was applied meanwhile; this one was compared with {}",
-            live.fleet.revision, options.from
-        );
+fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), Denial> {
+    let (from, active) = (command.from, live.fleet.revision);
+    if from != active {
+        let why = format!("revision {active} was applied meanwhile; this one was compared with {from}");
         return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
     }
-    if !options.removals.is_empty() && !options.yes_remove {
+    if !command.removals.is_empty() && !command.yes_remove {
         let why = "the new configuration removes too much";
         let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
-        return Err(Denial { details: options.removals.clone(), ..denial });
+        return Err(Denial { details: command.removals.clone(), ..denial });
     }
     Ok(())
 }
@@ -133,10 +109,10 @@ fn canary_edge(
     rollouts: &Rollouts,
     fleets: (&Fleet, &Fleet),
     changed: &[ChangedItem],
-    first: &RolloutMode,
+    mode: &RolloutMode,
     now: Now,
 ) -> Result<ConnectedEdge, Denial> {
-    let RolloutMode::Canary { named, edges } = first else { return Ok(ConnectedEdge::default()) };
+    let RolloutMode::Canary { named, edges } = mode else { return Ok(ConnectedEdge::default()) };
     if let Some(canary) = &rollouts.canary {
         let Rollout { id, to, edge, .. } = &canary.config.row;
         let why = format!("edge {edge} is trying configuration {to} (rollout {id})");
@@ -154,7 +130,7 @@ fn unexercised<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now
     changed.iter().filter(|c| c.exercised_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
 }
 
-fn row_of(
+fn new_rollout(
     cx: Context,
     live: &ActiveConfig,
     to: &Revision,
@@ -167,9 +143,9 @@ fn row_of(
         let why = "the configuration is too large to store";
         Denial::new(DenialKind::BadRequest, why, "split the fleet, or shorten its files")
     };
-    let left = changes.len().saturating_sub(CHANGES_MAX);
+    let omitted = changes.len().saturating_sub(CHANGES_MAX);
     let mut changes: Vec<String> = changes.iter().take(CHANGES_MAX).map(|c| clip(c, CHANGE_MAX)).collect();
-    changes.extend((left > 0).then(|| format!("and {left} more")));
+    changes.extend((omitted > 0).then(|| format!("and {omitted} more")));
     Ok(Rollout {
         // The journal sequence grows with every persisted rollout, so ids are unique.
         id: cx.journal.end.sequence + 1,
@@ -185,7 +161,7 @@ fn row_of(
         decision: 0,
         sequence: 0,
         plan: None,
-        stage: RolloutStage::Complete,
+        stage: Complete,
         why: String::new(),
         ended: Some(now.wall),
     })
@@ -208,29 +184,21 @@ fn apply_config_change(
     let (intents, gone) = named.resolve(&config_change.live.fleet);
     messages.extend(gone.iter().map(|id| format!("drain #{id} ends: its location was removed")));
     let kind = EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps };
-    let mut events = vec![event(&requester.by, &requester.reason, kind)];
+    let mut events = vec![requester.event(kind)];
     let ended = named.drains.into_iter().filter(|d| gone.contains(&d.id)).take(NAMED_MAX);
     events.extend(ended.map(|d| {
         let kind = EventKind::DrainExpired { id: d.id, location: d.location, service: d.service };
         event(&requester.by, "the new configuration no longer has its location", kind)
     }));
     let answer = CommandReply::applied(row.id, messages);
-    let rollout = Some(Rollout { stage: RolloutStage::Complete, ended: Some(now.wall), ..row });
-    (
-        StateChange {
-            config_change: Some(config_change),
-            intents: Some(intents),
-            rollout,
-            events,
-            ..StateChange::default()
-        },
-        answer,
-    )
+    let rollout = Some(Rollout { stage: Complete, ended: Some(now.wall), ..row });
+    let (config_change, intents) = (Some(config_change), Some(intents));
+    (StateChange { config_change, intents, rollout, events, reply: None }, answer)
 }
 
 /// The change that promotes a canary to all edges, once it has passed.
 pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<StateChange> {
-    let mut validated = rollouts.canary.as_ref().filter(|t| t.passes)?.config.clone();
+    let mut validated = rollouts.canary.as_ref().filter(|canary| canary.passes)?.config.clone();
     let live = cx.current.live.as_ref()?;
     let Rollout { by, reason, to, .. } = &validated.row;
     let description = format!("the configuration {to}");

@@ -1,73 +1,72 @@
 //! Operator commands: resolved against the fleet, validated by the planner, recorded, then answered.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
-use crate::protocol::input::Now;
+use crate::protocol::input::{DrainCommand, Now};
+use crate::reconcile::transaction::describe_move;
 use crate::state::change::{CommandAction, Requester};
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
-use crate::storage::journal::{clip, event};
+use crate::storage::journal::clip;
 use crate::storage::outbox::Outbox;
 use std::sync::Arc;
-use tidegate_domain::{Drain, Fleet, Millis, Principal, Wall};
-use tidegate_planner::{DrainError, DrainPreview};
+use tidegate_domain::{Drain, Fleet, Principal, Wall};
+use tidegate_planner::{DrainError, DrainPreview, DrainStep};
 use tidegate_store::record::{EventKind, Location};
 
 pub(crate) fn request_drain(
     cx: Context,
     live: &ActiveConfig,
     requester: &Requester,
-    (location, service): (&str, Option<&str>),
-    (duration, grace): (Option<Millis>, Millis),
-    dry_run: bool,
+    command: &DrainCommand,
     now: Now,
 ) -> Result<CommandAction, Denial> {
+    let DrainCommand { ref location, ref service, duration, grace, dry_run } = *command;
     let scope = intents::scope(&live.fleet, location)?;
-    let service = intents::service(&live.fleet, service)?;
-    let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
-    if let Some(same) = same.filter(|d| d.until.is_none() && duration.is_none()) {
-        let (id, by, why) = (same.id, &same.by.0, &same.reason);
-        let message = format!("drain #{id} of {} is already active (by {by}: {why})", location);
+    let service = intents::service(&live.fleet, service.as_deref())?;
+    let existing = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
+    if let Some(existing) = existing.filter(|d| d.until.is_none() && duration.is_none()) {
+        let (id, by, why) = (existing.id, &existing.by.0, &existing.reason);
+        let message = format!("drain #{id} of {location} is already active (by {by}: {why})");
         return Ok(CommandAction::Reply(CommandReply { id, ..CommandReply::unchanged(vec![message]) }));
     }
-    if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
+    if existing.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
         let why = format!("{} drains are already active", intents::DRAINS_MAX);
         return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
-    let until = duration.map(|l| now.wall + l);
+    let until = duration.map(|duration| now.wall + duration);
     let drain = Drain {
         // The journal sequence grows with every persisted drain, so ids are unique.
-        id: same.map_or(cx.journal.end.sequence + 1, |d| d.id),
+        id: existing.map_or(cx.journal.end.sequence + 1, |d| d.id),
         scope,
         service,
         until,
         grace,
         reason: clip(&requester.reason, REASON_MAX),
         by: Principal(clip(&requester.by, SUBJECT_MAX)),
-        at: same.map_or(now.wall, |d| d.at),
+        at: existing.map_or(now.wall, |d| d.at),
     };
     let view = cx.view(&cx.current.intents, now);
     let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &cx.current.state, &view, &drain, now.mono)
         .map_err(|refusal| unsafe_drain(&refusal))?;
     let mut messages = steps(&preview, &live.fleet, location);
-    if same.is_some() {
+    if existing.is_some() {
         messages.insert(0, extension_message(&drain, location, now.wall));
     }
-    let plans = cx.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
+    let plans = cx.decisions.published.clone().map(|current| (current, Arc::new(preview.plan)));
     if dry_run {
         return Ok(CommandAction::Reply(CommandReply { plans, ..CommandReply::unchanged(messages) }));
     }
     let location = parse_location(location)?;
-    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-    let kind = EventKind::DrainRequested { id: drain.id, location, service: of, until };
+    let service_name = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let kind = EventKind::DrainRequested { id: drain.id, location, service: service_name, until };
     let mut intents = cx.current.intents.clone();
     intents.restores.retain(|r| r.scope != scope || r.service != service);
     intents.drains.retain(|d| d.id != drain.id);
     let answer = CommandReply { id: drain.id, messages, plans, changed: true };
     intents.drains.push(drain);
     intents.drains.sort_by_key(|d| d.id);
-    let events = vec![event(&requester.by, &requester.reason, kind)];
-    Ok(CommandAction::set_intents(intents, events, answer))
+    Ok(CommandAction::set_intents(intents, vec![requester.event(kind)], answer))
 }
 
 /// Records the invitation without changing the plan. The I/O task creates the token.
@@ -101,45 +100,35 @@ pub(crate) fn request_restore(
     let scope = intents::scope(&live.fleet, location)?;
     let service = intents::service(&live.fleet, service)?;
     if let Some(wider) = intents::broader_drain(&live.fleet, &cx.current.intents.drains, scope, service) {
-        let whole = intents::scope_name(&live.fleet, wider.scope);
+        let whole = live.fleet.subject_name(wider.scope.into());
         let why = format!("{location} stays drained by drain #{} of {whole}, which covers more", wider.id);
-        let of = if wider.service.is_none() { "all its services" } else { "that service" };
-        return Err(Denial::new(
-            DenialKind::Covered,
-            why,
-            format!("restore {whole} for {of}, then drain the rest again"),
-        ));
+        let services = if wider.service.is_none() { "all its services" } else { "that service" };
+        let remedy = format!("restore {whole} for {services}, then drain the rest again");
+        return Err(Denial::new(DenialKind::Covered, why, remedy));
     }
     let mut intents = cx.current.intents.clone();
     let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
-    let mut messages: Vec<String> = ended
-        .iter()
-        .map(|d| {
-            let of = intents::scope_name(&live.fleet, d.scope);
-            format!("drain #{} of {of} ends ({}: {})", d.id, d.by.0, d.reason)
-        })
-        .collect();
+    let describe = |drain: &Drain| {
+        let Drain { id, scope, by, reason, .. } = drain;
+        format!("drain #{id} of {} ends ({}: {reason})", live.fleet.subject_name((*scope).into()), by.0)
+    };
+    let mut messages: Vec<String> = ended.iter().map(describe).collect();
     if ended.is_empty() {
         messages.push(format!("no drain of {location} is active"));
     }
-    let outcome = "may receive traffic again once it is healthy, by the slow ramp, without waiting for the dwell time";
+    let outcome = "may receive traffic again once it is healthy; it refills in steps and skips the dwell time";
     messages.push(format!("{location} {outcome}"));
     if dry_run {
         return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
     }
-    let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-    let events = vec![event(
-        &requester.by,
-        &requester.reason,
-        EventKind::Restored { location: parse_location(location)?, service: of },
-    )];
-    let answer = CommandReply::applied(0, messages);
-    Ok(CommandAction::set_intents(intents, events, answer))
+    let service_name = service.map(|s| live.fleet.services[s.at()].name.clone());
+    let event = requester.event(EventKind::Restored { location: parse_location(location)?, service: service_name });
+    Ok(CommandAction::set_intents(intents, vec![event], CommandReply::applied(0, messages)))
 }
 
 /// Journals a database command; the caller forwards it once it is stored.
 pub(crate) fn request_database(cx: Context, requester: &Requester, database: String, command: String) -> CommandAction {
-    let events = vec![event(&requester.by, &requester.reason, EventKind::DatabaseCommand { database, command })];
+    let events = vec![requester.event(EventKind::DatabaseCommand { database, command })];
     // Include the unchanged intents, because only a change with intents is answered after its write.
     CommandAction::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
 }
@@ -168,13 +157,9 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, location: &str) -> Vec<String> {
     if preview.steps.is_empty() {
         return vec![format!("{location} carries no traffic now; the drain keeps it empty")];
     }
-    let mut messages = Vec::new();
-    for (number, step) in preview.steps.iter().enumerate() {
-        let mut classes: Vec<String> = Vec::new();
-        for m in &step.moves {
-            classes.push(format!("{} at {} {}", fleet.class_name(m.class), fleet.groups[m.group.at()].name, m.share));
-        }
-        messages.push(format!("step {} after {}: {}", number + 1, step.after, classes.join(", ")));
-    }
-    messages
+    let describe = |(number, step): (usize, &DrainStep)| {
+        let moves: Vec<String> = step.moves.iter().map(|made| describe_move(fleet, made)).collect();
+        format!("step {number} after {}: {}", step.after, moves.join(", "))
+    };
+    (1..).zip(&preview.steps).map(describe).collect()
 }

@@ -34,7 +34,6 @@ const WHY_MAX: usize = 600;
 /// Rollout history and the running canary.
 #[derive(Debug, Default)]
 pub(crate) struct Rollouts {
-    /// The newest row.
     pub(crate) newest: Option<Rollout>,
     pub(crate) canary: Option<RunningCanary>,
     /// Rows with changes that are not persisted yet.
@@ -52,7 +51,6 @@ fn canary_plan(row: &Rollout, fleet: Arc<Fleet>, plan: Arc<Plan>) -> CanaryPlan 
     CanaryPlan { id, edge, group, fleet, plan }
 }
 
-/// The canary in progress.
 #[derive(Debug)]
 pub(crate) struct RunningCanary {
     pub(crate) config: ValidatedConfig,
@@ -71,31 +69,22 @@ pub(crate) struct RunningCanary {
 
 impl RunningCanary {
     fn regression(&self, after: Millis) -> Option<String> {
-        let mut classes = self.classes.iter();
-        let one = || {
+        regression(&self.before, &self.since, after).or_else(|| {
+            let mut classes = self.classes.iter();
             classes.find_map(|(class, (before, since))| Some(format!("{class}: {}", class_regression(before, since)?)))
-        };
-        regression(&self.before, &self.since, after).or_else(one)
+        })
     }
 
-    pub(crate) fn new(validated: ValidatedConfig, plan: Arc<Plan>, now: Now) -> Self {
-        Self {
-            config: validated,
-            plan,
-            sent: now.mono,
-            acked: None,
-            before: RequestStats::default(),
-            since: RequestStats::default(),
-            classes: BTreeMap::new(),
-            passes: false,
-        }
+    pub(crate) fn new(config: ValidatedConfig, plan: Arc<Plan>, now: Now) -> Self {
+        let (before, since, classes) = Default::default();
+        Self { config, plan, sent: now.mono, acked: None, before, since, classes, passes: false }
     }
 }
 
 impl Rollouts {
     /// Makes `row` the newest and queues it for writing.
     fn set_newest(&mut self, row: &Rollout) {
-        self.unwritten.retain(|d| d.id != row.id);
+        self.unwritten.retain(|queued| queued.id != row.id);
         self.unwritten.push(row.clone());
         self.newest = Some(row.clone());
     }
@@ -109,7 +98,7 @@ impl Rollouts {
     pub(crate) fn on_persisted(&mut self, rows: &[Rollout]) {
         for row in rows {
             // A persisted promotion is final, whatever was assumed while the write's outcome was unknown.
-            self.unwritten.retain(|d| d.id != row.id || (d != row && row.stage != Complete));
+            self.unwritten.retain(|queued| queued.id != row.id || (queued != row && row.stage != Complete));
             if self.newest.as_ref().is_none_or(|n| n.id < row.id || row.stage == Complete) {
                 self.newest = Some(row.clone());
             }
@@ -120,19 +109,19 @@ impl Rollouts {
     /// canary.
     pub(crate) fn take_canary_report(&mut self, load: &LoadEvent, at: Mono) -> bool {
         let LoadEvent::Reported { edge, classes, .. } = load else { return false };
-        if let Some(canary) = self.canary.as_mut().filter(|t| t.config.row.edge == *edge) {
+        if let Some(canary) = self.canary.as_mut().filter(|running| running.config.row.edge == *edge) {
             let stats = canary::request_stats(classes);
             if canary.acked.is_some_and(|acked_at| acked_at + stats.period <= at) {
                 canary.since.append(stats);
-                for of in classes {
-                    if let Some((_, since)) = canary.classes.get_mut(&of.class) {
-                        since.append(canary::request_stats(std::slice::from_ref(of)));
+                for load in classes {
+                    if let Some((_, since)) = canary.classes.get_mut(&load.class) {
+                        since.append(canary::request_stats(std::slice::from_ref(load)));
                     }
                 }
             }
             return true;
         }
-        self.cooldown.as_ref().is_some_and(|a| a.edge == *edge && at < a.until)
+        self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == *edge && at < cooldown.until)
     }
 
     /// Applies a canary event according to the transition table.
@@ -162,11 +151,8 @@ impl Rollouts {
         out: &mut Outbox,
         now: Now,
     ) {
-        let served = canary_plan(
-            &canary.config.row,
-            Arc::clone(&canary.config.config_change.live.fleet),
-            Arc::clone(&canary.plan),
-        );
+        let ValidatedConfig { row, config_change, .. } = &canary.config;
+        let served = canary_plan(row, Arc::clone(&config_change.live.fleet), Arc::clone(&canary.plan));
         (canary.sent, canary.before) = (now.mono, window.request_stats(&served.edge, now.mono));
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();
@@ -189,8 +175,8 @@ impl Rollouts {
         out.note_of(now, "server", Some(decision), EventKind::RolloutMoved { id, to, edge, stage, message });
     }
 
-    /// Rolls back a canary started by the previous leader, because its measurements are lost. No edge here is served
-    /// it, since the persisted state was loaded first.
+    /// Rolls back a canary started by the previous leader, because its measurements are lost. This server has
+    /// already stopped serving it, when it loaded the persisted state.
     pub(crate) fn roll_back_orphaned_canary(&mut self, out: &mut Outbox, now: Now) {
         let orphan = self.newest.clone().filter(|_| self.canary.is_none());
         if let Some(row) = orphan
@@ -227,7 +213,7 @@ impl Rollouts {
 
     /// Maps a change in the canary edge's state to an event.
     pub(crate) fn edge_event(&self, id: u64, state: CanaryEdgeState) -> Option<(CanaryEvent, String)> {
-        self.canary.as_ref().filter(|t| t.config.row.id == id).map(|_| match state {
+        self.canary.as_ref().filter(|running| running.config.row.id == id).map(|_| match state {
             CanaryEdgeState::Acked => (CanaryEvent::Acked, String::new()),
             CanaryEdgeState::Untranslatable { message } => (CanaryEvent::Untranslatable, message),
             CanaryEdgeState::Disconnected => (CanaryEvent::Left, String::new()),
@@ -236,7 +222,7 @@ impl Rollouts {
 
     /// If `node` is the canary edge, returns the decision that planned the canary.
     pub(crate) fn canary_decision(&self, node: &str) -> Option<u64> {
-        let row = self.canary.as_ref().map(|t| &t.config.row);
+        let row = self.canary.as_ref().map(|running| &running.config.row);
         row.filter(|r| r.edge == node).map(|r| r.decision)
     }
 
@@ -246,17 +232,15 @@ impl Rollouts {
         // Keep checking after it has passed, because promotion may have to wait for the store.
         let canary = self.canary.as_mut()?;
         let acked_at = canary.acked.filter(|_| canary.config.row.stage == CanaryRunning);
-        match acked_at {
-            None if canary.sent + ACK_TIMEOUT > now.mono => None,
-            None => Some((CanaryEvent::Silent, format!("no answer for {ACK_TIMEOUT}"))),
-            Some(acked_at) => match canary.regression(now.mono.since(acked_at)) {
-                None => {
-                    canary.passes = acked_at + watch <= now.mono;
-                    None
-                }
-                Some(detail) => Some((CanaryEvent::Worse, detail)),
-            },
+        let Some(acked_at) = acked_at else {
+            let late = canary.sent + ACK_TIMEOUT <= now.mono;
+            return late.then(|| (CanaryEvent::Silent, format!("no answer for {ACK_TIMEOUT}")));
+        };
+        if let Some(detail) = canary.regression(now.mono.since(acked_at)) {
+            return Some((CanaryEvent::Worse, detail));
         }
+        canary.passes = acked_at + watch <= now.mono;
+        None
     }
 
     /// Ends the canary at an operator's request.
@@ -267,13 +251,13 @@ impl Rollouts {
         out: &mut Outbox,
         now: Now,
     ) -> Result<CommandAction, Denial> {
-        let row = self.canary.as_ref().map(|t| &t.config.row).filter(|r| id.is_none_or(|id| id == r.id));
+        let row = self.canary.as_ref().map(|running| &running.config.row).filter(|r| id.is_none_or(|id| id == r.id));
         let Some(Rollout { id, to, edge, .. }) = row else {
             let remedy = "`tidegate config history` shows the outcome of each rollout";
             return Err(Denial::new(DenialKind::NotFound, "no edge is trying that configuration", remedy));
         };
-        let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
-        let answer = CommandReply::applied(*id, sentences);
+        let message = format!("configuration {to} is withdrawn from edge {edge}; no other edge received it");
+        let answer = CommandReply::applied(*id, vec![message]);
         self.on_event(CanaryEvent::Withdrawn, &format!("{}: {}", requester.by, requester.reason), out, now);
         Ok(CommandAction::Reply(answer))
     }
@@ -289,7 +273,7 @@ impl Rollouts {
     ) -> Vec<(String, Vec<u8>)> {
         let Rollouts { newest, unwritten, .. } = self;
         let own: Vec<u64> = rows.iter().map(|r| r.id).collect();
-        rows.extend(unwritten.iter().filter(|d| !own.contains(&d.id)).cloned());
+        rows.extend(unwritten.iter().filter(|queued| !own.contains(&queued.id)).cloned());
         if newest.is_none() && rows.is_empty() && (cx.current.documents_stored || documents) {
             rows.extend(Self::first_row(cx, now));
         }

@@ -6,11 +6,11 @@ use crate::reconcile::rollouts::RunningCanary;
 use crate::state::change::{ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
-use crate::storage::journal::{Draft, clip, event};
+use crate::storage::journal::{Draft, clip};
 use crate::storage::keys;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::CanarySent;
-use tidegate_domain::{CycleInput, CycleOutput, Intents, Mono, MoveKind, Plan};
+use tidegate_domain::{CycleInput, CycleOutput, Fleet, Intents, Mono, Move, MoveKind, Plan};
 use tidegate_store::record::{
     BlobError, BlobHash, ChainLink, CommittedPlan, CommittedRamp, Decision, EventKind, MoveSummary, NamedIntents,
     Rollout, chunk, chunk_input, encode_committed_plan, encode_named_intents, output_hash,
@@ -31,7 +31,7 @@ pub(crate) struct Transaction {
 }
 
 /// A write in flight, with the changes to apply once it is durable.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PendingWrite {
     pub(crate) number: u64,
     pub(crate) phase: WritePhase,
@@ -47,34 +47,12 @@ pub(crate) struct PendingWrite {
     pub(crate) rows: Vec<Rollout>,
     /// Time of the cycle that produced this write.
     pub(crate) cycled: Mono,
+    /// Whether the write includes the configuration's documents.
     pub(crate) documents: bool,
     pub(crate) reply: Option<(Requester, CommandReply)>,
     pub(crate) safety: bool,
     /// Observations advanced while the outcome was unknown, so they are newer than `output`.
     pub(crate) observed_since: bool,
-}
-
-impl PendingWrite {
-    /// A write that holds only queued events.
-    pub(crate) fn of_events() -> Self {
-        Self {
-            number: 0,
-            phase: WritePhase::InFlight(Mono(0)),
-            end: ChainLink::default(),
-            notifications: Vec::new(),
-            config_change: None,
-            intents: None,
-            output: None,
-            decision: None,
-            canary: None,
-            rows: Vec::new(),
-            cycled: Mono(0),
-            documents: false,
-            reply: None,
-            safety: false,
-            observed_since: false,
-        }
-    }
 }
 
 /// The state of a pending write.
@@ -89,6 +67,12 @@ pub(crate) enum WritePhase {
     ReadingHead,
     /// The outcome is unknown. The head is read again at this time.
     RetryHeadAt(Mono),
+}
+
+impl Default for WritePhase {
+    fn default() -> Self {
+        Self::InFlight(Mono(0))
+    }
 }
 
 /// A completed cycle and how to commit it.
@@ -140,26 +124,13 @@ pub(crate) fn prepare(
     // If the store was wiped while this server ran, the intents must be written again.
     let intents = intents.or_else(|| (!cx.current.intents_stored).then(|| cx.current.intents.clone()));
     let mut draft = cx.journal.draft(now, events);
-    let (blobs, decision, documents) =
-        match fill(cx, term, &mut draft, config_change.as_ref(), intents.as_ref(), &outcome) {
-            Ok(filled) => filled,
-            Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
-        };
-    let CycleOutcome { input, output, safety, .. } = outcome;
-    let cycled = input.now;
-    let output = Some(output);
-    let pending = PendingWrite {
-        config_change,
-        intents,
-        output,
-        decision,
-        cycled,
-        documents,
-        reply,
-        safety,
-        rows: rollout.into_iter().collect(),
-        ..PendingWrite::of_events()
+    let (blobs, filled) = match fill(cx, term, &mut draft, config_change.as_ref(), intents.as_ref(), &outcome) {
+        Ok(filled) => filled,
+        Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
     };
+    let (cycled, safety, rows) = (outcome.input.now, outcome.safety, rollout.into_iter().collect());
+    let output = Some(outcome.output);
+    let pending = PendingWrite { config_change, intents, output, cycled, reply, safety, rows, ..filled };
     Ok(Transaction { draft, blobs, pending })
 }
 
@@ -174,39 +145,32 @@ pub(crate) fn propose_canary(
     now: Now,
 ) -> Result<Transaction, Denial> {
     let (input, live) = cx.cycle_input(old, change, now);
-    let output = match tidegate_planner::authorize(&input, tidegate_planner::cycle(&input)) {
-        Ok(authorized) => authorized.into_inner(),
-        Err(refusal) => {
-            let remedy = "nothing was changed; report this: the planner and its checker disagree";
-            return Err(Denial::new(DenialKind::Checker, refusal.to_string(), remedy));
-        }
-    };
+    let remedy = "nothing was changed; report this: the planner and its checker disagree";
+    let output = tidegate_planner::authorize(&input, tidegate_planner::cycle(&input))
+        .map_err(|refusal| Denial::new(DenialKind::Checker, refusal.to_string(), remedy))?
+        .into_inner();
     let Rollout { id, to, edge, .. } = validated.row.clone();
     let kind = EventKind::RolloutMoved { id, to, edge: edge.clone(), stage: CanarySent, message: String::new() };
-    let mut draft = cx.journal.draft(now, vec![event(&requester.by, &requester.reason, kind)]);
+    let mut draft = cx.journal.draft(now, vec![requester.event(kind)]);
     let mut blobs = BlobBatch::default();
     let outcome = CycleOutcome { live, input, output, moved: true, safety: false, canary_edge: Some(edge) };
     let documents = blobs.add(&keys::encode_documents(&validated.config_change.documents));
-    let (decision, root) = match documents.and_then(|_| draft_decision(cx, term, &outcome, &mut draft, &mut blobs)) {
-        Ok(made) => made,
-        Err(error) => {
-            let remedy = "nothing was changed; split the fleet, or shorten its files";
-            let why = format!("the decision cannot be recorded: {error}");
-            return Err(Denial::new(DenialKind::BadRequest, why, remedy));
-        }
-    };
+    let drafted = documents.and_then(|_| draft_decision(cx, term, &outcome, &mut draft, &mut blobs));
+    let (decision, root) = drafted.map_err(|error| {
+        let remedy = "nothing was changed; split the fleet, or shorten its files";
+        Denial::new(DenialKind::BadRequest, format!("the decision cannot be recorded: {error}"), remedy)
+    })?;
     // The decision is the draft's last entry.
     let (id, sequence) = (decision.id, draft.end.sequence);
     let row = Rollout { decision: id, sequence, plan: Some(root), stage: CanarySent, ended: None, ..validated.row };
     let plan = Arc::new(outcome.output.state.plan.unwrap_or_default());
     let canary = RunningCanary::new(ValidatedConfig { row: row.clone(), ..validated }, plan, now);
-    let mut pending = PendingWrite::of_events();
-    (pending.canary, pending.rows) = (Some(Box::new(canary)), vec![row]);
-    pending.decision = Some(decision);
+    let (canary, decision) = (Some(Box::new(canary)), Some(decision));
+    let pending = PendingWrite { canary, decision, rows: vec![row], ..PendingWrite::default() };
     Ok(Transaction { draft, blobs, pending })
 }
 
-/// Adds the changed head keys to the draft. Returns their blobs, the decision, and whether documents are included.
+/// Adds the changed head keys to the draft. Returns their blobs, and a write with `decision` and `documents` set.
 fn fill(
     cx: Context,
     term: u64,
@@ -214,7 +178,7 @@ fn fill(
     config_change: Option<&ConfigSwitch>,
     intents: Option<&Intents>,
     outcome: &CycleOutcome,
-) -> Result<(BlobBatch, Option<Decision>, bool), BlobError> {
+) -> Result<(BlobBatch, PendingWrite), BlobError> {
     let mut blobs = BlobBatch::default();
     let documents =
         config_change.map(|t| &t.documents).or((!cx.current.documents_stored).then_some(&cx.current.documents));
@@ -232,7 +196,7 @@ fn fill(
         draft.puts.push((keys::PLAN.to_owned(), root.0.to_vec()));
         decision = Some(made);
     }
-    Ok((blobs, decision, documents.is_some()))
+    Ok((blobs, PendingWrite { decision, documents: documents.is_some(), ..PendingWrite::default() }))
 }
 
 /// Appends the decision to the draft. Returns it with the root hash of its plan.
@@ -273,6 +237,7 @@ fn draft_decision(
         summary,
     };
     draft.decide(&decision);
+    let ramps = output.state.ramps.iter().map(|r| CommittedRamp { class: r.class, group: r.group, kind: r.kind });
     let plan = CommittedPlan {
         generation: decision.generation,
         term,
@@ -282,12 +247,7 @@ fn draft_decision(
         fleet_blob,
         returning: output.state.returning.clone(),
         displaced: output.state.displaced.clone(),
-        ramps: output
-            .state
-            .ramps
-            .iter()
-            .map(|r| CommittedRamp { class: r.class, group: r.group, kind: r.kind })
-            .collect(),
+        ramps: ramps.collect(),
     };
     let root = blobs.add(&encode_committed_plan(&plan))?;
     Ok((decision, root))
@@ -311,7 +271,7 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
     let mut causes: Vec<(MoveKind, String, Vec<String>)> = Vec::new();
     for m in moves {
         let why = tidegate_planner::why::reason_message(&m.cause, fleet);
-        let what = format!("{} at {} {}", fleet.class_name(m.class), fleet.groups[m.group.at()].name, m.share);
+        let what = describe_move(fleet, m);
         match causes.iter_mut().find(|(kind, cause, _)| *kind == m.kind && *cause == why) {
             Some((_, _, list)) => list.push(what),
             None => causes.push((m.kind, why, vec![what])),
@@ -322,4 +282,9 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
     let plans = before.zip(output.state.plan.as_ref());
     parts.extend(plans.and_then(|(before, after)| tidegate_planner::why::scaling_message(before, after, fleet)));
     clip(&parts.join("; "), SUMMARY_MAX)
+}
+
+/// Describes a move by its class, client group and share.
+pub(crate) fn describe_move(fleet: &Fleet, made: &Move) -> String {
+    format!("{} at {} {}", fleet.class_name(made.class), fleet.groups[made.group.at()].name, made.share)
 }

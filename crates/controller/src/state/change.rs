@@ -3,7 +3,9 @@
 use crate::protocol::effect::{CommandReply, Denial, Effect};
 use crate::protocol::input::{Now, OperatorCommand, Ticket};
 use crate::state::current::ActiveConfig;
+use crate::storage::journal::event;
 use crate::storage::outbox::Outbox;
+use std::collections::VecDeque;
 use tidegate_domain::Intents;
 use tidegate_store::record::{Event, EventKind, Rollout};
 
@@ -19,6 +21,11 @@ pub(crate) struct Requester {
 }
 
 impl Requester {
+    /// A journal event that this caller caused.
+    pub(crate) fn event(&self, kind: EventKind) -> Event {
+        event(&self.by, &self.reason, kind)
+    }
+
     pub(crate) fn grant(&self, answer: CommandReply, out: &mut Outbox) {
         out.extend(self.ticket.map(|ticket| Effect::Reply { ticket, answer: Ok(answer) }));
     }
@@ -35,11 +42,8 @@ impl Requester {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct QueuedCommand {
-    pub(crate) requester: Requester,
-    pub(crate) command: OperatorCommand,
-}
+/// Commands that wait for their turn, oldest first.
+pub(crate) type CommandQueue = VecDeque<(Requester, OperatorCommand)>;
 
 /// The result of evaluating a command.
 pub(crate) enum CommandAction {
@@ -52,6 +56,11 @@ pub(crate) enum CommandAction {
 }
 
 impl CommandAction {
+    /// Replies that nothing was changed.
+    pub(crate) fn unchanged(message: impl Into<String>) -> Self {
+        Self::Reply(CommandReply::unchanged(vec![message.into()]))
+    }
+
     /// Stores `intents` and journals `events`, then replies with `answer`.
     pub(crate) fn set_intents(intents: Intents, events: Vec<Event>, answer: CommandReply) -> Self {
         Self::Persist(Box::new(StateChange { intents: Some(intents), events, ..StateChange::default() }), answer)
@@ -67,7 +76,6 @@ pub(crate) struct StateChange {
     pub(crate) rollout: Option<Rollout>,
     /// Events that are written and announced only together with the change.
     pub(crate) events: Vec<Event>,
-    /// The caller waiting for a reply.
     pub(crate) reply: Option<(Requester, CommandReply)>,
 }
 

@@ -37,7 +37,9 @@ pub(crate) struct Decisions {
     pub(crate) published: Option<Arc<Plan>>,
     /// The newest generation that all edges have acknowledged.
     acked: u64,
+    /// Number of decisions replaced before all edges had acknowledged them.
     pub(crate) superseded: u64,
+    /// Number of plans that the checker refused.
     pub(crate) refused: u64,
 }
 
@@ -111,8 +113,7 @@ impl Decisions {
         let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());
         self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
         self.remember_decision(decision.generation, decision.id);
-        let generation = decision.generation;
-        out.push(Effect::Publish { fleet, plan, generation, decision: decision.id });
+        out.push(Effect::Publish { fleet, plan, generation: decision.generation, decision: id });
         out.push(Effect::Notify(decision_notification(sequence, now.mono, decision)));
     }
 }

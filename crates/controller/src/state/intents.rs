@@ -1,11 +1,11 @@
 //! Operator intents: resolving their scope, ending them, and expiry.
 
-use crate::protocol::effect::{Denial, DenialKind};
+use crate::protocol::effect::Denial;
 use crate::storage::journal::event;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiOverride, Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx,
-    RegionName, Restore, Scope, ServiceIx, Wall,
+    Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx, RegionName,
+    Restore, Scope, ServiceIx, Wall,
 };
 use tidegate_store::record::{Event, EventKind, Location};
 
@@ -30,45 +30,27 @@ pub(crate) fn scope(fleet: &Fleet, location: &str) -> Result<Scope, Denial> {
         Name::new(location).ok().and_then(|n| fleet.provider(&n)).map(Scope::Provider)
     };
     found.ok_or_else(|| {
-        let mut known: Vec<String> = fleet.providers.iter().map(|p| p.name.to_string()).collect();
-        known.extend(fleet.regions.iter().map(|r| r.name.to_string()));
-        Denial::new(
-            DenialKind::NotFound,
-            format!("the fleet has no place `{location}`"),
-            format!("name one of: {}", known.join(", ")),
-        )
+        let providers = fleet.providers.iter().map(|p| p.name.to_string());
+        Denial::unknown_name("place", location, providers.chain(fleet.regions.iter().map(|r| r.name.to_string())))
     })
 }
 
 /// Resolves a service name against the fleet.
 pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<ServiceIx>, Denial> {
     let Some(name) = name else { return Ok(None) };
-    Name::new(name).ok().and_then(|n| fleet.service(&n)).map(Some).ok_or_else(|| {
-        let known: Vec<String> = fleet.services.iter().map(|s| s.name.to_string()).collect();
-        Denial::new(
-            DenialKind::NotFound,
-            format!("the fleet has no service `{name}`"),
-            format!("name one of: {}", known.join(", ")),
-        )
-    })
+    let found = Name::new(name).ok().and_then(|n| fleet.service(&n));
+    found.map(Some).ok_or_else(|| Denial::unknown_name("service", name, fleet.services.iter().map(|s| &s.name)))
 }
 
-pub(crate) fn scope_name(fleet: &Fleet, scope: Scope) -> String {
-    match scope {
-        Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
-        Scope::Region(r) => fleet.regions[r.at()].name.to_string(),
-    }
+/// Whether `inner` is `outer` or one of its regions.
+fn contains(fleet: &Fleet, outer: Scope, inner: Scope) -> bool {
+    outer == inner || matches!(inner, Scope::Region(r) if outer == Scope::Provider(fleet.provider_of(r)))
 }
 
 /// Whether a restore ends the drain: it must cover the same location or a region within it, and the same service or all
 /// services.
 pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Option<ServiceIx>) -> bool {
-    let inside = match (scope, drain.scope) {
-        (a, b) if a == b => true,
-        (Scope::Provider(p), Scope::Region(r)) => fleet.provider_of(r) == p,
-        (Scope::Provider(_) | Scope::Region(_), _) => false,
-    };
-    inside && (service.is_none() || service == drain.service)
+    contains(fleet, scope, drain.scope) && (service.is_none() || service == drain.service)
 }
 
 /// Finds a drain that covers all of `scope` but that restoring `scope` would not end.
@@ -78,14 +60,8 @@ pub(crate) fn broader_drain<'a>(
     scope: Scope,
     service: Option<ServiceIx>,
 ) -> Option<&'a Drain> {
-    drains.iter().find(|d| {
-        let covers = match (d.scope, scope) {
-            (a, b) if a == b => true,
-            (Scope::Provider(p), Scope::Region(r)) => fleet.provider_of(r) == p,
-            (Scope::Provider(_) | Scope::Region(_), _) => false,
-        };
-        covers && (d.service.is_none() || d.service == service) && !ended_by(fleet, d, scope, service)
-    })
+    let covers = |d: &Drain| contains(fleet, d.scope, scope) && (d.service.is_none() || d.service == service);
+    drains.iter().find(|d| covers(d) && !ended_by(fleet, d, scope, service))
 }
 
 /// Records a restore, then ends and returns the drains that it covers.
@@ -96,8 +72,7 @@ pub(crate) fn restore(
     service: Option<ServiceIx>,
     at: Wall,
 ) -> Vec<Drain> {
-    let (ended, remaining_drains) = intents.drains.drain(..).partition(|d| ended_by(fleet, d, scope, service));
-    intents.drains = remaining_drains;
+    let ended = intents.drains.extract_if(.., |d| ended_by(fleet, d, scope, service)).collect();
     intents.restores.retain(|r| (r.scope, r.service) != (scope, service));
     if intents.restores.len() >= RESTORES_MAX {
         intents.restores.remove(0);
@@ -122,14 +97,14 @@ impl ExpiredIntents {
     /// Returns the events to journal.
     pub(crate) fn events(&self, fleet: &Fleet) -> Vec<Event> {
         let drains = self.drains.iter().filter_map(|drain| {
-            let location = Location::new(&scope_name(fleet, drain.scope)).ok()?;
+            let location = Location::new(&fleet.subject_name(drain.scope.into())).ok()?;
             let service = drain.service.map(|s| fleet.services[s.at()].name.clone());
             Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, location, service }))
         });
         let resumed =
             |kind: &MoveKind| event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind });
-        let api_event = |of: &ProviderIx| {
-            let provider = fleet.providers[of.at()].name.clone();
+        let api_event = |index: &ProviderIx| {
+            let provider = fleet.providers[index.at()].name.clone();
             event("expiry", "the override expired", EventKind::ApiOverrideEnded { provider })
         };
         drains.chain(self.pauses.iter().map(resumed)).chain(self.api_overrides.iter().map(api_event)).collect()
@@ -138,16 +113,8 @@ impl ExpiredIntents {
 
 /// Removes the intents that have expired by `wall`.
 pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
-    let mut ended = ExpiredIntents::default();
-    let mut remaining = EXPIRED_MAX;
-    let over = |d: &Drain| d.until.is_some_and(|u| u <= wall);
-    let (gone, remaining_drains) = intents.drains.drain(..).partition(|d| {
-        let ends = over(d) && remaining > 0;
-        remaining -= usize::from(ends);
-        ends
-    });
-    intents.drains = remaining_drains;
-    ended.drains = gone;
+    let expired_drains = intents.drains.extract_if(.., |d| d.until.is_some_and(|until| until <= wall));
+    let mut ended = ExpiredIntents { drains: expired_drains.take(EXPIRED_MAX).collect(), ..ExpiredIntents::default() };
     let Automation { safety, economic } = &mut intents.automation;
     for (kind, switch) in [(MoveKind::Safety, safety), (MoveKind::Economic, economic)] {
         if matches!(switch, AutomationSwitch::Paused { .. }) && switch.is_on(wall) {
@@ -155,16 +122,11 @@ pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
             ended.pauses.push(kind);
         }
     }
-    let over = |w: &ApiOverride| w.until <= wall;
-    ended.api_overrides = intents.api_overrides.iter().filter(|w| over(w)).map(|w| w.provider).collect();
-    intents.api_overrides.retain(|w| !over(w));
+    ended.api_overrides = intents.api_overrides.extract_if(.., |o| o.until <= wall).map(|o| o.provider).collect();
     let before = intents.restores.len();
     intents.restores.retain(|r| r.expires_at() > wall);
     ended.others = intents.restores.len() != before;
-    if intents.ramps_aborted_until.is_some_and(|u| u <= wall) {
-        intents.ramps_aborted_until = None;
-        ended.others = true;
-    }
+    ended.others |= intents.ramps_aborted_until.take_if(|until| *until <= wall).is_some();
     ended
 }
 
@@ -177,26 +139,22 @@ pub(crate) enum Override {
     ProviderApi(ProviderIx, Wall),
 }
 
-/// Returns the next expiry time of each kind of override.
-pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
-    let until = |switch: &AutomationSwitch| match switch {
+fn pause_end(switch: &AutomationSwitch) -> Option<Wall> {
+    match switch {
         AutomationSwitch::Paused { until, .. } => *until,
         AutomationSwitch::On => None,
-    };
-    let Intents {
-        drains,
-        restores: _,
-        automation: Automation { safety, economic },
-        ramps_paused: _,
-        ramps_aborted_until,
-        api_overrides,
-    } = intents;
-    let overrides = api_overrides.iter().map(|w| ("api_word", Some(w.until)));
+    }
+}
+
+/// Returns the next expiry time of each kind of override.
+pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
+    let Intents { drains, restores: _, automation, ramps_paused: _, ramps_aborted_until, api_overrides } = intents;
+    let overrides = api_overrides.iter().map(|api| ("api_word", Some(api.until)));
     let drains = drains.iter().map(|d| ("drain", d.until)).chain(overrides);
     let others = [
         ("drain", None),
-        ("safety_pause", until(safety)),
-        ("economic_pause", until(economic)),
+        ("safety_pause", pause_end(&automation.safety)),
+        ("economic_pause", pause_end(&automation.economic)),
         ("ramp_abort", *ramps_aborted_until),
         ("api_word", None),
     ];
@@ -214,28 +172,22 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
 pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(Override, String)> {
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
     let drains = intents.drains.iter().filter_map(|d| {
-        let until = soon(d.until)?;
-        Some((
-            Override::Drain(d.id, until),
-            format!("the drain of {} ends in {}", scope_name(fleet, d.scope), until - wall),
-        ))
+        let (until, location) = (soon(d.until)?, fleet.subject_name(d.scope.into()));
+        Some((Override::Drain(d.id, until), format!("the drain of {location} ends in {}", until - wall)))
     });
     let Automation { safety, economic } = &intents.automation;
     let switches = [(MoveKind::Safety, safety), (MoveKind::Economic, economic)];
-    let pauses = switches.into_iter().filter_map(|(kind, switch)| match switch {
-        AutomationSwitch::Paused { until, .. } => {
-            let until = soon(*until)?;
-            let text = format!("the pause of {} automation ends in {}", kind.as_str(), until - wall);
-            Some((Override::Pause(kind, until), text))
-        }
-        AutomationSwitch::On => None,
-    });
-    let api_overrides = intents.api_overrides.iter().filter_map(|w| {
-        let (until, name) = (soon(Some(w.until))?, &fleet.providers[w.provider.at()].name);
+    let pauses = switches.into_iter().filter_map(|(kind, switch)| {
+        let until = soon(pause_end(switch))?;
         Some((
-            Override::ProviderApi(w.provider, until),
-            format!("the override for the API of {name} ends in {}", until - wall),
+            Override::Pause(kind, until),
+            format!("the pause of {} automation ends in {}", kind.as_str(), until - wall),
         ))
+    });
+    let api_overrides = intents.api_overrides.iter().filter_map(|api| {
+        let (until, name) = (soon(Some(api.until))?, &fleet.providers[api.provider.at()].name);
+        let text = format!("the override for the API of {name} ends in {}", until - wall);
+        Some((Override::ProviderApi(api.provider, until), text))
     });
     let abort = soon(intents.ramps_aborted_until)
         .map(|until| (Override::Abort(until), format!("the hold on ramps after an abort ends in {}", until - wall)));

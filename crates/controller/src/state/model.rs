@@ -19,7 +19,6 @@ use tidegate_store::record::{LeaderRow, Rollout};
 pub struct AlarmLine {
     pub alarm: Alarm,
     pub text: String,
-    /// When it was raised.
     pub since: Mono,
 }
 
@@ -41,11 +40,9 @@ pub struct Model {
     pub mask: Arc<PolicyMask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,
-    /// Its generation.
     pub generation: u64,
     /// The last term that this server held.
     pub term: u64,
-    /// Whether this server is the leader.
     pub is_leader: bool,
     /// The current leader. `None` if this server is standalone or has seen no leader for some seconds.
     pub leader: Option<LeaderRow>,
@@ -78,7 +75,6 @@ pub struct Model {
     pub cycled: Mono,
     /// When the last cycle ran, by the wall clock.
     pub cycled_at: Wall,
-    /// Cycles run.
     pub cycles: u64,
     /// Plans that the checker refused.
     pub refused: u64,
@@ -90,7 +86,7 @@ pub struct Model {
     pub lost_members: Vec<LostMember>,
     /// Discarded reports, by reason.
     pub discarded_reports: BTreeMap<DiscardReason, u64>,
-    /// Journal entries lost.
+    /// Number of events that were never written to the journal.
     pub journal_dropped: u64,
     pub store: StoreState,
 }
@@ -127,7 +123,8 @@ impl Model {
         progress
     }
 
-    /// Returns the next expiry time of each kind of override: `drain`, `safety_pause`, `economic_pause`, `ramp_abort`.
+    /// Returns the next expiry time of each kind of override: `drain`, `safety_pause`, `economic_pause`, `ramp_abort`
+    /// and `api_word` (a provider API override).
     #[must_use]
     pub fn override_ends(&self, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
         crate::state::intents::next_ends(&self.intents, wall)
@@ -183,10 +180,9 @@ impl Model {
             return Some("never reported".to_owned());
         };
         let why = match tidegate_planner::health::not_eligible(&self.fleet, Some(report), now) {
-            None => match self.state.cut_off.iter().find(|c| c.vantage.at() == vantage) {
-                Some(cut) => tidegate_planner::why::cut_off_message(cut),
-                None => return None,
-            },
+            None => {
+                tidegate_planner::why::cut_off_message(self.state.cut_off.iter().find(|c| c.vantage.at() == vantage)?)
+            }
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),
             Some(VoteKind::Unreliable) => {

@@ -28,8 +28,9 @@ pub struct WhatIf {
     pub starts: Vec<PodStart>,
 }
 
-/// Forecast horizon in price time, and the maximum number of steps.
-const HORIZON: (Millis, u64) = (Millis(24 * Millis::HOUR.0), 288);
+/// Length of a forecast, in the hours that prices refer to. Tests and demos may configure shorter hours.
+const HORIZON: Millis = Millis(24 * Millis::HOUR.0);
+const STEPS_MAX: u64 = 288;
 /// Limit on splits × regions × steps per query. Large fleets take longer steps.
 const WORK_MAX: usize = 10_000_000;
 
@@ -45,7 +46,7 @@ pub struct PriceChange {
 /// An economic move that would start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForecastMove {
-    /// Delay in price time.
+    /// Delay until the move, in the hours that prices refer to.
     pub after: Millis,
     /// The cost decision behind it.
     pub decision: CostDecision,
@@ -54,7 +55,6 @@ pub struct ForecastMove {
 /// A one-day forecast, assuming that nothing else changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WhatIfForecast {
-    /// The immediate effect.
     pub immediate: WhatIf,
     /// Economic moves, in order.
     pub moves: Vec<ForecastMove>,
@@ -78,8 +78,8 @@ impl Model {
         self.immediate_effect(&self.input(now), &lost)
     }
 
-    /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves under the
-    /// production rule and the current cost state. Takes up to a few seconds for a large fleet.
+    /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves that the
+    /// planner would make from the current cost state. Takes up to a few seconds for a large fleet.
     pub fn forecast(&self, lose: &[String], prices: &[PriceChange], now: Now) -> Result<WhatIfForecast, Denial> {
         let Some(economics) = &self.fleet.economics else {
             let remedy = "declare pools and workloads: docs/concepts/cost.md";
@@ -94,10 +94,10 @@ impl Model {
             cost::evaluate(&cost_input(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
         let immediate = self.immediate_effect(&input, &lost)?;
         input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
-        let then = hourly(&cost_breakdowns(&input, &economy));
+        let at_once = hourly(&cost_breakdowns(&input, &economy));
         let size = self.fleet.classes.len() * self.fleet.groups.len() * self.fleet.regions.len();
-        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, HORIZON.1);
-        let tick = Millis(economics.hour.0 * (HORIZON.0.0 / Millis::HOUR.0) / steps).max(Millis(1));
+        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, STEPS_MAX);
+        let tick = Millis(economics.hour.0 * (HORIZON.0 / Millis::HOUR.0) / steps).max(Millis(1));
         let mut moves = Vec::new();
         for step in 0..steps {
             economy.evaluate(cost_input(&input, &[]), tick);
@@ -107,20 +107,15 @@ impl Model {
                 |m: &Move| input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (m.class, m.group, m.kind));
             for begun in output.report.moves.into_iter().filter(|m| !continues(m)) {
                 if let Reason::Cost(decision) = begun.cause {
-                    moves.push(ForecastMove { after: Millis(HORIZON.0.0 * step / steps), decision: *decision });
+                    moves.push(ForecastMove { after: Millis(HORIZON.0 * step / steps), decision: *decision });
                 }
             }
             (input.state, input.now, input.view.wall) = (output.state, input.now + tick, input.view.wall + tick);
             input.view.reports.iter_mut().flatten().for_each(|report| report.arrived = report.arrived + tick);
         }
         let breakdowns = cost_breakdowns(&input, &economy);
-        Ok(WhatIfForecast {
-            immediate,
-            moves,
-            end: input.state.plan.unwrap_or_default(),
-            hourly: [before, then, hourly(&breakdowns)],
-            breakdowns,
-        })
+        let (end, hourly) = (input.state.plan.unwrap_or_default(), [before, at_once, hourly(&breakdowns)]);
+        Ok(WhatIfForecast { immediate, moves, end, hourly, breakdowns })
     }
 
     /// Returns the cost breakdown by region, for one service or all.
@@ -163,11 +158,8 @@ impl Model {
             }
             for pool in economics.pools.iter().filter(within) {
                 let quote = &mut quotes[pool.region.at()];
-                let listed = quote.on_demand.get_or_insert(AcceptedValue {
-                    value: pool.list_price,
-                    at: now,
-                    fresh_until: never,
-                });
+                let list_price = AcceptedValue { value: pool.list_price, at: now, fresh_until: never };
+                let listed = quote.on_demand.get_or_insert(list_price);
                 for figure in quote.spot.iter_mut().chain([listed]) {
                     figure.value = figure.value.mul_div(u64::from(*percent), 100);
                 }

@@ -52,7 +52,7 @@ fn numbered(
         let (_, rows) = store.range(&format!("{prefix}{block:0digits$x}"))?;
         for (key, row) in rows {
             let number = key.strip_prefix(prefix).and_then(|n| u64::from_str_radix(n, 16).ok());
-            let number = number.ok_or_else(|| JournalReadError::Damaged { what: format!("the key `{key}`") })?;
+            let number = number.ok_or_else(|| damaged(format!("the key `{key}`")))?;
             if numbers.contains(&number) && found.len() < limit {
                 found.push((number, row));
             }
@@ -62,7 +62,11 @@ fn numbered(
     Ok(found)
 }
 
-pub(crate) fn entry(sequence: u64, row: &Row) -> Result<Entry, JournalReadError> {
+pub(crate) fn damaged(what: impl Into<String>) -> JournalReadError {
+    JournalReadError::Damaged { what: what.into() }
+}
+
+fn entry(sequence: u64, row: &Row) -> Result<Entry, JournalReadError> {
     decode_entry(&row.value).map_err(|why| JournalReadError::Entry { sequence, why })
 }
 
@@ -74,29 +78,20 @@ fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(
 
 /// Returns the end of the journal.
 pub fn end(store: &dyn Store) -> Result<ChainLink, JournalReadError> {
-    end_at(store).map(|(end, _)| end)
-}
-
-/// The end of the journal and the revision that wrote it.
-pub(crate) fn end_at(store: &dyn Store) -> Result<(ChainLink, u64), JournalReadError> {
-    end_of(store.get(keys::END)?.as_ref())
+    Ok(end_of(store.get(keys::END)?.as_ref())?.0)
 }
 
 /// Decodes the journal end and its revision from a row.
 pub(crate) fn end_of(row: Option<&Row>) -> Result<(ChainLink, u64), JournalReadError> {
     let Some(row) = row else { return Ok((ChainLink::default(), 0)) };
-    let end = keys::decode_end(&row.value);
-    let end = end.ok_or_else(|| JournalReadError::Damaged { what: "the end of the journal".to_owned() })?;
-    Ok((end, row.modified))
+    Ok((keys::decode_end(&row.value).ok_or_else(|| damaged("the end of the journal"))?, row.modified))
 }
 
 /// Returns the entries after `after` and up to `last`, in order: at most `limit`, capped at [`SLICE_MAX`].
 pub fn entries(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<Entry>, JournalReadError> {
     let check_sequence = |(number, entry): (u64, Entry)| match entry.sequence {
         sequence if sequence == number => Ok(entry),
-        other => Err(JournalReadError::Damaged {
-            what: format!("entry {number} of the journal, which calls itself {other},"),
-        }),
+        other => Err(damaged(format!("entry {number} of the journal, which holds the sequence {other},"))),
     };
     slice(store, after, last, limit)?.into_iter().map(check_sequence).collect()
 }
@@ -138,17 +133,18 @@ pub fn verified_page(store: &dyn Store, after: u64, limit: usize) -> Result<Veri
 
 /// Returns the decision with this id, if it is recorded.
 pub fn decision(store: &dyn Store, id: u64) -> Result<Option<Decision>, JournalReadError> {
-    match store.get(&keys::decision(id))? {
-        Some(row) => decision_of(store, id, &row),
-        None => Ok(None),
-    }
+    store.get(&keys::decision(id))?.map_or(Ok(None), |index| decision_of(store, id, &index))
 }
 
 fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decision>, JournalReadError> {
-    let bytes: Result<[u8; 8], _> = index.value.as_slice().try_into();
-    let bytes = bytes.map_err(|_| JournalReadError::Damaged { what: format!("the index of decision {id}") })?;
+    let bytes = index.value.as_slice().try_into().map_err(|_| damaged(format!("the index of decision {id}")))?;
     let sequence = u64::from_be_bytes(bytes);
-    let Some(row) = store.get(&keys::journal(sequence))? else { return Ok(None) };
+    decision_in(sequence, store.get(&keys::journal(sequence))?)
+}
+
+/// Decodes a journal row. Returns `None` if it is missing or holds an event.
+pub(crate) fn decision_in(sequence: u64, row: Option<Row>) -> Result<Option<Decision>, JournalReadError> {
+    let Some(row) = row else { return Ok(None) };
     match entry(sequence, &row)?.body {
         EntryBody::Decision(decision) => Ok(Some(decision)),
         EntryBody::Event(_) => Ok(None),

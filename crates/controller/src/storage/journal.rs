@@ -44,6 +44,7 @@ pub(crate) struct Journal {
 pub(crate) struct Draft {
     pub(crate) puts: Vec<(String, Vec<u8>)>,
     pub(crate) end: ChainLink,
+    /// Number of queued events that the draft includes.
     pub(crate) taken: usize,
     /// Notifications for this write's own events, sent once it is durable.
     pub(crate) notifications: Vec<EventNotification>,
@@ -72,11 +73,8 @@ impl Journal {
     /// if the event will not be journalled.
     pub(crate) fn note(&mut self, now: Now, event: Event) -> EventNotification {
         let event = bounded(event);
-        if self.read_only {
-            return notification(0, now, &event);
-        }
-        if self.waiting.len() >= WAITING_MAX {
-            self.dropped += 1;
+        if self.read_only || self.waiting.len() >= WAITING_MAX {
+            self.dropped += u64::from(!self.read_only);
             return notification(0, now, &event);
         }
         let (last, ahead) = self.in_flight.unwrap_or((self.end.sequence, 0));
@@ -129,47 +127,26 @@ impl Journal {
 
 /// Truncates to `max` bytes at a character boundary.
 pub(crate) fn clip(text: &str, max: usize) -> String {
-    let mut end = text.len().min(max);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    text[..text.floor_char_boundary(max)].to_owned()
 }
 
 /// Truncates every free text in the event to [`TEXT_MAX`].
-fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
-    let cut = |text: String| if text.len() > TEXT_MAX { clip(&text, TEXT_MAX) } else { text };
-    let kind = match kind {
-        EventKind::Refused { request, why } => EventKind::Refused { request: cut(request), why: cut(why) },
-        EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-            let gaps = gaps.into_iter().take(GAPS_MAX).map(cut).collect();
-            EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
+fn bounded(mut event: Event) -> Event {
+    let texts = match &mut event.kind {
+        EventKind::Refused { request, why } => vec![request, why],
+        EventKind::ConfigReloaded { gaps, .. } => {
+            gaps.truncate(GAPS_MAX);
+            gaps.iter_mut().collect()
         }
-        EventKind::RolloutMoved { id, to, edge, stage, message } => {
-            EventKind::RolloutMoved { id, to, edge: cut(edge), stage, message: cut(message) }
-        }
-        EventKind::Acked { node, resource_type, version, generation } => {
-            EventKind::Acked { node: cut(node), resource_type: cut(resource_type), version: cut(version), generation }
-        }
-        EventKind::Nacked { node, resource_type, version, message } => EventKind::Nacked {
-            node: cut(node),
-            resource_type: cut(resource_type),
-            version: cut(version),
-            message: cut(message),
-        },
-        EventKind::AlarmRaised { alarm } => EventKind::AlarmRaised { alarm: cut(alarm) },
-        EventKind::AlarmCleared { alarm } => EventKind::AlarmCleared { alarm: cut(alarm) },
-        EventKind::VerdictChanged { subject: subject_name, from, to, evidence } => {
-            EventKind::VerdictChanged { subject: cut(subject_name), from, to, evidence: cut(evidence) }
-        }
-        EventKind::FindingChanged { about, finding, active, evidence } => {
-            EventKind::FindingChanged { about: cut(about), finding: cut(finding), active, evidence: cut(evidence) }
-        }
-        EventKind::DatabaseCommand { database, command } => {
-            EventKind::DatabaseCommand { database: cut(database), command: cut(command) }
-        }
-        EventKind::Started { version } => EventKind::Started { version: cut(version) },
-        same @ (EventKind::DrainRequested { .. }
+        EventKind::RolloutMoved { edge, message, .. } => vec![edge, message],
+        EventKind::Acked { node, resource_type, version, .. } => vec![node, resource_type, version],
+        EventKind::Nacked { node, resource_type, version, message } => vec![node, resource_type, version, message],
+        EventKind::AlarmRaised { alarm } | EventKind::AlarmCleared { alarm } => vec![alarm],
+        EventKind::VerdictChanged { subject, evidence, .. } => vec![subject, evidence],
+        EventKind::FindingChanged { about, finding, evidence, .. } => vec![about, finding, evidence],
+        EventKind::DatabaseCommand { database, command } => vec![database, command],
+        EventKind::Started { version } => vec![version],
+        EventKind::DrainRequested { .. }
         | EventKind::Restored { .. }
         | EventKind::DrainExpired { .. }
         | EventKind::AutomationPaused { .. }
@@ -181,9 +158,14 @@ fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
         | EventKind::RampsAborted
         | EventKind::ApiOverrideSet { .. }
         | EventKind::ApiOverrideEnded { .. }
-        | EventKind::TermTaken { .. }) => same,
+        | EventKind::TermTaken { .. } => Vec::new(),
     };
-    Event { subject: Principal(cut(subject.0)), reason: cut(reason), kind, decision }
+    for text in texts.into_iter().chain([&mut event.subject.0, &mut event.reason]) {
+        if text.len() > TEXT_MAX {
+            *text = clip(text, TEXT_MAX);
+        }
+    }
+    event
 }
 
 fn notification(sequence: u64, now: Now, event: &Event) -> EventNotification {

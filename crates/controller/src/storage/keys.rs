@@ -44,7 +44,6 @@ pub const DECISION: &str = "tidegate/v1/decision/";
 pub fn journal(sequence: u64) -> String {
     format!("{JOURNAL}{sequence:016x}")
 }
-/// Key of the decision with this id.
 #[must_use]
 pub fn decision(id: u64) -> String {
     format!("{DECISION}{id:016x}")
@@ -59,18 +58,13 @@ pub fn config(id: u64) -> String {
 /// Encodes the journal end: format 1, sequence, hash.
 #[must_use]
 pub fn encode_end(end: &ChainLink) -> Vec<u8> {
-    let mut bytes = vec![1];
-    bytes.extend(end.sequence.to_be_bytes());
-    bytes.extend(end.hash);
-    bytes
+    [&[1][..], &end.sequence.to_be_bytes(), &end.hash].concat()
 }
 /// Decodes the journal end. `None` for another format.
 #[must_use]
 pub fn decode_end(bytes: &[u8]) -> Option<ChainLink> {
-    let (format, rest) = bytes.split_first()?;
-    let sequence = u64::from_be_bytes(rest.get(..8)?.try_into().ok()?);
-    let hash = rest.get(8..)?.try_into().ok()?;
-    (*format == 1).then_some(ChainLink { sequence, hash })
+    let (sequence, hash) = bytes.strip_prefix(&[1])?.split_first_chunk()?;
+    Some(ChainLink { sequence: u64::from_be_bytes(*sequence), hash: hash.try_into().ok()? })
 }
 
 /// Encodes documents: format 1, then name and text, each after its length in four bytes big-endian.
@@ -88,18 +82,14 @@ pub fn encode_documents(documents: &[(String, Vec<u8>)]) -> Vec<u8> {
 /// Decodes documents. `None` if they are truncated or of another format.
 #[must_use]
 pub fn decode_documents(bytes: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
-    let (format, mut rest) = bytes.split_first()?;
+    let mut rest = bytes.strip_prefix(&[1])?;
     let mut part = || -> Option<Vec<u8>> {
-        let (length, after) = rest.split_at_checked(4)?;
-        let length = u32::from_be_bytes(length.try_into().ok()?) as usize;
-        let (value, after) = after.split_at_checked(length)?;
+        let (length, after) = rest.split_first_chunk()?;
+        let (value, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         rest = after;
         Some(value.to_vec())
     };
     let mut documents = Vec::new();
-    if *format != 1 {
-        return None;
-    }
     while let Some(name) = part() {
         documents.push((String::from_utf8(name).ok()?, part()?));
     }

@@ -4,7 +4,7 @@
 
 use crate::protocol::effect::{LeaderClaim, ServerIdentity};
 use crate::protocol::input::{CampaignResult, Candidate, HeadRead, Input, LoadedState, WriteResult};
-use crate::storage::history::{self, JournalReadError};
+use crate::storage::history::{self, JournalReadError, damaged};
 use crate::storage::keys;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,9 +12,8 @@ use std::iter;
 use std::net::IpAddr;
 use tidegate_domain::Fleet;
 use tidegate_store::record::{
-    BlobError, BlobHash, CommittedPlan, Decision, EntryBody, LeaderRow, Rollout, assemble, chunk,
-    decode_committed_plan, decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row,
-    parts_of,
+    BlobError, BlobHash, CommittedPlan, Decision, LeaderRow, Rollout, assemble, chunk, decode_committed_plan,
+    decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row, parts_of,
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
@@ -34,12 +33,16 @@ pub fn write(
     }
     let mut txn = Txn::of(puts.into_iter().map(|(key, value)| Op::put(key, value)).collect())
         .when(keys::END, revision_is(end_revision));
-    // Checking the end is not enough: a new leader rewrites the same end, which a write with an unknown outcome would
-    // take for its own.
+    // Check the term too. A new leader rewrites the journal end with the same value, so the previous leader could
+    // mistake it for the result of its own unanswered write.
     if let Some(term) = term {
         txn = txn.when(keys::TERM, term_is(term));
     }
     txn.urgency = urgency;
+    commit(store, txn)
+}
+
+fn commit(store: &dyn Store, txn: Txn) -> WriteResult {
     match store.txn(txn) {
         Ok(outcome) if outcome.succeeded => WriteResult::Done { revision: outcome.revision },
         Ok(_) => WriteResult::Conflict,
@@ -67,7 +70,6 @@ const HEAD_KEYS: [&str; 8] =
 pub struct HeadSnapshot(BTreeMap<&'static str, Row>);
 
 impl HeadSnapshot {
-    /// Reads the current values.
     pub fn read(store: &dyn Store) -> Result<Self, StoreError> {
         let rows = HEAD_KEYS.into_iter().zip(store.get_all(&HEAD_KEYS)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
@@ -127,9 +129,8 @@ impl HeadPoller {
     ) -> Result<Vec<Input>, E> {
         let before = *self;
         let inputs = self.poll(store).map_err(E::from).and_then(|changes| {
-            let leader_row =
-                changes.leader.map(|(revision, leader_row)| Input::Leader { revision, leader: leader_row });
-            let mut inputs: Vec<Input> = leader_row.into_iter().collect();
+            let mut inputs =
+                Vec::from_iter(changes.leader.map(|(revision, leader)| Input::Leader { revision, leader }));
             if changes.state_changed && follows() {
                 inputs.push(Input::Followed(Box::new(read(&changes.heads)?)));
             }
@@ -207,11 +208,7 @@ pub fn take_over<E: From<JournalReadError> + Display>(
 #[must_use]
 pub fn heartbeat(store: &dyn Store, row: &LeaderRow) -> WriteResult {
     let txn = Txn::of(vec![Op::put(keys::LEADER, encode_leader_row(row))]);
-    match store.txn(txn.when(keys::TERM, term_is(row.term)).urgent()) {
-        Ok(outcome) if outcome.succeeded => WriteResult::Done { revision: outcome.revision },
-        Ok(_) => WriteResult::Conflict,
-        Err(error) => write_failure(&error),
-    }
+    commit(store, txn.when(keys::TERM, term_is(row.term)).urgent())
 }
 
 /// Deletes the leader row so that another server takes over immediately. On failure the others notice the missing
@@ -236,10 +233,6 @@ fn write_failure(error: &StoreError) -> WriteResult {
         StoreError::Full { .. } => WriteResult::Full { message },
         _ => WriteResult::Unavailable { message },
     }
-}
-
-fn damaged(what: impl Into<String>) -> JournalReadError {
-    JournalReadError::Damaged { what: what.into() }
 }
 
 /// Returns those of the wanted blobs that exist.
@@ -368,14 +361,8 @@ pub fn load_of(
     let rollout = heads.0.get(keys::ROLLOUT).map(|row| decode_rollout(&row.value)).transpose();
     let rollout = rollout.map_err(|why| damaged(format!("`{}` ({why})", keys::ROLLOUT)))?;
     let root = rollout.as_ref().filter(|r| r.stage.is_canary()).and_then(|r| r.plan);
-    let canary = match root {
-        None => None,
-        Some(root) => {
-            let plan = plan(store, root)?;
-            let fleet = fleet_of(store, &plan)?;
-            Some((plan, fleet))
-        }
-    };
+    let canary_plan = root.map(|root| plan(store, root)).transpose()?;
+    let canary_fleet = canary_plan.as_ref().map(|plan| fleet_of(store, plan)).transpose()?;
     let (documents, version) = (heads.documents()?, version.to_owned());
     Ok(LoadedState {
         end_revision,
@@ -387,7 +374,7 @@ pub fn load_of(
         decision,
         intents,
         rollout,
-        canary,
+        canary: canary_plan.zip(canary_fleet),
         documents,
         candidate,
         version,
@@ -397,9 +384,8 @@ pub fn load_of(
 /// Returns all rollouts, oldest first.
 pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, JournalReadError> {
     let (_, rows) = store.range(keys::CONFIG)?;
-    let each =
-        rows.iter().map(|(key, row)| decode_rollout(&row.value).map_err(|why| damaged(format!("`{key}` ({why})"))));
-    each.collect()
+    let decode = |(key, row): (String, Row)| decode_rollout(&row.value).map_err(|e| damaged(format!("`{key}` ({e})")));
+    rows.into_iter().map(decode).collect()
 }
 
 /// Returns the committed plan's decision and its journal sequence. It is usually among the last entries before `end`,
@@ -416,17 +402,12 @@ fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decisio
         Some((_, row)) => row,
         None => store.get(&keys::journal(sequence))?,
     };
-    let entry = row.map(|row| history::entry(sequence, &row)).transpose()?;
-    let decision = entry.and_then(|entry| match entry.body {
-        EntryBody::Decision(decision) => Some(decision),
-        EntryBody::Event(_) => None,
-    });
-    Ok((sequence, decision))
+    Ok((sequence, history::decision_in(sequence, row)?))
 }
 
 /// Reads the journal end, to resolve a write with an unknown outcome.
 pub fn head(store: &dyn Store) -> Result<HeadRead, JournalReadError> {
-    history::end_at(store).map(|(end, revision)| HeadRead::Found { end, revision })
+    history::end_of(store.get(keys::END)?.as_ref()).map(|(end, revision)| HeadRead::Found { end, revision })
 }
 
 /// Returns the committed plan, or `None` before the first.

@@ -71,13 +71,13 @@ fn blob_read_timeout_is_not_reported_as_damage() {
 #[test]
 fn resolved_addresses_span_several_keys_and_shrink_again() {
     let store = Memory::new(ManualClock::default().clock(), 64);
-    let of = |count: usize| -> BTreeMap<String, Vec<IpAddr>> {
+    let addresses = |count: usize| -> BTreeMap<String, Vec<IpAddr>> {
         let name = |n| format!("a-rather-long-host-name-of-an-endpoint-{n}.example");
         (0..count).map(|n| (name(n), vec![[192, 0, 2, 1].into(), [192, 0, 2, 2].into()])).collect()
     };
     for count in [10, 2_000, 10, 0] {
-        save_resolved(&store, &of(count), None).unwrap();
-        assert_eq!(resolved(&store), of(count));
+        save_resolved(&store, &addresses(count), None).unwrap();
+        assert_eq!(resolved(&store), addresses(count));
     }
-    assert!(save_resolved(&store, &of(20_000), None).is_err());
+    assert!(save_resolved(&store, &addresses(20_000), None).is_err());
 }

@@ -2,7 +2,6 @@
 
 use crate::world::store::StoreFault;
 use crate::world::*;
-use std::sync::Arc;
 use tidegate_controller::*;
 use tidegate_domain::*;
 use tidegate_store::record::*;
@@ -10,8 +9,21 @@ use tidegate_store::record::*;
 fn settled() -> World {
     World::settled(payroll(&[]))
 }
+/// Pauses safety moves, or else economic ones.
 fn pause(safety: bool, duration: Option<Millis>) -> OperatorCommand {
     OperatorCommand::Automation { pause: true, safety, economic: !safety, duration }
+}
+
+fn preview_drain() -> OperatorCommand {
+    OperatorCommand::Drain(DrainCommand { location: "azure".to_owned(), dry_run: true, ..DrainCommand::default() })
+}
+fn nack(generation: u64, message: String) -> Input {
+    Input::Nacked { node: "envoy-1".to_owned(), resource_type: "CDS".to_owned(), generation, message }
+}
+/// The kinds of the events in the verified journal.
+fn journalled_events(w: &World) -> Vec<EventKind> {
+    let kind = |entry: Entry| if let EntryBody::Event(event) = entry.body { Some(event.kind) } else { None };
+    checks::journal(&w.sim_store).unwrap().into_iter().filter_map(kind).collect()
 }
 
 #[test]
@@ -23,7 +35,7 @@ fn first_plan_is_published_only_after_it_is_persisted() {
     assert_eq!((took, w.published[0].generation, w.sim_store.committed().unwrap().generation), (STEP_MS, 1, 1));
     assert!(w.sim_store.load(w.candidate.clone()).documents.is_some());
     w.run(20_000);
-    assert_eq!(w.published.last().unwrap().generation, w.sim_store.committed().unwrap().generation);
+    assert_eq!(w.generation(), w.sim_store.committed().unwrap().generation);
     checks::all_invariants(&w).unwrap();
 }
 
@@ -46,7 +58,7 @@ fn decisions_share_the_fleet_and_the_mask_they_were_made_under() {
     let mut w = settled();
     w.kill("aws");
     w.run(5_000);
-    let decisions: Vec<Decision> = w.sim_store.entries().into_iter().filter_map(decided).collect();
+    let decisions: Vec<Decision> = w.sim_store.entries().into_iter().filter_map(decision_of).collect();
     assert!(decisions.len() >= 2, "{}", decisions.len());
     let parts = |d: &Decision| decode_input_parts(&w.sim_store.body(d.input)).unwrap();
     let first = parts(&decisions[0]);
@@ -61,7 +73,7 @@ fn decisions_share_the_fleet_and_the_mask_they_were_made_under() {
     assert_eq!(w.sim_store.committed().unwrap().fleet_blob, first.fleet, "the committed plan names the same fleet");
     checks::all_invariants(&w).unwrap();
 }
-fn decided(entry: Entry) -> Option<Decision> {
+fn decision_of(entry: Entry) -> Option<Decision> {
     match entry.body {
         EntryBody::Decision(decision) => Some(decision),
         EntryBody::Event(_) => None,
@@ -79,7 +91,7 @@ fn waits_start_again_in_full_after_a_restart() {
     w.until(2_000, "second step", |w| w.share("payroll/eu", "edge-de", "aws") == 0);
     let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
     w.kill("aws");
-    w.until(3_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(3_000, "aws");
     w.dead.clear();
     w.run(15_000);
     w.restart();
@@ -94,16 +106,16 @@ fn failback_resumes_after_restart() {
     let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
     let initial = w.plan();
     w.kill("aws");
-    w.until(3_000, "aws empty", |w| w.carried("aws") == 0);
-    let kept = w.sim_store.committed().unwrap();
-    assert!(!kept.returning.is_empty() && !kept.displaced.is_empty());
+    w.until_empty(3_000, "aws");
+    let committed = w.sim_store.committed().unwrap();
+    assert!(!committed.returning.is_empty() && !committed.displaced.is_empty());
     w.dead.clear();
     w.until(60_000, "first step", |w| w.share("payroll/eu", "edge-de", "aws") > 0);
-    let kept = w.sim_store.committed().unwrap();
-    assert!(kept.ramps.iter().any(|r| r.kind == MoveKind::Economic), "{:?}", kept.ramps);
+    let committed = w.sim_store.committed().unwrap();
+    assert!(committed.ramps.iter().any(|r| r.kind == MoveKind::Economic), "{:?}", committed.ramps);
     w.restart();
     let state = w.model().state;
-    assert_eq!((&state.returning, &state.displaced), (&kept.returning, &kept.displaced));
+    assert_eq!((&state.returning, &state.displaced), (&committed.returning, &committed.displaced));
     w.run(9_000);
     assert!(w.share("payroll/eu", "edge-de", "aws") < 6000, "the settle time starts again in full");
     w.until(5_000, "second step", |w| w.share("payroll/eu", "edge-de", "aws") == 6000);
@@ -117,11 +129,11 @@ fn failback_resumes_after_restart() {
 #[test]
 fn a_restart_under_another_fleet_commits_and_publishes_before_anything_happens() {
     let mut w = settled();
-    let generation = w.published.last().unwrap().generation;
+    let generation = w.generation();
     w.candidate = payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]);
     w.fault(StoreFault::Full);
     w.restart();
-    assert_eq!(w.published.last().unwrap().generation, generation, "not the old plan under new names");
+    assert_eq!(w.generation(), generation, "the old plan is not published for the new fleet");
     w.run(1_000);
     let last = w.published.last().unwrap();
     assert_eq!((last.generation, last.plan.fleet), (generation + 1, w.candidate.fleet.revision), "from the reserve");
@@ -149,24 +161,15 @@ fn an_outage_is_recorded_as_a_safety_move_on_a_full_disk_and_a_drain_is_refused(
     w.run(3_000);
     assert_eq!(w.plan(), initial, "keeps serving");
     w.kill("aws");
-    w.until(3_000, "aws empty", |w| w.carried("aws") == 0);
-    assert!(
-        matches!(w.model().store, StoreState::Full { .. }),
-        "writing from the reserve does not clear the full state"
-    );
+    w.until_empty(3_000, "aws");
+    assert!(matches!(w.model().store, StoreState::Full { .. }), "a write to the reserve leaves the store full");
     w.fault(StoreFault::None);
     w.run(10_000);
     assert_eq!(w.model().store, StoreState::Healthy);
     // No event from the full-disk period is lost, and the journal has the rejection but not the drain.
-    let entries = checks::journal(&w.sim_store).unwrap();
-    let has =
-        |f: &dyn Fn(&EventKind) -> bool| entries.iter().any(|e| matches!(&e.body, EntryBody::Event(e) if f(&e.kind)));
-    assert!(
-        has(&|k| matches!(k, EventKind::Refused { .. })) && !has(&|k| matches!(k, EventKind::DrainRequested { .. }))
-    );
-    assert!(has(
-        &|k| matches!(k, EventKind::VerdictChanged { subject: accused, to: Health::Down, .. } if accused == "aws")
-    ));
+    let has = |wanted: fn(&EventKind) -> bool| journalled_events(&w).iter().any(wanted);
+    assert!(has(|k| matches!(k, EventKind::Refused { .. })) && !has(|k| matches!(k, EventKind::DrainRequested { .. })));
+    assert!(has(|k| matches!(k, EventKind::VerdictChanged { subject, to: Health::Down, .. } if subject == "aws")));
     assert_eq!(w.model().journal_dropped, 0);
     checks::all_invariants(&w).unwrap();
 }
@@ -185,15 +188,15 @@ fn writes_to_a_store_without_reserve_back_off() {
     assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "health evaluation continues");
     w.fault(StoreFault::None);
     // Without new input, the retry comes with the next periodic cycle.
-    w.until(1_200, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(1_200, "aws");
     checks::all_invariants(&w).unwrap();
 }
 
 #[test]
 fn unknown_write_outcome_is_resolved_before_the_next_write() {
-    for kept in [true, false] {
+    for persisted in [true, false] {
         let mut w = settled();
-        w.fault(StoreFault::Timeout { kept, head: false });
+        w.fault(StoreFault::Timeout { persisted, head: false });
         let denied = w.command(drain("azure")).unwrap_err();
         assert_eq!(denied.kind, DenialKind::Unavailable);
         let writes = w.sim_store.writes;
@@ -203,9 +206,9 @@ fn unknown_write_outcome_is_resolved_before_the_next_write() {
         assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "health evaluation continues");
         assert_eq!(w.command(drain("gcp")).unwrap_err().kind, DenialKind::Unavailable);
         w.fault(StoreFault::None);
-        w.until(8_000, "aws empty", |w| w.carried("aws") == 0);
+        w.until_empty(8_000, "aws");
         assert!(!w.stopped);
-        assert_eq!(w.model().intents.drains.len(), usize::from(kept), "kept: {kept}");
+        assert_eq!(w.model().intents.drains.len(), usize::from(persisted), "persisted: {persisted}");
         w.run(6_000);
         assert_eq!(w.model().store, StoreState::Healthy);
         checks::all_invariants(&w).unwrap();
@@ -217,7 +220,7 @@ fn foreign_write_stops_a_standalone_server() {
     for unreachable in [false, true] {
         let mut w = settled();
         if unreachable {
-            w.fault(StoreFault::Timeout { kept: false, head: true });
+            w.fault(StoreFault::Timeout { persisted: false, head: true });
         }
         w.sim_store.foreign_write();
         let first = w.send_command(drain("azure"));
@@ -225,7 +228,7 @@ fn foreign_write_stops_a_standalone_server() {
         w.run(200);
         assert!(w.stopped);
         for ticket in [first, second] {
-            assert_eq!(w.answers[&ticket].clone().unwrap_err().kind, DenialKind::Unavailable, "nobody waits for ever");
+            assert_eq!(w.answers[&ticket].clone().unwrap_err().kind, DenialKind::Unavailable, "both are answered");
         }
         let (writes, published) = (w.sim_store.writes, w.published.len());
         w.kill("aws");
@@ -243,11 +246,8 @@ fn a_paused_automation_holds_until_it_is_resumed_or_expires() {
     w.kill("aws");
     w.run(10_000);
     assert_eq!(w.plan(), initial);
-    w.until(12_000, "aws empty", |w| w.carried("aws") == 0);
-    let resumed = checks::journal(&w.sim_store)
-        .unwrap()
-        .into_iter()
-        .filter(|e| matches!(&e.body, EntryBody::Event(e) if matches!(e.kind, EventKind::AutomationResumed { .. })));
+    w.until_empty(12_000, "aws");
+    let resumed = journalled_events(&w).into_iter().filter(|k| matches!(k, EventKind::AutomationResumed { .. }));
     assert_eq!(resumed.count(), 1);
     assert_eq!(w.model().intents.automation, Automation::default());
     let neither = OperatorCommand::Automation { pause: true, safety: false, economic: false, duration: None };
@@ -256,10 +256,10 @@ fn a_paused_automation_holds_until_it_is_resumed_or_expires() {
 }
 
 #[test]
-fn a_drain_is_answered_steps_ends_and_is_announced() {
+fn drain_moves_in_steps_and_its_expiry_is_announced() {
     let mut w = settled();
-    let quarter = Millis(16 * 60_000);
-    let answer = w.command(drain_for("aws", Some(quarter))).unwrap();
+    let duration = Millis(16 * 60_000);
+    let answer = w.command(drain_for("aws", Some(duration))).unwrap();
     assert!(answer.changed && answer.id > 0 && answer.plans.is_some());
     assert!(answer.messages.len() >= 2 && answer.messages[0].starts_with("step 1 after 0 ms"), "{answer:?}");
     let half = w.share("payroll/eu", "edge-de", "aws");
@@ -267,7 +267,7 @@ fn a_drain_is_answered_steps_ends_and_is_announced() {
     assert_eq!(w.share("payroll/eu", "edge-de", "aws"), half);
     w.until(40_000, "drained", |w| w.carried("aws") == 0);
     assert!(!w.command(drain_for("aws", None)).is_err_and(|d| d.kind != DenialKind::Unsafe));
-    let longer = w.command(drain_for("aws", Some(quarter))).unwrap();
+    let longer = w.command(drain_for("aws", Some(duration))).unwrap();
     assert_eq!(longer.id, answer.id, "repeating the command extends the same drain");
     assert!(!w.command(restore("aws/us-east-1")).unwrap_err().why.is_empty(), "a region of a drained provider");
     w.run(30_000);
@@ -290,9 +290,8 @@ fn a_drain_is_answered_steps_ends_and_is_announced() {
 fn the_first_end_of_each_kind_of_override_is_shown() {
     let mut w = settled();
     let ends = |w: &World| w.model().override_ends(w.now().wall);
-    let none =
-        [("api_word", None), ("drain", None), ("economic_pause", None), ("ramp_abort", None), ("safety_pause", None)];
-    assert_eq!(ends(&w), none.into());
+    let kinds = ["api_word", "drain", "economic_pause", "ramp_abort", "safety_pause"];
+    assert_eq!(ends(&w), kinds.map(|kind| (kind, None)).into());
     let start = w.now().wall;
     w.command(drain_for("azure/eastus", Some(Millis(90 * 60_000)))).unwrap();
     w.command(drain_for("gcp/us-east4", Some(Millis(60 * 60_000)))).unwrap();
@@ -301,14 +300,7 @@ fn the_first_end_of_each_kind_of_override_is_shown() {
     let minutes = |w: &World| -> Vec<(&str, Option<u64>)> {
         ends(w).into_iter().map(|(kind, end)| (kind, end.map(|e| (e - start).0 / 60_000))).collect()
     };
-    let shown = [
-        ("api_word", None),
-        ("drain", Some(60)),
-        ("economic_pause", Some(5)),
-        ("ramp_abort", Some(60)),
-        ("safety_pause", None),
-    ];
-    assert_eq!(minutes(&w), shown);
+    assert_eq!(minutes(&w), Vec::from_iter(kinds.into_iter().zip([None, Some(60), Some(5), Some(60), None])));
     w.run(5 * 60_000);
     assert_eq!(minutes(&w)[2], ("economic_pause", None), "it has ended");
 }
@@ -329,8 +321,7 @@ fn reload_is_atomic() {
     w.fault(StoreFault::None);
     w.run(6_000);
     // Reports of the old list arrive while the new one is being written.
-    let command = reload(&new, w.model().fleet.revision);
-    let ticket = w.send_command(command);
+    let ticket = w.send_command(reload(&new, w.model().fleet.revision));
     let reports: Vec<Input> =
         (0..8).map(|v| Input::Report(IncomingReport { sequence: 1 << 30, ..w.report(v) })).collect();
     w.feed(reports);
@@ -338,11 +329,8 @@ fn reload_is_atomic() {
     assert!(w.answers[&ticket].as_ref().unwrap().changed);
     assert_eq!((w.model().fleet.revision, w.plan().fleet), (new.fleet.revision, new.fleet.revision));
     assert_eq!(w.targets, 2);
-    let unknown = w
-        .notifications_of("verdict")
-        .iter()
-        .filter(|t| t.text.contains("nknown") && w.clock - 200 < t.at.0 as u64 % 1_700_000_000_000)
-        .count();
+    let is_recent = |t: &EventNotification| w.clock - 200 < t.at.0 as u64 % 1_700_000_000_000;
+    let unknown = w.notifications_of("verdict").iter().filter(|t| t.text.contains("nknown") && is_recent(t)).count();
     assert_eq!(unknown, 0, "known health is carried over");
     // A candidate with a gap, and one whose policy fails.
     let gap = payroll(&[("capacity: 240 rps", "capacity: 30 rps")]);
@@ -357,19 +345,17 @@ fn reload_is_atomic() {
 #[test]
 fn nacks_are_recorded_and_an_ack_is_announced_once() {
     let mut w = settled();
-    let generation = w.published.last().unwrap().generation;
-    let message = "é".repeat(60_000);
-    w.feed(vec![Input::Nacked { node: "envoy-1".to_owned(), resource_type: "CDS".to_owned(), generation, message }]);
-    for (acked, outstanding, of) in [(0, 0, 0), (1, 1, 0), (2, 0, 0), (3, 0, 0), (2, 0, 1)] {
+    let generation = w.generation();
+    w.feed(vec![nack(generation, "é".repeat(60_000))]);
+    for (acked, outstanding, behind) in [(0, 0, 0), (1, 1, 0), (2, 0, 0), (3, 0, 0), (2, 0, 1)] {
         let outstanding = vec!["envoy-9".to_owned(); outstanding];
-        w.feed(vec![Input::Progress { generation: generation - of, acked, outstanding }]);
+        w.feed(vec![Input::Progress { generation: generation - behind, acked, outstanding }]);
     }
     w.run(2_000);
     assert_eq!((w.notifications_of("acked").len(), w.notifications_of("nacked").len()), (1, 1));
     assert_eq!(w.notifications_of("acked")[0].decision, w.published.last().map(|p| p.decision));
-    let entries = checks::journal(&w.sim_store).unwrap();
-    let nacked = entries.iter().find_map(|e| match &e.body {
-        EntryBody::Event(Event { kind: EventKind::Nacked { message, .. }, .. }) => Some(message.len()),
+    let nacked = journalled_events(&w).into_iter().find_map(|kind| match kind {
+        EventKind::Nacked { message, .. } => Some(message.len()),
         _ => None,
     });
     assert!(nacked.is_some_and(|n| n > 1_000 && n <= 1_024), "bounded, so that it fits: {nacked:?}");
@@ -404,19 +390,9 @@ fn commands_beyond_the_queue_limit_are_rejected_and_all_get_replies() {
     w.run(5_000);
     let kinds: Vec<DenialKind> = tickets.iter().map(|t| w.answers[t].clone().unwrap_err().kind).collect();
     assert!(kinds.contains(&DenialKind::Full) && kinds.contains(&DenialKind::Unavailable));
-    let dry = OperatorCommand::Drain {
-        location: "azure".to_owned(),
-        service: None,
-        duration: None,
-        grace: Millis(0),
-        dry_run: true,
-    };
-    assert!(!w.command(dry).unwrap().changed, "a preview needs no store");
+    assert!(!w.command(preview_drain()).unwrap().changed, "a preview needs no store");
     assert_eq!(w.command(drain("mars")).unwrap_err().kind, DenialKind::NotFound);
-    let mut empty = Controller::new();
-    let now = w.now();
-    let command = Input::Command { ticket: Ticket(1), by: String::new(), reason: String::new(), command: drain("aws") };
-    let effects = empty.handle(command, now);
+    let effects = Controller::new().handle(command_input(1, drain("aws")), w.now());
     assert!(matches!(&effects[..], [Effect::Reply { answer: Err(d), .. }] if d.kind == DenialKind::NotReady));
 }
 
@@ -434,25 +410,24 @@ fn deadline_during_a_write_is_its_timeout() {
 fn one_decision_id_leads_from_the_verdict_to_the_acknowledgement() {
     let mut w = settled();
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     let Published { decision, generation, .. } = w.published.last().unwrap().clone();
     let verdict = w.notifications_of("verdict").into_iter().find(|t| t.about == "aws").unwrap().decision;
     let decided = w.notifications_of("decision").last().unwrap().decision;
     w.run(700);
-    let message = "no".to_owned();
-    w.feed(vec![Input::Nacked { node: "envoy-1".to_owned(), resource_type: "CDS".to_owned(), generation, message }]);
+    w.feed(vec![nack(generation, "no".to_owned())]);
     w.feed(vec![Input::Progress { generation, acked: 2, outstanding: Vec::new() }]);
     let (nacked, acked) =
         (w.notifications_of("nacked")[0].decision, w.notifications_of("acked").last().unwrap().decision);
     assert_eq!([verdict, decided, nacked, acked], [Some(decision); 4]);
     // Latency is measured from the cycle, which ran before the write.
-    let (of, after) = *w.acked.last().unwrap();
-    assert!(of == decision && after >= Millis(700 + STEP_MS), "{after}");
+    let (acked_decision, after) = *w.acked.last().unwrap();
+    assert!(acked_decision == decision && after >= Millis(700 + STEP_MS), "{after}");
     // The same notifications can be rebuilt from the journal.
     w.run(2_000);
-    let kept = checks::journal(&w.sim_store).unwrap();
+    let entries = checks::journal(&w.sim_store).unwrap();
     let notice: Vec<EventNotification> =
-        kept.iter().map(notification_from_entry).filter(|t| t.decision == Some(decision)).collect();
+        entries.iter().map(notification_from_entry).filter(|t| t.decision == Some(decision)).collect();
     let kinds: Vec<&str> = notice.iter().map(|t| t.kind).collect();
     assert!(["verdict", "decision", "nacked", "acked"].iter().all(|k| kinds.contains(k)), "{kinds:?}");
     for again in notice {
@@ -466,7 +441,7 @@ fn unacknowledged_decision_counts_as_superseded() {
     let mut w = settled();
     let before = w.model().superseded;
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     w.command(drain("azure")).unwrap();
     assert!(w.model().superseded > before && w.acked.is_empty());
 }
@@ -475,12 +450,12 @@ fn unacknowledged_decision_counts_as_superseded() {
 fn the_last_decision_is_known_after_a_restart_and_not_measured_again() {
     let mut w = settled();
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     let before = w.model().decision.unwrap();
     w.restart();
     let after = w.model().decision.unwrap();
     assert_eq!((after.id, after.at, after.summary), (before.id, before.at, before.summary));
-    let generation = w.published.last().unwrap().generation;
+    let generation = w.generation();
     w.feed(vec![Input::Progress { generation, acked: 2, outstanding: Vec::new() }]);
     assert!(w.acked.is_empty() && w.model().decision.unwrap().acked.is_some());
 }
@@ -489,48 +464,33 @@ fn the_last_decision_is_known_after_a_restart_and_not_measured_again() {
 fn rejection_records_the_command() {
     let mut w = settled();
     w.command(drain("mars")).unwrap_err();
-    w.feed(vec![Input::Refused {
-        by: "bob".to_owned(),
-        reason: "cheaper".to_owned(),
-        request: "a configuration reload".to_owned(),
-        why: "it needs the role admin".to_owned(),
-    }]);
+    let [by, reason, request, why] =
+        ["bob", "cheaper", "a configuration reload", "it needs the role admin"].map(str::to_owned);
+    w.feed(vec![Input::Refused { by, reason, request, why }]);
     w.run(2_000);
     let entries = checks::journal(&w.sim_store).unwrap();
     let replies: Vec<String> = entries.iter().map(Entry::sentence).filter(|s| s.contains("was refused")).collect();
-    assert!(
-        replies[0].starts_with("ann was refused the drain of mars (asked for because: test): the fleet has no place")
-    );
-    assert_eq!(
-        replies[1],
-        "bob was refused a configuration reload (asked for because: cheaper): it needs the role admin."
-    );
+    let no_such_location = "ann was refused the drain of mars (asked for because: test): the fleet has no place";
+    assert!(replies[0].starts_with(no_such_location));
+    let wrong_role = "bob was refused a configuration reload (asked for because: cheaper): it needs the role admin.";
+    assert_eq!(replies[1], wrong_role);
 }
 
 #[test]
 fn reload_is_validated_against_the_current_revision() {
     let mut w = settled();
     let (old, new) = (w.model().fleet.revision, payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]));
-    let command = |from, yes_remove| OperatorCommand::Reload {
-        candidate: Box::new(new.clone()),
-        from,
-        removals: vec!["payroll/open: the reload drops this residency class".to_owned()],
-        yes_remove,
-        accept_gap: true,
-        changes: Vec::new(),
-        mode: RolloutMode::All,
-        dry_run: false,
+    let command = |from, yes_remove| {
+        let removals = vec!["payroll/open: the reload drops this residency class".to_owned()];
+        reload_with(&new, ReloadCommand { from, removals, yes_remove, accept_gap: true, ..ReloadCommand::default() })
     };
     assert_eq!(w.command(command(Revision([3; 32]), true)).unwrap_err().kind, DenialKind::Raced);
     let denied = w.command(command(old, false)).unwrap_err();
     assert_eq!((denied.kind, denied.details.len()), (DenialKind::Removes, 1));
     w.command(command(old, true)).unwrap();
-    let entries = checks::journal(&w.sim_store).unwrap();
-    let flags = entries.iter().find_map(|e| match &e.body {
-        EntryBody::Event(Event { kind: EventKind::ConfigReloaded { yes_remove, accept_gap, .. }, .. }) => {
-            Some((*yes_remove, *accept_gap))
-        }
-        EntryBody::Event(_) | EntryBody::Decision(_) => None,
+    let flags = journalled_events(&w).into_iter().find_map(|kind| match kind {
+        EventKind::ConfigReloaded { yes_remove, accept_gap, .. } => Some((yes_remove, accept_gap)),
+        _ => None,
     });
     assert_eq!(flags, Some((true, true)));
 }
@@ -538,43 +498,24 @@ fn reload_is_validated_against_the_current_revision() {
 #[test]
 fn due_work_precedes_commands_which_run_one_per_step() {
     let mut w = settled();
-    let dry = || OperatorCommand::Drain {
-        location: "azure".to_owned(),
-        service: None,
-        duration: None,
-        grace: Millis(0),
-        dry_run: true,
-    };
-    let commands = |n: u64| {
-        (0..n).map(|t| Input::Command {
-            ticket: Ticket(900 + t),
-            by: "ann".to_owned(),
-            reason: "test".to_owned(),
-            command: dry(),
-        })
-    };
-    let mut controller = std::mem::take(&mut w.controller);
-    let now = w.now();
+    let (now, controller) = (w.now(), &mut w.controller);
     let mut replies = 0;
-    for input in commands(3) {
-        assert!(controller.handle(input, now).is_empty());
+    for ticket in 900..903 {
+        assert!(controller.handle(command_input(ticket, preview_drain()), now).is_empty());
     }
     for left in (0..3).rev() {
         let effects = controller.step(now);
         replies += effects.iter().filter(|e| matches!(e, Effect::Reply { .. })).count();
         assert_eq!(replies, 3 - left);
-        assert_eq!(controller.next_deadline().is_some_and(|d| d <= now.mono), left > 0, "the next comes at once");
+        assert_eq!(controller.next_deadline().is_some_and(|d| d <= now.mono), left > 0, "the next step is due at once");
     }
     // An expired pause is written first, and the command waits for that write.
-    w.controller = controller;
     w.command(pause(true, Some(Millis(5_000)))).unwrap();
     w.run(200);
     w.clock += 6_000;
-    let mut controller = std::mem::take(&mut w.controller);
-    for input in commands(1) {
-        controller.handle(input, w.now());
-    }
-    let effects = controller.step(w.now());
+    let now = w.now();
+    w.controller.handle(command_input(900, preview_drain()), now);
+    let effects = w.controller.step(now);
     assert!(effects.iter().any(|e| matches!(e, Effect::Persist { .. })));
     assert!(!effects.iter().any(|e| matches!(e, Effect::Reply { .. })));
 }
@@ -587,7 +528,7 @@ mod mutations {
     #[should_panic(expected = "nothing is committed")]
     fn checker_detects_a_write_acknowledged_but_not_stored() {
         let mut w = World::new(payroll(&[]));
-        w.fault(StoreFault::Liar);
+        w.fault(StoreFault::DropsWrites);
         w.start();
         w.run(1_000);
     }
@@ -608,19 +549,18 @@ mod mutations {
         assert!(checks::publish(&w.sim_store, last.generation, &plan).is_err());
         let other = |input: &CycleInput| CycleOutput { wake: None, ..tidegate_planner::cycle(input) };
         assert!(checks::replays(&w.sim_store, other).unwrap_err().starts_with("I12"));
-        for at in [3, w.sim_store.end().0.sequence] {
+        for at in [3, w.sim_store.end().sequence] {
             let w = w.sim_store.clone();
             let mut entry = decode_entry(&w.store.get(&keys::journal(at)).unwrap().unwrap().value).unwrap();
-            let kept = encode_entry(&entry);
+            let original = encode_entry(&entry);
             entry.at = Wall(0);
             let put =
                 |bytes| w.store.txn(tidegate_store::Txn::of(vec![tidegate_store::Op::put(keys::journal(at), bytes)]));
             put(encode_entry(&entry)).unwrap();
             assert!(checks::journal(&w).is_err(), "entry {at}");
-            put(kept).unwrap();
+            put(original).unwrap();
         }
         checks::all_invariants(&w).unwrap();
-        let _ = Arc::clone(&last.plan);
     }
 }
 
@@ -632,26 +572,22 @@ fn hung_disk_does_not_stop_health_evaluation() {
     let ticket = w.send_command(drain("azure"));
     w.run(1_900);
     assert!(!w.answers.contains_key(&ticket), "not yet late");
-    w.until(200, "told", |w| w.answers.contains_key(&ticket));
+    w.until(200, "the command is answered", |w| w.answers.contains_key(&ticket));
     assert_eq!(w.answers[&ticket].clone().unwrap_err().kind, DenialKind::Unavailable);
     assert!(matches!(w.model().store, StoreState::Unavailable { .. }));
     w.kill("aws");
-    let down = |w: &World| w.notifications_of("verdict").iter().any(|t| t.about == "aws");
-    w.until(4_000, "the verdict", down);
+    let verdicts = |w: &World| w.notifications_of("verdict").iter().filter(|t| t.about == "aws").count();
+    w.until(4_000, "the verdict", |w| verdicts(w) > 0);
     w.run(10_000);
     let cycled = w.model().cycled;
     assert!(w.now().mono.since(cycled).0 <= 1_000, "cycles continue");
     assert_eq!(w.plan(), initial, "nothing is published before it is persisted");
     // The disk recovers: the drain was persisted after all, and the outage is handled immediately.
     w.unhang();
-    w.until(200, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(200, "aws");
     assert_eq!((w.model().store, w.model().intents.drains.len()), (StoreState::Healthy, 1));
-    let downs = w.notifications_of("verdict").iter().filter(|t| t.about == "aws").count();
+    let before = verdicts(&w);
     w.run(5_000);
-    assert_eq!(
-        w.notifications_of("verdict").iter().filter(|t| t.about == "aws").count(),
-        downs,
-        "no verdict is announced twice"
-    );
+    assert_eq!(verdicts(&w), before, "no verdict is announced twice");
     checks::all_invariants(&w).unwrap();
 }

@@ -12,25 +12,11 @@ fn report(w: &mut World, seconds: u64, percent: impl Fn(u64) -> u64) {
             let load = |c: usize| {
                 let declared = fleet.demand(ClassIx::from(c), GroupIx::from(g)).0;
                 let issued = declared * percent(second) / 100_000;
-                let regions = vec![RegionLoad {
-                    region: "aws/us-east-1".to_owned(),
-                    issued,
-                    errors: 0,
-                    open: 0,
-                    timed: 0,
-                    took: Millis(0),
-                }];
-                ClassLoad { class: fleet.class_name(ClassIx::from(c)), interval: Millis(1_000), dropped: 0, regions }
+                let load = RegionLoad { region: "aws/us-east-1".to_owned(), issued, ..RegionLoad::default() };
+                class_load(fleet.class_name(ClassIx::from(c)), vec![load])
             };
             let classes = (0..fleet.classes.len()).map(load).collect();
-            let (edge, group) = (format!("edge-{g}"), group.name.to_string());
-            w.feed(vec![Input::Load(LoadEvent::Reported {
-                edge,
-                group,
-                stream: 1,
-                classes,
-                endpoints: EndpointLoads::default(),
-            })]);
+            w.feed(vec![Input::Load(load_report(group.name.as_str(), 1, classes))]);
         }
         w.run(1_000);
     }
@@ -54,9 +40,9 @@ fn undeclared_overload_sheds_only_the_low_class_until_reports_stop() {
     assert_eq!(shed(&w, "payroll/eu", "edge-de"), 0);
     // Decisions based on measured demand replay from their records.
     checks::all_invariants(&w).unwrap();
-    let generation = w.published.last().unwrap().generation;
+    let generation = w.generation();
     report(&mut w, 60, |second| 434 + (second * 7) % 13);
-    assert_eq!(w.published.last().unwrap().generation, generation, "noise moves no weight");
+    assert_eq!(w.generation(), generation, "noise moves no weight");
     w.run(60_000);
     assert_eq!(shed(&w, "payroll/open", "edge-de"), 0, "after reports go stale, declared demand applies");
     checks::all_invariants(&w).unwrap();

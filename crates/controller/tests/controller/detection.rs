@@ -15,7 +15,7 @@ fn vantage(w: &World, name: &str) -> usize {
     w.fleet().vantages.iter().position(|v| v.name.as_str() == name).unwrap()
 }
 
-fn of<'a>(w: &'a World, kind: &'a str, found: &'a str, by: &'a str) -> impl Iterator<Item = Millis> + 'a {
+fn latencies<'a>(w: &'a World, kind: &'a str, found: &'a str, by: &'a str) -> impl Iterator<Item = Millis> + 'a {
     w.detected.iter().filter(move |d| (d.kind, d.found, d.by) == (kind, found, by)).map(|d| d.after)
 }
 
@@ -24,20 +24,20 @@ fn latency_counts_from_when_two_providers_agree() {
     let mut w = settled();
     w.kill("aws");
     let died = w.clock;
-    w.until(4_000, "aws down", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     let took = Millis(w.clock - died);
     for kind in ["provider", "region", "endpoint"] {
-        let after = of(&w, kind, "down", "probers").max();
+        let after = latencies(&w, kind, "down", "probers").max();
         assert!(after.is_some_and(|after| after < took), "{kind} {after:?} of {took}");
     }
     // After it recovers, its next outage is measured separately.
-    let (first, regions) = (w.detected.len(), of(&w, "region", "down", "probers").count());
+    let (first, regions) = (w.detected.len(), latencies(&w, "region", "down", "probers").count());
     w.dead.clear();
     w.run(30_000);
     assert_eq!(w.detected.len(), first);
     w.kill("aws");
     w.run(5_000);
-    assert_eq!(of(&w, "region", "down", "probers").count(), 2 * regions);
+    assert_eq!(latencies(&w, "region", "down", "probers").count(), 2 * regions);
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn last_report_of_a_dead_vantage_does_not_affect_the_next_outage() {
     w.kill("aws");
     w.run(5_000);
     for kind in ["provider", "region", "endpoint"] {
-        let slowest = of(&w, kind, "down", "probers").max();
+        let slowest = latencies(&w, kind, "down", "probers").max();
         assert!(slowest.is_some_and(|after| after < Millis(2_000)), "{kind}: {slowest:?}");
     }
 }
@@ -66,7 +66,7 @@ fn single_vantage_does_not_start_the_clock() {
     w.run(60_000);
     w.kill("aws");
     w.run(5_000);
-    let slowest = of(&w, "region", "down", "probers").max();
+    let slowest = latencies(&w, "region", "down", "probers").max();
     assert!(slowest.is_some_and(|after| after < Millis(2_000)), "{slowest:?}");
 }
 
@@ -75,7 +75,7 @@ fn outage_interrupted_by_unknown_is_detected_once() {
     let mut w = settled();
     w.kill("aws");
     w.run(20_000);
-    let regions = of(&w, "region", "down", "probers").count();
+    let regions = latencies(&w, "region", "down", "probers").count();
     assert!(regions > 0);
     // Almost all vantages fall silent, then return.
     w.silent = (2..8).collect();
@@ -85,7 +85,7 @@ fn outage_interrupted_by_unknown_is_detected_once() {
     w.silent.clear();
     w.run(10_000);
     assert!(!unknown(&w));
-    assert_eq!(of(&w, "region", "down", "probers").count(), regions, "{:?}", w.detected);
+    assert_eq!(latencies(&w, "region", "down", "probers").count(), regions, "{:?}", w.detected);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn edge_detections_are_labelled_separately() {
         let at = w.region(region);
         w.error_rates.insert(at, per_mille);
         w.run(12_000);
-        let site_latencies: Vec<Millis> = of(&w, "place", found, "edges").collect();
+        let site_latencies: Vec<Millis> = latencies(&w, "place", found, "edges").collect();
         assert!(site_latencies.len() == 1 && site_latencies[0] < soon, "{found}: {:?}", w.detected);
         assert_eq!(w.detected.iter().filter(|d| d.by == "probers").count(), 0, "{:?}", w.detected);
     }
@@ -116,6 +116,6 @@ fn lost_path_is_measured() {
     }
     w.run(10_000);
     assert!(w.model().findings().iter().any(|f| f.kind == "path"), "{:?}", w.model().findings());
-    let paths: Vec<Millis> = of(&w, "path", "down", "probers").collect();
+    let paths: Vec<Millis> = latencies(&w, "path", "down", "probers").collect();
     assert!(!paths.is_empty() && paths.iter().all(|after| *after < Millis(3_000)), "{:?}", w.detected);
 }

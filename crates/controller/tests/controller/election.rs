@@ -1,7 +1,8 @@
 //! Tests leader election among servers that may be killed, paused or cut off from the store at any moment. Store, write
 //! and read code is the production code. Only time and the store connections are simulated.
 
-use crate::world::{STEP_MS, drain, payroll, reload_first};
+use crate::world::store::SimulatedStore;
+use crate::world::*;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use std::collections::BTreeMap;
@@ -9,8 +10,7 @@ use std::sync::Arc;
 use tidegate_controller::persist::{self, HeadPoller};
 use tidegate_controller::*;
 use tidegate_domain::*;
-use tidegate_store::Memory;
-use tidegate_store::conformance::ManualClock;
+use tidegate_store::Store;
 use tidegate_store::record::{EntryBody, LeaderRow};
 
 const SERVERS: usize = 3;
@@ -18,8 +18,9 @@ const SERVERS: usize = 3;
 const STORE_MS: u64 = 20;
 
 /// The state of a server's connection to the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum StoreLink {
+    #[default]
     Open,
     /// Writes arrive but get no response. Heartbeats and reads are lost.
     Lossy,
@@ -29,6 +30,7 @@ enum StoreLink {
     NoResponses,
 }
 
+#[derive(Default)]
 struct Server {
     controller: Controller,
     heads: HeadPoller,
@@ -46,9 +48,10 @@ struct Server {
     canaries: Vec<Option<CanaryPlan>>,
 }
 
+#[derive(Default)]
 struct ServerCluster {
     candidate: Candidate,
-    store: Arc<Memory>,
+    backend: SimulatedStore,
     servers: Vec<Server>,
     clock: u64,
     sent: u64,
@@ -57,6 +60,7 @@ struct ServerCluster {
     /// The highest term of any persisted write.
     term: u64,
     answers: Vec<Result<CommandReply, Denial>>,
+    /// Number of successful takeovers.
     terms: u64,
     /// Duration of a takeover, including the reads.
     takeover_ms: u64,
@@ -70,34 +74,8 @@ struct ServerCluster {
 
 impl ServerCluster {
     fn new(candidate: Candidate) -> Self {
-        let server = |i: usize| Server {
-            controller: Controller::new(),
-            heads: HeadPoller::default(),
-            base: 1_000_000_000 * (i as u64 + 1),
-            alive: false,
-            paused_until: 0,
-            link: StoreLink::Open,
-            inbox: BTreeMap::new(),
-            generation: 0,
-            held: Vec::new(),
-            canaries: Vec::new(),
-        };
-        let mut cluster = Self {
-            candidate,
-            store: Arc::new(Memory::new(ManualClock::default().clock(), 64)),
-            servers: (0..SERVERS).map(server).collect(),
-            clock: 0,
-            sent: 0,
-            dead: None,
-            dead_since: 0,
-            term: 0,
-            answers: Vec::new(),
-            terms: 0,
-            takeover_ms: STORE_MS,
-            edges_at: None,
-            failing: None,
-            without_reports: Vec::new(),
-        };
+        let servers = (1..=SERVERS as u64).map(|n| Server { base: 1_000_000_000 * n, ..Server::default() }).collect();
+        let mut cluster = Self { candidate, servers, takeover_ms: STORE_MS, ..Self::default() };
         (0..SERVERS).for_each(|i| cluster.start(i));
         cluster
     }
@@ -108,22 +86,33 @@ impl ServerCluster {
     }
 
     fn start(&mut self, i: usize) {
-        let of = &mut self.servers[i];
-        if of.alive || of.link != StoreLink::Open {
+        let server = &mut self.servers[i];
+        if server.alive || server.link != StoreLink::Open {
             return;
         }
         let (name, api) = (format!("server-{i}"), format!("http://10.0.0.{i}:8400"));
-        of.controller = Controller::clustered(ServerIdentity { name, api });
-        (of.alive, of.generation, of.base) = (true, 0, of.base / 2 + 77_000_000_000);
-        of.heads.forget();
-        of.held.clear();
-        of.inbox.clear();
-        let loaded = self.loaded();
-        self.feed(i, vec![Input::Loaded(Box::new(loaded))]);
+        server.controller = Controller::clustered(ServerIdentity { name, api });
+        (server.alive, server.generation, server.base) = (true, 0, server.base / 2 + 77_000_000_000);
+        server.heads.forget();
+        server.held.clear();
+        server.inbox.clear();
+        self.feed(i, vec![Input::Loaded(Box::new(self.loaded()))]);
     }
 
     fn loaded(&self) -> LoadedState {
-        persist::load(&*self.store, self.candidate.clone(), "test").unwrap()
+        self.backend.load(self.candidate.clone())
+    }
+
+    fn store(&self) -> &dyn Store {
+        &*self.backend.store
+    }
+
+    fn model(&self, i: usize) -> Model {
+        self.servers[i].controller.model().unwrap()
+    }
+
+    fn provider(&self, name: &str) -> ProviderIx {
+        self.candidate.fleet.provider(&Name::new(name).unwrap()).unwrap()
     }
 
     fn send(&mut self, i: usize, after: u64, input: Input) {
@@ -146,7 +135,7 @@ impl ServerCluster {
         if self.servers[i].paused_until > self.clock {
             return self.servers[i].held.push(effect);
         }
-        let (store, link) = (Arc::clone(&self.store), self.servers[i].link);
+        let (store, link) = (Arc::clone(&self.backend.store), self.servers[i].link);
         let timeout = || "time-out".to_owned();
         match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
@@ -168,12 +157,8 @@ impl ServerCluster {
                 self.send(i, STORE_MS, Input::Head { number, head });
             }
             Effect::Campaign { claim, me } => {
-                let loaded = self.loaded();
-                let taken = if link == StoreLink::Down {
-                    None
-                } else {
-                    persist::take_term(&*store, claim, &me, loaded).unwrap()
-                };
+                let take_term = || persist::take_term(&*store, claim, &me, self.loaded()).unwrap();
+                let taken = if link == StoreLink::Down { None } else { take_term() };
                 if let Some((term, _)) = &taken {
                     assert!(*term > self.term, "term {term} was taken after {}", self.term);
                     (self.term, self.terms) = (*term, self.terms + 1);
@@ -186,14 +171,9 @@ impl ServerCluster {
                 self.send(i, self.takeover_ms, Input::CampaignResult(answer));
             }
             Effect::Heartbeat { number, row } => {
-                let result = if matches!(link, StoreLink::Down | StoreLink::Lossy) {
-                    None
-                } else {
-                    Some(persist::heartbeat(&*store, &row))
-                };
-                let answer = result
-                    .filter(|_| link == StoreLink::Open)
-                    .unwrap_or(WriteResult::Unavailable { message: timeout() });
+                let arrives = !matches!(link, StoreLink::Down | StoreLink::Lossy);
+                let result = arrives.then(|| persist::heartbeat(&*store, &row)).filter(|_| link == StoreLink::Open);
+                let answer = result.unwrap_or(WriteResult::Unavailable { message: timeout() });
                 self.send(i, STORE_MS, Input::HeartbeatResult { number, answer });
             }
             Effect::Follow => self.servers[i].heads.forget(),
@@ -231,20 +211,19 @@ impl ServerCluster {
             self.run_effect(i, effect);
         }
         if self.servers[i].link == StoreLink::Open && self.clock.is_multiple_of(2 * STEP_MS) {
-            let changes = self.servers[i].heads.poll(&*self.store).unwrap();
+            let changes = self.servers[i].heads.poll(&*self.backend.store).unwrap();
             if let Some((revision, leader)) = changes.leader {
                 self.send(i, 0, Input::Leader { revision, leader });
             }
             if changes.state_changed {
-                let loaded = Box::new(self.loaded());
-                self.send(i, 0, Input::Followed(loaded));
+                self.send(i, 0, Input::Followed(Box::new(self.loaded())));
             }
         }
         let now = self.now(i).mono;
-        let of = &mut self.servers[i];
-        let later = of.inbox.split_off(&(self.clock + 1, 0));
-        let mut batch: Vec<Input> = std::mem::replace(&mut of.inbox, later).into_values().collect();
-        if batch.is_empty() && of.controller.next_deadline().is_some_and(|d| d <= now) {
+        let server = &mut self.servers[i];
+        let later = server.inbox.split_off(&(self.clock + 1, 0));
+        let mut batch: Vec<Input> = std::mem::replace(&mut server.inbox, later).into_values().collect();
+        if batch.is_empty() && server.controller.next_deadline().is_some_and(|d| d <= now) {
             batch.push(Input::Tick);
         }
         if !batch.is_empty() {
@@ -262,20 +241,10 @@ impl ServerCluster {
             let down = |e: &Endpoint| Some(fleet.provider_of(e.region)) == self.dead;
             let seen_down = self.clock >= self.dead_since + 700;
             let see = |e| if down(e) && seen_down { TargetState::Failing } else { TargetState::Ok };
-            let targets: Vec<TargetState> = fleet.endpoints.iter().map(see).collect();
+            let report = vantage_report(&fleet, v, self.clock, fleet.endpoints.iter().map(see).collect());
             for i in 0..SERVERS {
-                let report = IncomingReport {
-                    vantage: fleet.vantages[v].name.to_string(),
-                    incarnation: 1,
-                    sequence: self.clock,
-                    revision: fleet.revision.short(),
-                    local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
-                    targets: targets.clone(),
-                    rtt: vec![RttClass(4); targets.len()],
-                    causes: Vec::new(),
-                };
                 if self.servers[i].alive && !self.without_reports.contains(&i) {
-                    self.send(i, 40, Input::Report(report));
+                    self.send(i, 40, Input::Report(report.clone()));
                 }
             }
         }
@@ -287,23 +256,17 @@ impl ServerCluster {
         let Some(home) = self.edges_at.filter(|_| self.clock.is_multiple_of(1_000)) else { return };
         let Some(plan) = self.servers[home].controller.model().and_then(|m| m.plan) else { return };
         let (fleet, failing) = (Arc::clone(&self.candidate.fleet), self.failing);
-        let location = |s: &ClassSplit, w: &Weight| {
+        let region_load = |s: &ClassSplit, w: &Weight| {
             let issued = fleet.demand(s.class, s.group).0 * u64::from(w.share.get()) / 20_000_000;
             let errors = if Some(fleet.provider_of(w.region)) == failing { issued } else { 0 };
             let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
             RegionLoad { region, issued, errors, open: 0, timed, took: Millis(20 * timed) }
         };
-        let class = |s: &ClassSplit| ClassLoad {
-            class: fleet.class_name(s.class),
-            interval: Millis(1_000),
-            dropped: 0,
-            regions: s.weights.iter().map(|w| location(s, w)).collect(),
-        };
+        let regions = |s: &ClassSplit| s.weights.iter().map(|w| region_load(s, w)).collect();
+        let class = |s: &ClassSplit| class_load(fleet.class_name(s.class), regions(s));
         for (g, edge) in (0..fleet.groups.len()).flat_map(|g| [(g, 1), (g, 2)]) {
-            let group = fleet.groups[g].name.to_string();
             let classes = plan.splits.iter().filter(|s| s.group.at() == g).map(class).collect();
-            let (edge, endpoints) = (format!("{group}-{edge}"), EndpointLoads::default());
-            let load = LoadEvent::Reported { edge, group, stream: 1, classes, endpoints };
+            let load = load_report(fleet.groups[g].name.as_str(), edge, classes);
             for i in (0..SERVERS).filter(|i| self.servers[*i].alive).collect::<Vec<_>>() {
                 let (load, at) = (load.clone(), self.now(i).mono);
                 let elsewhere = |load| Input::RemoteLoad { server: "home".into(), at, load };
@@ -330,19 +293,18 @@ impl ServerCluster {
 
     fn command(&mut self, i: usize, command: OperatorCommand) -> Result<CommandReply, Denial> {
         let before = self.answers.len();
-        self.feed(
-            i,
-            vec![Input::Command { ticket: Ticket(self.clock), by: "ann".into(), reason: "test".into(), command }],
-        );
+        self.feed(i, vec![command_input(self.clock, command)]);
         self.until(2_000, "answered", |cluster| cluster.answers.len() > before);
         self.answers.pop().unwrap()
     }
 
     fn weight_of(&self, i: usize, provider: ProviderIx) -> u32 {
-        let model = self.servers[i].controller.model().unwrap();
-        let plan = model.plan.unwrap();
-        let there = |w: &&Weight| model.fleet.provider_of(w.region) == provider;
-        plan.splits.iter().flat_map(|s| &s.weights).filter(there).map(|w| u32::from(w.share.get())).sum()
+        let model = self.model(i);
+        provider_weight(&model.fleet, &model.plan.unwrap(), provider)
+    }
+
+    fn kill_provider(&mut self, provider: ProviderIx) {
+        (self.dead, self.dead_since) = (Some(provider), self.clock);
     }
 
     fn kill(&mut self, i: usize) {
@@ -363,9 +325,9 @@ fn settled() -> ServerCluster {
 #[test]
 fn all_servers_serve_the_leaders_plan() {
     let mut cluster = settled();
-    let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
+    let aws = cluster.provider("aws");
     assert!((0..SERVERS).all(|i| cluster.weight_of(i, aws) > 0));
-    (cluster.dead, cluster.dead_since) = (Some(aws), cluster.clock);
+    cluster.kill_provider(aws);
     let took = cluster.until(3_000, "no server routes to aws", |c| (0..SERVERS).all(|i| c.weight_of(i, aws) == 0));
     assert!(took >= 700, "not before it could be seen: {took} ms");
     assert_eq!(cluster.terms, 1);
@@ -374,10 +336,10 @@ fn all_servers_serve_the_leaders_plan() {
 #[test]
 fn killed_leader_is_replaced_within_three_seconds_and_outage_is_handled() {
     let mut cluster = settled();
-    let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
+    let aws = cluster.provider("aws");
     let first = cluster.leaders()[0];
     cluster.kill(first);
-    (cluster.dead, cluster.dead_since) = (Some(aws), cluster.clock);
+    cluster.kill_provider(aws);
     let took = cluster.until(3_000, "another server leads", |cluster| !cluster.leaders().is_empty());
     assert!(took > 1_000, "the election timeout was observed: {took} ms");
     let next = cluster.leaders()[0];
@@ -388,15 +350,15 @@ fn killed_leader_is_replaced_within_three_seconds_and_outage_is_handled() {
     assert_eq!(cluster.leaders(), [next], "the restarted server is a follower");
     assert_eq!(cluster.weight_of(first, aws), 0);
     // The verdict was reached while there was no leader, so it is journalled in the new term.
-    let end = history::end(&*cluster.store).unwrap().sequence;
-    let entries = history::entries(&*cluster.store, 0, end, 1_000).unwrap();
+    let end = cluster.backend.end().sequence;
+    let entries = history::entries(cluster.store(), 0, end, 1_000).unwrap();
     let messages: Vec<String> = entries.iter().map(|entry| entry.sentence()).collect();
     let term = messages.iter().rposition(|text| text.contains("became leader in term 2")).expect("a term was taken");
     assert!(messages[..term].iter().all(|text| !text.contains("down")), "{messages:?}");
     assert!(messages[term..].iter().any(|text| text.starts_with("aws is down (")), "{messages:?}");
 }
 
-/// Its heartbeats are persisted but it gets no responses. It must not look alive meanwhile.
+/// The leader's heartbeats are persisted, but it gets no responses. It must not look alive to the others.
 #[test]
 fn leader_without_store_responses_is_replaced() {
     let mut cluster = settled();
@@ -427,11 +389,11 @@ fn heartbeat_after_an_unanswered_one_does_not_delay_takeover() {
 #[test]
 fn leader_without_prober_reports_hands_over() {
     let mut cluster = settled();
-    let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
+    let aws = cluster.provider("aws");
     let first = cluster.leaders()[0];
     cluster.without_reports = vec![first];
     cluster.run(1_000);
-    (cluster.dead, cluster.dead_since) = (Some(aws), cluster.clock);
+    cluster.kill_provider(aws);
     // Its last reports count for two seconds. Its next heartbeat then steps down, so no election timeout is needed.
     let took = cluster.until(2_000, "another server leads", |cluster| cluster.terms == 2);
     assert!(took > 500, "not while its reports are still fresh: {took} ms");
@@ -459,7 +421,7 @@ fn leader_without_prober_reports_hands_over() {
 #[test]
 fn remote_edge_reports_count_under_every_leader() {
     let mut cluster = settled();
-    let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
+    let aws = cluster.provider("aws");
     let first = cluster.leaders()[0];
     let home = (first + 1) % SERVERS;
     cluster.edges_at = Some(home);
@@ -492,17 +454,13 @@ fn follower_redirects_to_leader_and_resignation_hands_over_immediately() {
     assert!(denial.why.contains(&format!("server-{first} is the leader")), "{denial:?}");
     assert!(cluster.command(first, drain("azure")).is_ok());
     cluster.run(1_000);
-    assert_eq!(cluster.servers[other].controller.model().unwrap().intents.drains.len(), 1, "it knows the drain too");
-    persist::resign(&*cluster.store, cluster.term).unwrap();
+    assert_eq!(cluster.model(other).intents.drains.len(), 1, "it knows the drain too");
+    persist::resign(cluster.store(), cluster.term).unwrap();
     cluster.kill(first);
     let took = cluster.until(500, "another server leads", |cluster| !cluster.leaders().is_empty());
     assert!(took < 300, "{took} ms");
     let next = cluster.leaders()[0];
-    assert_eq!(
-        cluster.servers[next].controller.model().unwrap().intents.drains.len(),
-        1,
-        "a drain outlives its server"
-    );
+    assert_eq!(cluster.model(next).intents.drains.len(), 1, "a drain outlives its server");
 }
 
 /// Every server serves a canary, because its edge may connect to any. The next leader rolls it back, and it is never
@@ -513,7 +471,7 @@ fn canary_ends_with_its_leader() {
     let (first, from) = (cluster.leaders()[0], cluster.candidate.fleet.revision);
     let new = payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]);
     let edge = ConnectedEdge { name: "edge-de-1".to_owned(), group: "edge-de".to_owned(), remote: true };
-    cluster.command(first, reload_first(&new, from, RolloutMode::Canary { named: None, edges: vec![edge] })).unwrap();
+    cluster.command(first, reload_with_canary(&new, from, vec![edge])).unwrap();
     let serves = |server: &Server| server.canaries.last().is_some_and(Option::is_some);
     cluster.until(1_000, "all serve it", |cluster| cluster.servers.iter().all(serves));
     cluster.kill(first);
@@ -524,7 +482,7 @@ fn canary_ends_with_its_leader() {
         let again = server.canaries.iter().filter(|canary| canary.is_some()).count();
         assert_eq!((server.canaries.is_empty(), again), (false, 0), "{:?}", server.canaries);
     }
-    let row = persist::load(&*cluster.store, cluster.candidate.clone(), "test").unwrap().rollout.unwrap();
+    let row = cluster.loaded().rollout.unwrap();
     assert_eq!((row.to, row.stage), (new.fleet.revision, RolloutStage::RolledBack));
 }
 
@@ -534,14 +492,13 @@ fn long_silent_leader_is_reported_as_absent() {
     let mut cluster = settled();
     let first = cluster.leaders()[0];
     let other = (first + 1) % SERVERS;
-    let named =
-        |cluster: &ServerCluster| cluster.servers[other].controller.model().unwrap().leader.map(|leader| leader.name);
+    let named = |cluster: &ServerCluster| cluster.model(other).leader.map(|leader| leader.name);
     cluster.servers.iter_mut().for_each(|server| server.link = StoreLink::Down);
     cluster.kill(first);
     cluster.run(4_000);
     assert_eq!(named(&cluster), Some(format!("server-{first}")), "it may only be slow");
     cluster.until(3_000, "no leader is reported", |cluster| named(cluster).is_none());
-    assert!(cluster.servers[other].controller.model().unwrap().is_leaderless(), "this raises an alert");
+    assert!(cluster.model(other).is_leaderless(), "this raises an alert");
     let denial = cluster.command(other, drain("azure")).unwrap_err();
     assert!(denial.leader_url.is_none() && denial.why == "no server is the leader now", "{denial:?}");
     let message = "no leader".to_owned();
@@ -549,10 +506,7 @@ fn long_silent_leader_is_reported_as_absent() {
     let denial = cluster.command(other, drain("azure")).unwrap_err();
     assert!(denial.leader_url.is_none() && denial.why.ends_with("does not answer: no leader"), "{denial:?}");
     assert!(denial.remedy.contains("store-away"), "{denial:?}");
-    assert!(
-        !cluster.servers[other].controller.model().unwrap().is_leaderless(),
-        "a server that reaches the store may be the leader"
-    );
+    assert!(!cluster.model(other).is_leaderless(), "a server that reaches the store may be leading");
     cluster.servers.iter_mut().for_each(|server| server.link = StoreLink::Open);
     let dead = format!("server-{first}");
     cluster.until(3_000, "the next one is named", |cluster| named(cluster).is_some_and(|name| name != dead));
@@ -565,7 +519,7 @@ fn leader_row_with_a_lower_revision_is_accepted() {
     let other = (cluster.leaders()[0] + 1) % SERVERS;
     let leader = LeaderRow { term: 7, name: "server-9".into(), ..LeaderRow::default() };
     cluster.feed(other, vec![Input::Leader { revision: 1, leader: Some(leader.clone()) }]);
-    assert_eq!(cluster.servers[other].controller.model().unwrap().leader, Some(leader));
+    assert_eq!(cluster.model(other).leader, Some(leader));
 }
 
 /// With no commands or changes, only heartbeats reveal the failure.
@@ -574,17 +528,15 @@ fn idle_leader_detects_unavailable_store() {
     let mut cluster = settled();
     let first = cluster.leaders()[0];
     (0..SERVERS).filter(|i| *i != first).for_each(|i| cluster.kill(i));
-    let store = |cluster: &ServerCluster| cluster.servers[first].controller.model().unwrap().store;
+    let store = |cluster: &ServerCluster| cluster.model(first).store;
     assert_eq!(store(&cluster), StoreState::Healthy);
-    let end = history::end(&*cluster.store).unwrap();
+    let end = cluster.backend.end();
     cluster.servers[first].link = StoreLink::Down;
-    cluster.until(1_000, "the store is reported unavailable", |cluster| {
-        matches!(store(cluster), StoreState::Unavailable { .. })
-    });
+    cluster.until(1_000, "the store is unavailable", |c| matches!(store(c), StoreState::Unavailable { .. }));
     cluster.servers[first].link = StoreLink::Open;
     // It gives the others time to take over before its next heartbeat.
     cluster.until(4_000, "the store is reported healthy", |cluster| store(cluster) == StoreState::Healthy);
-    assert_eq!((cluster.leaders(), history::end(&*cluster.store).unwrap()), (vec![first], end), "nothing was written");
+    assert_eq!((cluster.leaders(), cluster.backend.end()), (vec![first], end), "nothing was written");
 }
 
 /// For example, the prefix is deleted or the members start with new disks.
@@ -600,24 +552,20 @@ fn wiped_store_is_refilled_with_current_state() {
     cluster.command(leading, drain("azure")).unwrap();
     cluster.run(1_000);
     let generation = cluster.servers[leading].generation;
-    cluster.store = Arc::new(Memory::new(ManualClock::default().clock(), 64));
+    cluster.backend = SimulatedStore::default();
     // Every write checks that no term is reused.
-    cluster.until(3_000, "a plan is stored", |cluster| persist::committed(&*cluster.store).unwrap().is_some());
-    assert!(persist::term(&*cluster.store).unwrap() > 2);
+    cluster.until(3_000, "a plan is stored", |cluster| cluster.backend.committed().is_some());
+    assert!(persist::term(cluster.store()).unwrap() > 2);
     cluster.run(1_000);
     (0..SERVERS).for_each(|i| cluster.kill(i));
     (0..SERVERS).for_each(|i| cluster.start(i));
     cluster.until(3_000, "exactly one leader", |cluster| cluster.leaders().len() == 1);
     cluster.run(2_000);
-    let azure = cluster.candidate.fleet.provider(&Name::new("azure").unwrap()).unwrap();
+    let azure = cluster.provider("azure");
     for i in 0..SERVERS {
-        let model = cluster.servers[i].controller.model().unwrap();
+        let model = cluster.model(i);
         assert!(model.generation > generation, "generation {} after {generation}", model.generation);
-        assert_eq!(
-            (model.intents.drains.len(), cluster.weight_of(i, azure)),
-            (1, 0),
-            "the drain is active at server-{i}"
-        );
+        assert_eq!((model.intents.drains.len(), cluster.weight_of(i, azure)), (1, 0), "the drain at server-{i}");
     }
 }
 
@@ -637,8 +585,7 @@ fn unanswered_takeover_recognises_its_own_row() {
     assert!(cluster.leaders().is_empty(), "it got no response");
     let denial = cluster.command(second, drain("azure")).unwrap_err();
     assert!(denial.leader_url.is_none() && denial.why == "no server is the leader now", "{denial:?}");
-    let took = cluster
-        .until(600, "it leads without waiting for the election timeout", |cluster| cluster.leaders() == [second]);
+    let took = cluster.until(600, "it leads before the election timeout", |cluster| cluster.leaders() == [second]);
     println!("after {took} ms more");
     assert_eq!(cluster.terms, 3);
 }
@@ -646,12 +593,11 @@ fn unanswered_takeover_recognises_its_own_row() {
 #[test]
 fn stale_leader_writes_nothing() {
     let mut cluster = settled();
-    let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
+    let aws = cluster.provider("aws");
     let first = cluster.leaders()[0];
     // The process pauses while a command's write is on its way to the store.
     cluster.servers[first].paused_until = cluster.clock + 6_000;
-    let command = Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "late".into(), command: drain("aws") };
-    cluster.feed(first, vec![command]);
+    cluster.feed(first, vec![command_input(7, drain("aws"))]);
     assert!(!cluster.servers[first].held.is_empty(), "an effect was delayed by the pause");
     cluster.run(5_000);
     assert_eq!(cluster.terms, 2);
@@ -674,9 +620,7 @@ fn unanswered_write_does_not_revive_an_ended_term() {
         cluster.takeover_ms = 1_500;
         cluster.run(phase * 2 * STEP_MS);
         cluster.servers[first].link = StoreLink::Lossy;
-        let command =
-            Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "r".into(), command: drain("azure") };
-        cluster.feed(first, vec![command]);
+        cluster.feed(first, vec![command_input(7, drain("azure"))]);
         cluster.until(4_000, "another has the term", |cluster| cluster.terms == 2);
         cluster.servers[first].link = StoreLink::Open;
         cluster.run(5_000);
@@ -690,7 +634,7 @@ type RandomFault = (u8, u8, u16);
 
 fn apply(cluster: &mut ServerCluster, (what, server, duration): RandomFault) {
     let i = usize::from(server) % SERVERS;
-    let providers = cluster.candidate.fleet.providers.len();
+    let provider = ProviderIx::from(usize::from(server) % cluster.candidate.fleet.providers.len());
     match what {
         0 => cluster.kill(i),
         1 | 2 => cluster.start(i),
@@ -698,26 +642,16 @@ fn apply(cluster: &mut ServerCluster, (what, server, duration): RandomFault) {
         5 => cluster.servers[i].link = StoreLink::Down,
         6 => cluster.servers[i].link = if server % 2 == 0 { StoreLink::NoResponses } else { StoreLink::Lossy },
         7 | 8 => cluster.servers[i].link = StoreLink::Open,
-        9 => {
-            (cluster.dead, cluster.dead_since) =
-                (Some(ProviderIx::from(usize::from(server) % providers)), cluster.clock)
-        }
+        9 => cluster.kill_provider(provider),
         10 => cluster.dead = None,
         _ if cluster.servers[i].alive && cluster.servers[i].paused_until <= cluster.clock => {
             let location = ["aws", "azure", "gcp"][usize::from(server) % 3];
-            let command = drain_or_restore(location, duration);
-            cluster.feed(
-                i,
-                vec![Input::Command { ticket: Ticket(0), by: "ann".into(), reason: "random".into(), command }],
-            );
+            let command = if duration.is_multiple_of(2) { drain(location) } else { restore(location) };
+            cluster.feed(i, vec![command_input(0, command)]);
         }
         _ => {}
     }
     cluster.run(u64::from(duration));
-}
-
-fn drain_or_restore(location: &str, duration: u16) -> OperatorCommand {
-    if duration.is_multiple_of(2) { drain(location) } else { crate::world::restore(location) }
 }
 
 /// Under simultaneous leaders, pauses and lost responses, no write uses an old term (I2, checked in `run_effect`) and
@@ -753,25 +687,17 @@ fn random_faults_yield_a_single_history() {
 
 /// Checks that the journal is intact and that its terms and generations only increase.
 fn one_chain(cluster: &ServerCluster) -> Result<(), TestCaseError> {
-    let (mut after, mut last) = (0, (0, 0));
-    while let Some(slice) = Some(persist_slice(cluster, after)?) {
-        for entry in &slice.entries {
+    let (mut next, mut last) = (Some(0), (0, 0));
+    while let Some(after) = next {
+        let page = history::verified_page(cluster.store(), after, 1_000)?;
+        prop_assert!(page.chain_error.is_none(), "{:?}", page.chain_error);
+        for entry in &page.entries {
             if let EntryBody::Decision(d) = &entry.body {
                 prop_assert!((d.term, d.generation) > last, "{:?} after {last:?}", (d.term, d.generation));
                 last = (d.term, d.generation);
             }
         }
-        match slice.next {
-            Some(next) => after = next,
-            None => break,
-        }
+        next = page.next;
     }
     Ok(())
-}
-
-fn persist_slice(cluster: &ServerCluster, after: u64) -> Result<history::VerifiedPage, TestCaseError> {
-    let slice =
-        history::verified_page(&*cluster.store, after, 1_000).map_err(|e| TestCaseError::fail(e.to_string()))?;
-    prop_assert!(slice.chain_error.is_none(), "{:?}", slice.chain_error);
-    Ok(slice)
 }

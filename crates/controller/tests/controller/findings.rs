@@ -14,6 +14,13 @@ fn findings(w: &World) -> Vec<String> {
     w.model().findings().into_iter().map(|f| format!("{} {} {}", f.kind, f.name, f.status)).collect()
 }
 
+/// Reports that all vantages are gossip members, except those whose name starts with one of `lost`.
+fn lose_members(w: &mut World, lost: &[&str]) {
+    let names = w.candidate.fleet.vantages.iter().map(|v| v.name.to_string());
+    let members = names.filter(|name| !lost.iter().any(|prefix| name.starts_with(prefix))).collect();
+    w.feed(vec![Input::Members(members)]);
+}
+
 #[test]
 fn api_override_blocks_drains_and_expires() {
     let mut w = settled();
@@ -25,10 +32,8 @@ fn api_override_blocks_drains_and_expires() {
     let denial = w.command(drain("aws")).unwrap_err();
     assert!(denial.kind == DenialKind::Unsafe && denial.why.contains("the API of aws is impaired"), "{denial:?}");
     w.run(56_000);
-    assert_eq!(
-        w.notifications_of("alarm").iter().filter(|t| t.text.contains("override for the API of aws ends in")).count(),
-        1
-    );
+    let warns = |t: &&EventNotification| t.text.contains("override for the API of aws ends in");
+    assert_eq!(w.notifications_of("alarm").into_iter().filter(warns).count(), 1);
     assert_eq!(w.model().override_ends(w.now().wall)["api_word"].map(|e| (e - w.now().wall).0 > 0), Some(true));
     w.run(6_000);
     assert!(findings(&w).is_empty());
@@ -38,7 +43,7 @@ fn api_override_blocks_drains_and_expires() {
     assert!(texts[1].starts_with("expiry ended the override for the API of aws"), "{texts:?}");
     assert_eq!(finding_events.len(), 2, "one event at the start, one at the end");
     w.command(drain("aws")).unwrap();
-    w.until(60_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(60_000, "aws");
     checks::all_invariants(&w).unwrap();
 }
 
@@ -70,11 +75,8 @@ fn invalid_api_overrides_are_rejected() {
 
 #[test]
 fn probed_api_is_found_impaired_by_a_quorum() {
-    let probed = payroll(&[(
-        "name: aws\nspec: {}",
-        "name: aws\nspec: { apiStatus: { url: \"https://api.aws.example/ping\" } }",
-    )]);
-    let mut w = World::settled(probed);
+    let probed = "name: aws\nspec: { apiStatus: { url: \"https://api.aws.example/ping\" } }";
+    let mut w = World::settled(payroll(&[("name: aws\nspec: {}", probed)]));
     let at = w.fleet().endpoints.len();
     for v in 2..8 {
         let mut report = w.report(v);
@@ -94,26 +96,18 @@ fn probed_api_is_found_impaired_by_a_quorum() {
 fn lost_members_in_healthy_regions_indicate_a_partition() {
     let mut w = settled();
     w.run(20_000);
-    let names = |w: &World, but: &[&str]| {
-        let all = w.fleet().vantages.iter().map(|v| v.name.to_string()).collect::<Vec<_>>();
-        Input::Members(all.into_iter().filter(|n| !but.contains(&n.as_str())).collect())
-    };
-    let (initial, all) = (w.plan(), names(&w, &[]));
-    w.feed(vec![all]);
-    let one = names(&w, &["gcp-1"]);
-    w.feed(vec![one]);
+    let initial = w.plan();
+    lose_members(&mut w, &[]);
+    lose_members(&mut w, &["gcp-1"]);
     w.run(2_000);
-    assert!(findings(&w).is_empty(), "one may have died");
+    assert!(findings(&w).is_empty(), "a single lost prober may have died");
     w.run(60_000);
-    let late = names(&w, &["gcp-1", "azure-2"]);
-    w.feed(vec![late]);
+    lose_members(&mut w, &["gcp-1", "azure-2"]);
     w.run(2_000);
-    assert!(findings(&w).is_empty(), "two that died one after the other");
-    let all = names(&w, &[]);
-    w.feed(vec![all]);
+    assert!(findings(&w).is_empty(), "two probers lost a minute apart may both have died");
+    lose_members(&mut w, &[]);
     w.run(2_000);
-    let two = names(&w, &["gcp-1", "azure-1"]);
-    w.feed(vec![two]);
+    lose_members(&mut w, &["gcp-1", "azure-1"]);
     w.run(2_000);
     assert_eq!(findings(&w), ["gossip of this server cut"]);
     let evidence = w.model().findings()[0].evidence.clone();
@@ -121,8 +115,7 @@ fn lost_members_in_healthy_regions_indicate_a_partition() {
     assert_eq!(w.plan(), initial, "nothing moves");
     w.run(61_000);
     assert!(w.model().alarms.iter().any(|a| a.alarm == Alarm::Partition), "{:?}", w.model().alarms);
-    let all = names(&w, &[]);
-    w.feed(vec![all]);
+    lose_members(&mut w, &[]);
     w.run(2_000);
     assert!(findings(&w).is_empty());
     checks::all_invariants(&w).unwrap();
@@ -132,16 +125,10 @@ fn lost_members_in_healthy_regions_indicate_a_partition() {
 fn outage_is_not_a_partition() {
     let mut w = settled();
     w.run(20_000);
-    let members = |w: &World, cloud: &str| {
-        let all = w.fleet().vantages.iter().map(|v| v.name.to_string()).collect::<Vec<_>>();
-        Input::Members(all.into_iter().filter(|n| cloud.is_empty() || !n.starts_with(cloud)).collect())
-    };
-    let all = members(&w, "");
-    w.feed(vec![all]);
+    lose_members(&mut w, &[]);
     w.kill("aws");
     w.run(3_000);
-    let fewer = members(&w, "aws");
-    w.feed(vec![fewer]);
+    lose_members(&mut w, &["aws"]);
     let cut = |w: &World| findings(w).iter().any(|f| f.starts_with("gossip"));
     for _ in 0..20 {
         w.run(1_000);
@@ -181,6 +168,6 @@ fn vantages_that_repeat_themselves_cause_no_cycles() {
     let cycles = w.model().cycles - before;
     assert!((20..=30).contains(&cycles), "one a second, whatever is repeated: {cycles} in 20 s");
     w.kill("aws");
-    let took = w.until(5_000, "aws empty", |w| w.carried("aws") == 0);
+    let took = w.until_empty(5_000, "aws");
     assert!(took < 3_000, "changes are evaluated immediately: {took} ms");
 }

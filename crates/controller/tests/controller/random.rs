@@ -13,6 +13,8 @@ type RandomAction = (u8, u8, u16);
 
 const LOCATIONS: [&str; 6] = ["aws", "azure", "gcp", "aws/eu-central-1", "azure/westeurope", "gcp/europe-west4"];
 
+const RAMP_COMMANDS: [RampCommand; 3] = [RampCommand::Pause, RampCommand::Resume, RampCommand::Abort];
+
 fn apply(w: &mut World, (what, target, _): RandomAction) {
     let at = usize::from(target);
     let name = LOCATIONS[at % LOCATIONS.len()];
@@ -27,19 +29,15 @@ fn apply(w: &mut World, (what, target, _): RandomAction) {
             let (pause, safety) = (target % 3 > 0, target % 2 == 0);
             w.send_command(OperatorCommand::Automation { pause, safety, economic: !safety, duration });
         }
-        8 => {
-            _ = w.send_command(OperatorCommand::Ramp(
-                [RampCommand::Pause, RampCommand::Resume, RampCommand::Abort][at % 3],
-            ))
-        }
+        8 => _ = w.send_command(OperatorCommand::Ramp(RAMP_COMMANDS[at % 3])),
         9 => {
             let faults = [
                 StoreFault::Full,
                 StoreFault::FullForAll,
-                StoreFault::Timeout { kept: true, head: true },
-                StoreFault::Timeout { kept: false, head: true },
-                StoreFault::Timeout { kept: true, head: false },
-                StoreFault::Timeout { kept: false, head: false },
+                StoreFault::Timeout { persisted: true, head: true },
+                StoreFault::Timeout { persisted: false, head: true },
+                StoreFault::Timeout { persisted: true, head: false },
+                StoreFault::Timeout { persisted: false, head: false },
             ];
             w.fault(faults[at % faults.len()]);
         }
@@ -53,22 +51,7 @@ fn apply(w: &mut World, (what, target, _): RandomAction) {
             };
             // The directory has changed even if the server rejects the reload, and a later restart picks it up.
             let from = w.model().fleet.revision;
-            let command = match reload(&new, from) {
-                OperatorCommand::Reload { candidate, from, removals, yes_remove, changes, mode, dry_run, .. } => {
-                    OperatorCommand::Reload {
-                        candidate,
-                        from,
-                        removals,
-                        yes_remove,
-                        accept_gap: true,
-                        changes,
-                        mode,
-                        dry_run,
-                    }
-                }
-                other => other,
-            };
-            w.send_command(command);
+            w.send_command(reload_with(&new, ReloadCommand { from, accept_gap: true, ..ReloadCommand::default() }));
             w.candidate = new;
         }
         14 => w.wrong_path = !w.wrong_path,

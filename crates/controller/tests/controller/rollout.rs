@@ -1,7 +1,7 @@
 //! Tests canary rollouts: promotion, rollback, and the work that never waits for a canary.
 
 use crate::world::store::StoreFault;
-use crate::world::{World, checks, drain, payroll, reload_first};
+use crate::world::*;
 use std::sync::Arc;
 use tidegate_controller::*;
 use tidegate_domain::*;
@@ -28,7 +28,7 @@ fn settled() -> World {
 #[track_caller]
 fn begin(w: &mut World, new: &Candidate) -> u64 {
     let from = w.model().fleet.revision;
-    let answer = w.command(reload_first(new, from, RolloutMode::Canary { named: None, edges: edges() })).unwrap();
+    let answer = w.command(reload_with_canary(new, from, edges())).unwrap();
     let canary = running_canary(w).expect("a canary is running");
     assert!(answer.messages[0].contains(&format!("{} tries it first", canary.edge)), "{:?}", answer.messages);
     assert_eq!((canary.id, canary.group.as_str()), (answer.id, "edge-de"));
@@ -38,7 +38,7 @@ fn begin(w: &mut World, new: &Candidate) -> u64 {
 }
 
 fn running_canary(w: &World) -> Option<CanaryPlan> {
-    w.canaries.last().and_then(|(_, canary)| canary.clone())
+    w.canaries.last().cloned().flatten()
 }
 
 fn acknowledge(w: &mut World, id: u64) {
@@ -67,7 +67,7 @@ fn healthy_canary_is_promoted_to_all_edges() {
     let (mut w, new) = (settled(), repriced());
     let (generation, published) = (w.model().generation, w.published.len());
     let id = begin(&mut w, &new);
-    assert_eq!(row(&w).stage, RolloutStage::CanarySent, "written ahead");
+    assert_eq!(row(&w).stage, RolloutStage::CanarySent, "the row is written before the canary is served");
     acknowledge(&mut w, id);
     let took = w.until(20_000, "all have it", |w| w.model().fleet.revision == new.fleet.revision);
     assert!((9_000..=12_000).contains(&took), "watched for a settle time, not {took} ms");
@@ -77,13 +77,13 @@ fn healthy_canary_is_promoted_to_all_edges() {
     assert_eq!(stored.changes, ["it is new"]);
     let expected = format!("Configuration {} of rollout {id} is taken by all", new.fleet.revision);
     let expected = |e: &Entry| e.sentence().starts_with(&expected);
-    assert_eq!(checks::journal(&w.sim_store).unwrap().iter().filter(|e| expected(e)).count(), 1, "the journal says so");
+    assert_eq!(checks::journal(&w.sim_store).unwrap().iter().filter(|e| expected(e)).count(), 1, "journal entries");
     assert!(w.targets >= 2, "probers are given the new list");
     checks::all_invariants(&w).unwrap();
     let rows = persist::rollouts(&*w.sim_store.store).unwrap();
     assert_eq!(rows.len(), 2, "the initial configuration has a row too: {rows:?}");
     let old = persist::documents_of(&*w.sim_store.store, rows[0].documents).unwrap();
-    assert_eq!(old, payroll(&[]).sources, "and can be sent again");
+    assert_eq!(old, payroll(&[]).sources, "its documents can be submitted again");
 }
 
 #[test]
@@ -118,23 +118,10 @@ fn silent_or_disconnected_canary_is_rolled_back() {
 
 /// One second of the canary edge's requests, with `errors` failures in every region.
 fn failing_report(fleet: &Fleet, errors: u64) -> Input {
-    let region_load = |r: &Region| RegionLoad {
-        region: r.name.to_string(),
-        issued: 50,
-        errors,
-        open: 0,
-        timed: 50 - errors,
-        took: Millis(1_000),
-    };
+    let load = RegionLoad { issued: 50, errors, timed: 50 - errors, took: Millis(1_000), ..RegionLoad::default() };
+    let region_load = |r: &Region| RegionLoad { region: r.name.to_string(), ..load };
     let regions = fleet.regions.iter().filter(|r| !r.vantage_only).map(region_load).collect();
-    let class = ClassLoad { class: "payroll/eu".to_owned(), interval: Millis(1_000), dropped: 0, regions };
-    Input::Load(LoadEvent::Reported {
-        edge: "edge-de-1".to_owned(),
-        group: "edge-de".to_owned(),
-        stream: 1,
-        classes: vec![class],
-        endpoints: EndpointLoads::default(),
-    })
+    Input::Load(load_report("edge-de", 1, vec![class_load("payroll/eu".to_owned(), regions)]))
 }
 
 #[test]
@@ -151,11 +138,8 @@ fn regression_rolls_back_immediately_and_counts_against_no_site() {
     // Late reports that cover the canary do not count either.
     w.feed(vec![failing_report(&fleet, 50)]);
     w.run(4_000);
-    assert!(
-        w.model().edge_measurements.traffic.iter().all(|t| t.errors == 0),
-        "{:?}",
-        w.model().edge_measurements.traffic
-    );
+    let traffic = &w.model().edge_measurements.traffic;
+    assert!(traffic.iter().all(|t| t.errors == 0), "{traffic:?}");
 }
 
 #[test]
@@ -183,21 +167,21 @@ fn failover_never_waits_for_a_canary() {
             acknowledge(&mut w, id);
         }
         w.kill("aws");
-        let took = w.until(10_000, "aws has no weight", |w| w.carried("aws") == 0);
+        let took = w.until_empty(10_000, "aws");
         if canary {
             assert_rolled_back(&mut w, old, "had to be published to all edges meanwhile");
         }
         took
     };
     let (with, without) = (killed(true), killed(false));
-    assert!(with <= without + 2 * crate::world::STEP_MS, "{with} ms with a canary, {without} ms without");
+    assert!(with <= without + 2 * STEP_MS, "{with} ms with a canary, {without} ms without");
 }
 
 #[test]
 fn commands_preempt_a_canary_but_a_second_canary_is_rejected() {
     let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
     begin(&mut w, &repriced());
-    let second = reload_first(&repriced(), old, RolloutMode::Canary { named: None, edges: edges() });
+    let second = reload_with_canary(&repriced(), old, edges());
     assert_eq!(w.command(second).unwrap_err().kind, DenialKind::CanaryRunning);
     w.command(drain("azure")).unwrap();
     assert_rolled_back(&mut w, old, "had to be published to all edges meanwhile");
@@ -205,7 +189,7 @@ fn commands_preempt_a_canary_but_a_second_canary_is_rejected() {
     assert_eq!(w.command(OperatorCommand::Withdraw { id: Some(id + 1) }).unwrap_err().kind, DenialKind::NotFound);
     w.command(OperatorCommand::Withdraw { id: None }).unwrap();
     assert_rolled_back(&mut w, old, "taken back on request: ann: test");
-    let nobody = reload_first(&repriced(), old, RolloutMode::Canary { named: None, edges: Vec::new() });
+    let nobody = reload_with_canary(&repriced(), old, Vec::new());
     assert_eq!(w.command(nobody).unwrap_err().kind, DenialKind::NoCanaryEdge);
 }
 
@@ -215,7 +199,7 @@ fn rollback_needs_no_store() {
     let id = begin(&mut w, &repriced());
     acknowledge(&mut w, id);
     w.run(200);
-    w.fault(StoreFault::Timeout { kept: false, head: false });
+    w.fault(StoreFault::Timeout { persisted: false, head: false });
     w.feed(vec![failing_report(&w.fleet(), 50)]);
     w.run(2_500);
     w.feed(vec![failing_report(&w.fleet(), 50)]);
@@ -232,11 +216,11 @@ fn crash_at_any_write_leaves_old_or_new_configuration() {
     let (old, new) = (payroll(&[]), repriced());
     let (mut olds, mut news) = (0, 0);
     for at in 1..=8 {
-        for kept in [false, true] {
+        for persisted in [false, true] {
             let mut w = settled();
-            w.sim_store.cut = Some((w.sim_store.writes + at, kept));
+            w.sim_store.cut = Some((w.sim_store.writes + at, persisted));
             let from = w.model().fleet.revision;
-            w.send_command(reload_first(&new, from, RolloutMode::Canary { named: None, edges: edges() }));
+            w.send_command(reload_with_canary(&new, from, edges()));
             w.run(200);
             if let Some(canary) = running_canary(&w) {
                 acknowledge(&mut w, canary.id);
@@ -246,14 +230,18 @@ fn crash_at_any_write_leaves_old_or_new_configuration() {
             // A restart uses the committed configuration, given by the stored documents.
             let stored = persist::documents(&*w.sim_store.store).unwrap().unwrap();
             let is_new = stored == new.sources;
-            assert!(is_new || stored == old.sources, "write {at}, kept {kept}: half a configuration");
+            assert!(is_new || stored == old.sources, "write {at}, persisted {persisted}: half a configuration");
             w.candidate = if is_new { new.clone() } else { old.clone() };
             w.restart();
             w.run(3_000);
             let row = row(&w);
             let ended = if is_new { RolloutStage::Complete } else { RolloutStage::RolledBack };
             if row.to == new.fleet.revision {
-                assert_eq!((row.stage, row.ended.is_some()), (ended, true), "write {at}, kept {kept}: {row:?}");
+                assert_eq!(
+                    (row.stage, row.ended.is_some()),
+                    (ended, true),
+                    "write {at}, persisted {persisted}: {row:?}"
+                );
             }
             assert!(running_canary(&w).is_none());
             assert_eq!(w.published.last().unwrap().fleet.revision, w.candidate.fleet.revision);
@@ -270,7 +258,7 @@ fn a_reload_for_all_at_once_has_a_row_too() {
     w.reload(&new).unwrap();
     let row = row(&w);
     assert_eq!((row.edge.as_str(), row.stage, row.to), ("", RolloutStage::Complete, new.fleet.revision));
-    assert!(w.canaries.iter().all(|(_, trial)| trial.is_none()));
+    assert!(w.canaries.iter().all(Option::is_none));
     assert!(Arc::ptr_eq(&w.fleet(), &new.fleet));
 }
 
@@ -278,9 +266,11 @@ fn a_reload_for_all_at_once_has_a_row_too() {
 fn reply_to_edit(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
     let mut w = settled();
     let here = |group: &str| ConnectedEdge { name: format!("{group}-1"), group: group.to_owned(), remote: false };
-    let first = RolloutMode::Canary { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };
+    let mode = RolloutMode::Canary { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };
     let from = w.model().fleet.revision;
-    w.command(reload_first(&payroll(&[edit]), from, first)).unwrap().messages
+    w.command(reload_with(&payroll(&[edit]), ReloadCommand { from, mode, ..ReloadCommand::default() }))
+        .unwrap()
+        .messages
 }
 
 #[test]

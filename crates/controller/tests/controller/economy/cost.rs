@@ -5,7 +5,7 @@ use crate::economy::support::rps;
 use tidegate_domain::*;
 use tidegate_planner::cost::CostModel;
 
-fn with_state() -> Fleet {
+fn stateful_fleet() -> Fleet {
     let mills = |n| PicoDollars::DOLLAR.mul_div(n, 1_000);
     let tariff = |provider| Tariff {
         provider: ProviderIx(provider),
@@ -22,12 +22,8 @@ fn with_state() -> Fleet {
     let mut fleet = fleet(1);
     let e = economics_mut(&mut fleet);
     (e.tariffs, e.carbon_price) = ((0..3).map(tariff).collect(), cents(10_000));
-    e.pools[0] = InstancePool {
-        spot_share: Bps::clamped(5_000),
-        spare: Bps::clamped(2_000),
-        carbon: Some(400_000),
-        ..e.pools[0]
-    };
+    let pool = &mut e.pools[0];
+    (pool.spot_share, pool.spare, pool.carbon) = (Bps::clamped(5_000), Bps::clamped(2_000), Some(400_000));
     e.workloads[0] = Workload {
         response_bytes: GB / 8_192,
         behind_nat: true,
@@ -51,7 +47,7 @@ fn printed(terms: &CostTerms) -> String {
 
 #[test]
 fn breakdown_lists_every_term_barred_regions_and_the_deciding_term() {
-    let fixture = crate::economy::after(with_state(), [100, 100, 0, 10], 3);
+    let fixture = crate::economy::after(stateful_fleet(), [100, 100, 0, 10], 3);
     let lines = fixture.model().cost_breakdowns(Some(ServiceIx(0)), fixture.now()).remove(0).lines;
     // Four instances at 1.50 + 0.60; 32,080 GB a month, 10,240 of them at 9 cents and the rest at 5.
     let hour = "compute $8.40, egress $2.76, nat $0.1450, dns $0.0144, replication $0.60, snapshots $0.2048, carbon $0.16, \
@@ -67,17 +63,11 @@ fn breakdown_lists_every_term_barred_regions_and_the_deciding_term() {
 #[test]
 fn a_copy_is_priced_by_its_pair_and_by_the_tier_that_the_account_has_reached() {
     let egress = |change: fn(&mut Fleet), to| {
-        let mut fleet = with_state();
+        let mut fleet = stateful_fleet();
         change(&mut fleet);
         let economics = fleet.economics.as_ref().unwrap();
-        let costing = CostModel {
-            fleet: &fleet,
-            economics,
-            workload: &economics.workloads[0],
-            demand: rps(1),
-            class_demand: rps(1),
-        };
-        costing.moving(GCP, to)[CostTerm::Egress]
+        let (fleet, workload) = (&fleet, &economics.workloads[0]);
+        CostModel { fleet, economics, workload, demand: rps(1), class_demand: rps(1) }.moving(GCP, to)[CostTerm::Egress]
     };
     assert_eq!(egress(|_| {}, BELGIUM), cents(2_048 * 2));
     assert_eq!(egress(|f| f.regions[3].area = AreaIx(1), BELGIUM), cents(2_048 * 8));

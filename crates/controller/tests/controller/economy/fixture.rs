@@ -2,6 +2,7 @@
 //! from its record.
 
 use crate::economy::support::*;
+use crate::world::{command_input, vantage_report};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::policy::Bundle;
@@ -23,7 +24,7 @@ pub(crate) fn cents(cents: u64) -> PicoDollars {
 /// Services of one instance each that start in AWS and are forbidden in Belgium. A region fits eight, and a move costs
 /// $2.
 pub(crate) fn fleet(services: usize) -> Fleet {
-    let mut b = three_areas()
+    let mut builder = three_areas()
         .region("aws/eu-central-1", "DE", "europe", 1_000, 100)
         .region("azure/westeurope", "NL", "europe", 1_000, 110)
         .region("gcp/europe-west4", "NL", "europe", 1_000, 120)
@@ -34,12 +35,10 @@ pub(crate) fn fleet(services: usize) -> Fleet {
         .vantage("north-1", "north/frankfurt")
         .vantage("south-1", "south/munich");
     for s in 0..services {
-        b = b
-            .service(&format!("s{s}"))
-            .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 100)])
-            .endpoints_everywhere(5);
+        let service = builder.service(&format!("s{s}")).class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 100)]);
+        builder = service.endpoints_everywhere(5);
     }
-    let mut fleet = b.build();
+    let mut fleet = builder.build();
     fleet.classes.iter_mut().for_each(|c| c.migration_cost = cents(200));
     let pool = |region| InstancePool {
         region,
@@ -70,6 +69,7 @@ pub(crate) struct Step {
     pub(crate) begins: bool,
 }
 
+#[derive(Default)]
 pub(crate) struct EconomyFixture {
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) controller: Controller,
@@ -95,29 +95,11 @@ impl EconomyFixture {
     pub(crate) fn new(fleet: Fleet, spot: [u64; 4]) -> Self {
         let fleet = Arc::new(fleet);
         let policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
-        let candidate = Candidate {
-            fleet: Arc::clone(&fleet),
-            bundle: Arc::new(Bundle::compile(policy).unwrap()),
-            sources: Vec::new(),
-        };
+        let bundle = Arc::new(Bundle::compile(policy).unwrap());
+        let candidate = Candidate { fleet: Arc::clone(&fleet), bundle, sources: Vec::new() };
         let loaded = LoadedState::empty(candidate.clone(), "");
-        let mut fixture = Self {
-            fleet,
-            controller: Controller::new(),
-            start: START,
-            second: 0,
-            spot,
-            available: [true; 4],
-            rtt: [4; 4],
-            dead: Vec::new(),
-            gone: 0,
-            unseen: Vec::new(),
-            candidate,
-            steps: Vec::new(),
-            plans: Vec::new(),
-            input: None,
-            blobs: BTreeMap::new(),
-        };
+        let mut fixture =
+            Self { fleet, candidate, start: START, spot, available: [true; 4], rtt: [4; 4], ..Self::default() };
         fixture.send(Input::Loaded(Box::new(loaded)));
         fixture
     }
@@ -143,28 +125,15 @@ impl EconomyFixture {
         }
     }
     pub(crate) fn command(&mut self, command: OperatorCommand) {
-        self.send(Input::Command {
-            ticket: Ticket(self.second),
-            by: "ada".to_owned(),
-            reason: "test".to_owned(),
-            command,
-        });
+        self.send(command_input(self.second, command));
     }
     /// Reloads the same fleet under another revision.
     pub(crate) fn reload(&mut self) {
         let (from, fleet) =
             (self.fleet.revision, Arc::new(Fleet { revision: Revision([2; 32]), ..(*self.fleet).clone() }));
-        let candidate = Box::new(Candidate { fleet: Arc::clone(&fleet), ..self.candidate.clone() });
-        self.command(OperatorCommand::Reload {
-            candidate,
-            from,
-            removals: Vec::new(),
-            yes_remove: false,
-            accept_gap: true,
-            changes: Vec::new(),
-            mode: RolloutMode::All,
-            dry_run: false,
-        });
+        let candidate = Candidate { fleet: Arc::clone(&fleet), ..self.candidate.clone() };
+        let reload = ReloadCommand { candidate, from, accept_gap: true, ..ReloadCommand::default() };
+        self.command(OperatorCommand::Reload(Box::new(reload)));
         self.advance(1);
         assert_eq!(self.model().fleet, fleet);
         self.fleet = fleet;
@@ -181,7 +150,7 @@ impl EconomyFixture {
             }
         }
         let fleet = Arc::clone(&self.fleet);
-        for vantage in &fleet.vantages {
+        for vantage in 0..fleet.vantages.len() {
             let sees = |e: &Endpoint| {
                 if self.dead.contains(&e.region) || fleet.endpoints[..self.gone].contains(e) {
                     TargetState::Failing
@@ -191,16 +160,9 @@ impl EconomyFixture {
                     TargetState::Ok
                 }
             };
-            self.send(Input::Report(IncomingReport {
-                vantage: vantage.name.to_string(),
-                incarnation: 1,
-                sequence: self.second,
-                revision: fleet.revision.short(),
-                local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
-                targets: fleet.endpoints.iter().map(sees).collect(),
-                rtt: fleet.endpoints.iter().map(|e| RttClass(self.rtt[e.region.at()])).collect(),
-                causes: Vec::new(),
-            }));
+            let report = vantage_report(&fleet, vantage, self.second, fleet.endpoints.iter().map(sees).collect());
+            let rtt = fleet.endpoints.iter().map(|e| RttClass(self.rtt[e.region.at()])).collect();
+            self.send(Input::Report(IncomingReport { rtt, ..report }));
         }
         let effects = self.controller.step(self.now());
         self.act(effects);
@@ -212,9 +174,8 @@ impl EconomyFixture {
             match effect {
                 Effect::Persist { number, puts, blobs, .. } => {
                     self.blobs.extend(blobs);
-                    puts.iter()
-                        .filter(|(key, _)| key.starts_with(keys::JOURNAL))
-                        .for_each(|(_, entry)| self.audit(entry));
+                    let entries = puts.iter().filter(|(key, _)| key.starts_with(keys::JOURNAL));
+                    entries.for_each(|(_, entry)| self.audit(entry));
                     self.send(Input::Stored { number, answer: WriteResult::Done { revision: number } });
                 }
                 Effect::Publish { plan, .. } => self.plans.push(plan),

@@ -23,26 +23,23 @@ struct MarketPhase {
 fn phases() -> impl Strategy<Value = Vec<MarketPhase>> {
     let phase =
         (1_u64..16, prop::array::uniform4(10_u64..300), prop::array::uniform4(prop::bool::weighted(0.7)), 0_usize..30);
-    prop::collection::vec(
-        phase.prop_map(|(ticks, spot, available, incident)| MarketPhase { ticks, spot, available, incident }),
-        4..16,
-    )
+    let phase = phase.prop_map(|(ticks, spot, available, incident)| MarketPhase { ticks, spot, available, incident });
+    prop::collection::vec(phase, 4..16)
 }
 
 fn fleets() -> impl Strategy<Value = Fleet> {
     let costs = prop::sample::select(vec![0, 10, 50, 200]);
-    (costs, any::<[bool; 3]>(), prop::array::uniform3(140_u64..400)).prop_map(
-        |(cost, [capped, whole, overlap], capacity)| {
-            let mut fleet = fleet(2);
-            fleet.classes.iter_mut().for_each(|c| c.migration_cost = cents(cost));
-            fleet.classes[1].provider_share_max = Bps::clamped(if capped { 6_000 } else { 10_000 });
-            fleet.regions.iter_mut().zip(capacity).for_each(|(region, capacity)| region.capacity = rps(capacity));
-            let e = economics_mut(&mut fleet);
-            (e.tick, e.workloads[0].single_site) = (Millis(300_000), whole);
-            e.workloads[1].overlap = Millis(u64::from(overlap) * 120_000);
-            fleet
-        },
-    )
+    let choices = (costs, any::<[bool; 3]>(), prop::array::uniform3(140_u64..400));
+    choices.prop_map(|(cost, [capped, single_site, overlap], capacity)| {
+        let mut fleet = fleet(2);
+        fleet.classes.iter_mut().for_each(|c| c.migration_cost = cents(cost));
+        fleet.classes[1].provider_share_max = Bps::clamped(if capped { 6_000 } else { 10_000 });
+        fleet.regions.iter_mut().zip(capacity).for_each(|(region, capacity)| region.capacity = rps(capacity));
+        let e = economics_mut(&mut fleet);
+        (e.tick, e.workloads[0].single_site) = (Millis(300_000), single_site);
+        e.workloads[1].overlap = Millis(u64::from(overlap) * 120_000);
+        fleet
+    })
 }
 
 fn play(mut fleet: Fleet, phases: &[MarketPhase], start: Wall) -> EconomyFixture {
@@ -66,10 +63,8 @@ fn play(mut fleet: Fleet, phases: &[MarketPhase], start: Wall) -> EconomyFixture
             }
             let (steps, plan) = (fixture.steps.len(), fixture.plans.last().cloned());
             fixture.advance(1);
-            for step in fixture.steps[steps..]
-                .iter()
-                .filter(|s| s.made.kind == MoveKind::Economic && fixture.spot[hit.at()] == 0)
-            {
+            let feed_is_silent = fixture.spot[hit.at()] == 0;
+            for step in fixture.steps[steps..].iter().filter(|s| s.made.kind == MoveKind::Economic && feed_is_silent) {
                 let share = |plan: Option<&Arc<Plan>>| plan.unwrap().splits[step.made.class.at()].share(hit);
                 assert_eq!(share(plan.as_ref()), share(fixture.plans.last()), "I13: {step:?}");
             }
@@ -135,7 +130,7 @@ fn e3_adversarial_market_stays_within_the_cost_bound() {
         fixture.advance(600);
         assert!(fixture.totals().paid <= fixture.totals().bound(), "{:?}", fixture.totals());
     }
-    // Three sites: the work function's own excess is within 2n − 1 of the optimum's.
+    // With n = 3 sites, the work function algorithm pays at most 2n − 1 times the optimum's excess over the floor.
     let t = fixture.totals();
     assert!(t.moves > 20 && t.shadow - t.floor <= (t.best - t.floor).mul_div(5, 1) + t.move_max.mul_div(3, 1), "{t:?}");
 }

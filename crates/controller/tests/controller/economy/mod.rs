@@ -7,6 +7,7 @@ mod invariants;
 #[path = "../../../../planner/tests/planner/support/mod.rs"]
 mod support;
 
+use crate::world::{drain, restore};
 use fixture::*;
 use std::sync::Arc;
 use support::*;
@@ -54,12 +55,10 @@ fn dwell_time_and_return_budget_block_moves_and_report_numbers() {
     assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
     assert!(fixture.totals().forgone > cents(60), "{:?}", fixture.totals());
 
-    // The hindsight optimum left AWS four hours ago and may return without flapping. We were frozen, so we may not.
-    cheap.rules.freeze.push(FreezeWindow {
-        from: START,
-        until: START + Millis(14_400_000),
-        reason: "holidays".to_owned(),
-    });
+    // The hindsight optimum left AWS four hours ago and may return. The class left later, after the freeze, and must
+    // wait.
+    let reason = "holidays".to_owned();
+    cheap.rules.freeze.push(FreezeWindow { from: START, until: START + Millis(14_400_000), reason });
     let mut fixture = after(cheap, SPIKE, 230);
     fixture.waits_for("a freeze window is open: holidays");
     fixture.minutes(60);
@@ -83,10 +82,8 @@ fn i13_stale_or_implausible_readings_move_nothing() {
     }
     fixture.quote(AZURE, FeedValue::Carbon(1, CarbonMethod::Marginal));
     assert_eq!(fixture.moves().first(), None);
-    assert_eq!(
-        fixture.controller.economy().rejected,
-        [(ReadingRejection::Implausible, 180), (ReadingRejection::OtherMethod, 1)].into()
-    );
+    let rejected = [(ReadingRejection::Implausible, 180), (ReadingRejection::OtherMethod, 1)];
+    assert_eq!(fixture.controller.economy().rejected, rejected.into());
 }
 
 #[test]
@@ -94,10 +91,8 @@ fn budget_holds_until_month_end_and_across_restart() {
     let mut fleet = fleet(1);
     economics_mut(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
     let first = after(fleet.clone(), SPIKE, 400);
-    let saved = SavedCostState {
-        fleet: Arc::clone(&first.fleet),
-        cost_state: Arc::clone(&first.controller.economy().cost_state),
-    };
+    let cost_state = Arc::clone(&first.controller.economy().cost_state);
+    let saved = SavedCostState { fleet: first.fleet, cost_state };
     fleet.regions[AZURE.at()].cost_per_million = PicoDollars(1);
     let mut fixture = EconomyFixture::new(fleet, [300, 300, 50, 10]);
     fixture.send(Input::CostState(decode_cost_state(&encode_cost_state(&saved)).unwrap()));
@@ -192,23 +187,17 @@ fn provider_share_limit_is_restored_regardless_of_cost() {
 
 #[test]
 fn restore_returns_drained_traffic() {
-    let (mut fixture, location) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
-    fixture.command(OperatorCommand::Drain {
-        location: location(),
-        service: None,
-        duration: None,
-        grace: Millis(0),
-        dry_run: false,
-    });
+    let mut fixture = after(fleet(1), SPIKE, 120);
+    fixture.command(drain("azure"));
     fixture.minutes(6);
     assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
-    fixture.command(OperatorCommand::Restore { location: location(), service: None, dry_run: false });
+    fixture.command(restore("azure"));
     fixture.minutes(6);
     assert_eq!((fixture.shares(0), fixture.moves().len()), ([0, 100, 0, 0], 1));
     assert_eq!(fixture.totals().moving, cents(600));
 }
 
-/// The first third has just left AWS.
+/// Runs until the first third of the traffic has left AWS.
 fn in_mid_ramp(fleet: Fleet) -> EconomyFixture {
     let mut fixture = after(fleet, SPIKE, 60);
     while fixture.steps.is_empty() && fixture.second < 10_000 {
@@ -320,12 +309,8 @@ fn forecast_matches_actual_moves() {
     fixture.spot[0] = 300;
     fixture.minutes(180);
     assert_eq!(expensive.end.splits, fixture.plans.last().unwrap().splits);
-    assert!(
-        (60 + expensive.moves[0].after.0 / 60_000).abs_diff(fixture.moves()[0]) <= 5,
-        "{:?} {:?}",
-        expensive.moves,
-        fixture.moves()
-    );
+    let (forecast, actual) = (expensive.moves, fixture.moves());
+    assert!((60 + forecast[0].after.0 / 60_000).abs_diff(actual[0]) <= 5, "{forecast:?} {actual:?}");
     assert!(fixture.model().forecast(&[], &triple("north"), fixture.now()).unwrap_err().why.contains("no pool"));
 }
 

@@ -40,11 +40,8 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
 pub fn journal(store: &SimulatedStore) -> Result<Vec<Entry>, String> {
     let entries = store.entries();
     let end = verify_chain_from(ChainLink::default(), &entries).map_err(|e| e.to_string())?;
-    if end == store.end().0 {
-        Ok(entries)
-    } else {
-        Err(format!("the chain ends at {}, the head says otherwise", end.sequence))
-    }
+    let mismatch = || format!("the chain ends at {}, which is not the stored journal end", end.sequence);
+    (end == store.end()).then_some(entries).ok_or_else(mismatch)
 }
 
 /// I12: every decision replays to the same bytes, decisions are consecutive, and each names the events since the last.

@@ -36,24 +36,29 @@ pub fn payroll(changes: &[(&str, &str)]) -> Candidate {
 
 #[derive(Debug, Clone)]
 struct Prober {
-    fails: Vec<u8>,
-    goods: Vec<u8>,
-    /// Whether a probe that will fail is in flight.
-    missed: Vec<bool>,
-    seen: Vec<TargetState>,
+    targets: Vec<ProbedTarget>,
     sequence: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ProbedTarget {
+    /// Consecutive failed and successful probes.
+    failures: u8,
+    successes: u8,
+    /// Whether a probe that will fail is in flight.
+    missed: bool,
+    state: TargetState,
 }
 
 #[derive(Debug, Clone)]
 pub struct Published {
-    pub at: u64,
     pub generation: u64,
     pub decision: u64,
     pub fleet: Arc<Fleet>,
     pub plan: Arc<Plan>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct World {
     pub candidate: Candidate,
     pub sim_store: SimulatedStore,
@@ -93,8 +98,8 @@ pub struct World {
     pub published: Vec<Published>,
     pub notifications: Vec<(u64, EventNotification)>,
     pub targets: usize,
-    /// Canary plans with their times. `None` ends a canary.
-    pub canaries: Vec<(u64, Option<CanaryPlan>)>,
+    /// Canary plans in order. `None` ends a canary.
+    pub canaries: Vec<Option<CanaryPlan>>,
     pub acked: Vec<(u64, Millis)>,
     pub detected: Vec<DetectionLatency>,
     pub stopped: bool,
@@ -104,37 +109,7 @@ pub struct World {
 
 impl World {
     pub fn new(candidate: Candidate) -> Self {
-        let mut world = Self {
-            probers: vec![],
-            sim_store: SimulatedStore::memory(),
-            controller: Controller::new(),
-            clock: 0,
-            base: 1_000_000_000_000,
-            dead: BTreeSet::new(),
-            gone: BTreeSet::new(),
-            fail_ms: 0,
-            wrong_path: false,
-            silent: BTreeSet::new(),
-            blind: BTreeMap::new(),
-            edges: false,
-            error_rates: BTreeMap::new(),
-            latency_ms: BTreeMap::new(),
-            stalled: false,
-            ignores_stored_intents: false,
-            inbox: BTreeMap::new(),
-            sent: 0,
-            tickets: 0,
-            answers: BTreeMap::new(),
-            published: Vec::new(),
-            notifications: Vec::new(),
-            targets: 0,
-            canaries: Vec::new(),
-            acked: Vec::new(),
-            detected: Vec::new(),
-            hung: None,
-            stopped: false,
-            candidate,
-        };
+        let mut world = Self { candidate, base: 1_000_000_000_000, ..Self::default() };
         world.reset_probers();
         world
     }
@@ -153,15 +128,9 @@ impl World {
     }
 
     fn reset_probers(&mut self) {
-        let n = self.candidate.fleet.endpoints.len();
-        let one = Prober {
-            fails: vec![0; n],
-            goods: vec![3; n],
-            missed: vec![false; n],
-            seen: vec![TargetState::Ok; n],
-            sequence: 0,
-        };
-        self.probers = vec![one; self.candidate.fleet.vantages.len()];
+        let healthy = ProbedTarget { failures: 0, successes: 3, missed: false, state: TargetState::Ok };
+        let prober = Prober { targets: vec![healthy; self.candidate.fleet.endpoints.len()], sequence: 0 };
+        self.probers = vec![prober; self.candidate.fleet.vantages.len()];
     }
 
     pub fn now(&self) -> Now {
@@ -191,10 +160,7 @@ impl World {
     /// Applies the inputs, steps once, and runs the effects.
     pub fn feed(&mut self, inputs: Vec<Input>) {
         let now = self.now();
-        let mut effects = Vec::new();
-        for input in inputs {
-            effects.extend(self.controller.handle(input, now));
-        }
+        let mut effects: Vec<Effect> = inputs.into_iter().flat_map(|i| self.controller.handle(i, now)).collect();
         effects.extend(self.controller.step(now));
         for effect in effects {
             self.run_effect(effect);
@@ -221,9 +187,9 @@ impl World {
                 checks::publish(&self.sim_store, generation, &plan).unwrap();
                 checks::generation_is_monotonic(self.published.last().map(|p| p.generation), generation).unwrap();
                 checks::permitted(&fleet, &plan).unwrap();
-                self.published.push(Published { at: self.clock, generation, decision, fleet, plan });
+                self.published.push(Published { generation, decision, fleet, plan });
             }
-            Effect::Canary(canary) => self.canaries.push((self.clock, canary)),
+            Effect::Canary(canary) => self.canaries.push(canary),
             Effect::Targets(_) => self.targets += 1,
             Effect::Notify(notification) => self.notifications.push((self.clock, notification)),
             Effect::Reply { ticket, answer } => {
@@ -236,7 +202,6 @@ impl World {
         }
     }
 
-    /// Lets time pass.
     pub fn run(&mut self, ms: u64) {
         let end = self.clock + ms;
         while self.clock < end {
@@ -262,11 +227,7 @@ impl World {
     pub fn until(&mut self, ms: u64, what: &str, done: impl Fn(&Self) -> bool) -> u64 {
         let start = self.clock;
         while !done(self) {
-            assert!(
-                self.clock - start < ms,
-                "timed out after {ms} ms waiting until: {what}\n{:#?}",
-                self.model().alarms
-            );
+            assert!(self.clock - start < ms, "timed out after {ms} ms waiting for: {what}\n{:#?}", self.model().alarms);
             self.run(STEP_MS);
         }
         self.clock - start
@@ -291,20 +252,20 @@ impl World {
             }
             for e in 0..self.candidate.fleet.endpoints.len() {
                 let good = self.sees(v, e);
-                let p = &mut self.probers[v];
+                let target = &mut self.probers[v].targets[e];
                 if good_round && good {
-                    (p.fails[e], p.goods[e], p.missed[e]) = (0, p.goods[e].saturating_add(1), false);
+                    (target.failures, target.successes, target.missed) = (0, target.successes.saturating_add(1), false);
                 } else if good_round {
                     // A probe fails if the target was dead when it began, and the result is known when it ends.
-                    p.missed[e] = true;
+                    target.missed = true;
                 }
-                if bad_round && std::mem::take(&mut p.missed[e]) {
-                    (p.goods[e], p.fails[e]) = (0, p.fails[e].saturating_add(1));
+                if bad_round && std::mem::take(&mut target.missed) {
+                    (target.successes, target.failures) = (0, target.failures.saturating_add(1));
                 }
-                if p.fails[e] >= 2 {
-                    p.seen[e] = TargetState::Failing;
-                } else if p.goods[e] >= 3 {
-                    p.seen[e] = TargetState::Ok;
+                if target.failures >= 2 {
+                    target.state = TargetState::Failing;
+                } else if target.successes >= 3 {
+                    target.state = TargetState::Ok;
                 }
             }
             self.probers[v].sequence += 1;
@@ -321,19 +282,11 @@ impl World {
         }
         let fleet = self.fleet();
         for (g, group) in fleet.groups.iter().enumerate() {
-            let of = |s: &&ClassSplit| s.group == GroupIx::from(g) && !s.weights.is_empty();
-            let load = |s: &ClassSplit| ClassLoad {
-                class: fleet.class_name(s.class),
-                interval: Millis(1_000),
-                dropped: 0,
-                regions: s.weights.iter().map(|w| self.region_load(&fleet, s, *w)).collect(),
-            };
-            let classes: Vec<ClassLoad> = plan.splits.iter().filter(of).map(load).collect();
-            let name = group.name.to_string();
-            for edge in [format!("{name}-1"), format!("{name}-2")] {
-                let (group, classes, endpoints) = (name.clone(), classes.clone(), EndpointLoads::default());
-                let load = LoadEvent::Reported { edge, group, stream: 1, classes, endpoints };
-                self.send(GOSSIP_MS, Input::Load(load));
+            let routed = plan.splits.iter().filter(|s| s.group == GroupIx::from(g) && !s.weights.is_empty());
+            let regions = |s: &ClassSplit| s.weights.iter().map(|w| self.region_load(&fleet, s, *w)).collect();
+            let classes: Vec<ClassLoad> = routed.map(|s| class_load(fleet.class_name(s.class), regions(s))).collect();
+            for edge in [1, 2] {
+                self.send(GOSSIP_MS, Input::Load(load_report(group.name.as_str(), edge, classes.clone())));
             }
         }
     }
@@ -348,17 +301,8 @@ impl World {
 
     /// Returns the current report of prober `v`.
     pub fn report(&self, v: usize) -> IncomingReport {
-        let p = &self.probers[v];
-        IncomingReport {
-            vantage: self.candidate.fleet.vantages[v].name.to_string(),
-            incarnation: 1,
-            sequence: p.sequence,
-            revision: self.candidate.fleet.revision.short(),
-            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
-            targets: p.seen.clone(),
-            rtt: vec![RttClass(4); p.seen.len()],
-            causes: Vec::new(),
-        }
+        let Prober { targets, sequence } = &self.probers[v];
+        vantage_report(&self.candidate.fleet, v, *sequence, targets.iter().map(|target| target.state).collect())
     }
 
     /// A prober dies with its whole provider.
@@ -393,8 +337,7 @@ impl World {
     /// Sends a command without waiting, and returns its ticket.
     pub fn send_command(&mut self, command: OperatorCommand) -> u64 {
         self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        self.feed(vec![Input::Command { ticket, by: "ann".to_owned(), reason: "test".to_owned(), command }]);
+        self.feed(vec![command_input(self.tickets, command)]);
         self.tickets
     }
     /// Submits a configuration as `config reload` does.
@@ -435,11 +378,17 @@ impl World {
         };
         self.split(class, group).weights.iter().filter(|w| inside(w.region)).map(|w| w.share.get()).sum()
     }
-    /// Everything that a cloud carries, in basis points summed over all splits.
+    /// The cloud's published weight, in basis points summed over all splits.
     pub fn carried(&self, cloud: &str) -> u32 {
-        let (cloud, fleet) = (self.provider(cloud), self.fleet());
-        let of = |w: &&Weight| fleet.provider_of(w.region) == cloud;
-        self.plan().splits.iter().flat_map(|s| &s.weights).filter(of).map(|w| u32::from(w.share.get())).sum()
+        provider_weight(&self.fleet(), &self.plan(), self.provider(cloud))
+    }
+    /// Runs until the cloud has no weight, at most `ms`. Returns how long that took.
+    #[track_caller]
+    pub fn until_empty(&mut self, ms: u64, cloud: &str) -> u64 {
+        self.until(ms, &format!("{cloud} has no weight"), |w| w.carried(cloud) == 0)
+    }
+    pub fn generation(&self) -> u64 {
+        self.published.last().unwrap().generation
     }
     pub fn notifications_of(&self, kind: &str) -> Vec<&EventNotification> {
         self.notifications.iter().map(|t| &t.1).filter(|t| t.kind == kind).collect()
@@ -456,30 +405,56 @@ impl World {
     }
 }
 
+/// A provider's weight, in basis points summed over all splits.
+pub fn provider_weight(fleet: &Fleet, plan: &Plan, provider: ProviderIx) -> u32 {
+    let weights = plan.splits.iter().flat_map(|s| &s.weights).filter(|w| fleet.provider_of(w.region) == provider);
+    weights.map(|w| u32::from(w.share.get())).sum()
+}
+
+/// A report from a healthy prober.
+pub fn vantage_report(fleet: &Fleet, vantage: usize, sequence: u64, targets: Vec<TargetState>) -> IncomingReport {
+    IncomingReport {
+        vantage: fleet.vantages[vantage].name.to_string(),
+        incarnation: 1,
+        sequence,
+        revision: fleet.revision.short(),
+        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+        rtt: vec![RttClass(4); targets.len()],
+        targets,
+        causes: Vec::new(),
+    }
+}
+/// One second of a class's requests.
+pub fn class_load(class: String, regions: Vec<RegionLoad>) -> ClassLoad {
+    ClassLoad { class, interval: Millis(1_000), dropped: 0, regions }
+}
+/// A report from the edge named `{group}-{edge}`.
+pub fn load_report(group: &str, edge: u8, classes: Vec<ClassLoad>) -> LoadEvent {
+    let (edge, group) = (format!("{group}-{edge}"), group.to_owned());
+    LoadEvent::Reported { edge, group, stream: 1, classes, endpoints: EndpointLoads::default() }
+}
+
+pub fn command_input(ticket: u64, command: OperatorCommand) -> Input {
+    Input::Command { ticket: Ticket(ticket), by: "ann".to_owned(), reason: "test".to_owned(), command }
+}
 pub fn drain(location: &str) -> OperatorCommand {
     drain_for(location, None)
 }
-/// Builds a drain command with an optional expiry.
 pub fn drain_for(location: &str, duration: Option<Millis>) -> OperatorCommand {
-    OperatorCommand::Drain { location: location.to_owned(), service: None, duration, grace: Millis(0), dry_run: false }
+    OperatorCommand::Drain(DrainCommand { location: location.to_owned(), duration, ..DrainCommand::default() })
 }
 /// Builds a reload that was compared with revision `from` and removes nothing.
 pub fn reload(candidate: &Candidate, from: Revision) -> OperatorCommand {
-    reload_first(candidate, from, RolloutMode::All)
+    reload_with(candidate, ReloadCommand { from, ..ReloadCommand::default() })
 }
-/// Like `reload`, with a rollout mode.
-pub fn reload_first(candidate: &Candidate, from: Revision, first: RolloutMode) -> OperatorCommand {
-    let (candidate, removals, changes) = (Box::new(candidate.clone()), Vec::new(), vec!["it is new".to_owned()]);
-    OperatorCommand::Reload {
-        candidate,
-        from,
-        removals,
-        yes_remove: false,
-        accept_gap: false,
-        changes,
-        mode: first,
-        dry_run: false,
-    }
+pub fn reload_with(candidate: &Candidate, options: ReloadCommand) -> OperatorCommand {
+    let (candidate, changes) = (candidate.clone(), vec!["it is new".to_owned()]);
+    OperatorCommand::Reload(Box::new(ReloadCommand { candidate, changes, ..options }))
+}
+/// Like `reload`, but with a canary on one of `edges`.
+pub fn reload_with_canary(candidate: &Candidate, from: Revision, edges: Vec<ConnectedEdge>) -> OperatorCommand {
+    let mode = RolloutMode::Canary { named: None, edges };
+    reload_with(candidate, ReloadCommand { from, mode, ..ReloadCommand::default() })
 }
 pub fn restore(location: &str) -> OperatorCommand {
     OperatorCommand::Restore { location: location.to_owned(), service: None, dry_run: false }

@@ -1,0 +1,28 @@
+//! The fleet, clock and load reports that the unit tests of this module share.
+
+use crate::protocol::input::{ClassLoad, EndpointLoads, LoadEvent, RegionLoad};
+use tidegate_domain::{Fleet, Millis, Mono};
+
+/// The shipped payroll example.
+pub(super) fn fleet() -> Fleet {
+    tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet
+}
+
+pub(super) fn at(ms: u64) -> Mono {
+    Mono(1_000_000_000_000) + Millis(ms)
+}
+
+pub(super) fn region_load(region: &str, issued: u64, errors: u64) -> RegionLoad {
+    RegionLoad { region: region.to_owned(), issued, errors, ..RegionLoad::default() }
+}
+
+/// One second of a class's requests, all to one region.
+pub(super) fn class_load(class: &str, region: RegionLoad) -> ClassLoad {
+    ClassLoad { class: class.to_owned(), interval: Millis(1_000), dropped: 0, regions: vec![region] }
+}
+
+/// A report from an edge of the group `edge-de`, without counts by endpoint.
+pub(super) fn reported(edge: &str, stream: u64, classes: Vec<ClassLoad>) -> LoadEvent {
+    let (edge, group) = (edge.to_owned(), "edge-de".to_owned());
+    LoadEvent::Reported { edge, group, stream, classes, endpoints: EndpointLoads::default() }
+}
