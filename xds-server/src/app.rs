@@ -6,13 +6,14 @@ use crate::cost::Market;
 use crate::databases::Databases;
 use crate::discovery::Discovery;
 use crate::flags::Serve;
+use crate::lock;
 use crate::metrics::Metrics;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Candidate, CommandReply, Denial, Input, Model, OperatorCommand, Ticket};
@@ -55,12 +56,12 @@ pub(crate) struct App {
     pub(crate) market: Arc<Market>,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
-    /// Another server has taken the store.
+    /// Set when another server has taken over this standalone server's store.
     pub(crate) stopped: AtomicBool,
     /// Unredeemed join tokens issued by this server.
     pub(crate) join_tokens: Arc<Mutex<JoinTokens>>,
     tickets: Mutex<BTreeMap<Ticket, Waiter>>,
-    next: AtomicU64,
+    next_ticket: AtomicU64,
 }
 
 impl App {
@@ -98,7 +99,7 @@ impl App {
             stopped: AtomicBool::new(false),
             join_tokens: Arc::default(),
             tickets: Mutex::default(),
-            next: AtomicU64::new(1),
+            next_ticket: AtomicU64::new(1),
         }
     }
 
@@ -128,9 +129,9 @@ impl App {
         reason: &str,
         command: OperatorCommand,
     ) -> Result<CommandReply, Box<ApiError>> {
-        let ticket = Ticket(self.next.fetch_add(1, Ordering::Relaxed));
+        let ticket = Ticket(self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (reply, wait) = oneshot::channel();
-        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).insert(ticket, reply);
+        lock(&self.tickets).insert(ticket, reply);
         let input = Input::Command { ticket, by: by.to_owned(), reason: reason.to_owned(), command };
         let gone = || Box::new(ApiError::new(Code::Internal, "the server is shutting down", "try another server"));
         self.inputs.send(input).await.map_err(|_| gone())?;
@@ -139,7 +140,7 @@ impl App {
 
     /// Delivers a result to the waiting request.
     pub(crate) fn reply(&self, ticket: Ticket, reply: Result<CommandReply, Denial>) {
-        if let Some(waiter) = self.tickets.lock().unwrap_or_else(PoisonError::into_inner).remove(&ticket) {
+        if let Some(waiter) = lock(&self.tickets).remove(&ticket) {
             // The client may have gone. The decision still applies and is in the journal.
             let _ = waiter.send(reply);
         }

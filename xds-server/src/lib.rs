@@ -24,6 +24,7 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use flags::{Cli, Verb};
 use ring::rand::{SecureRandom, SystemRandom};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
 
@@ -33,32 +34,33 @@ pub fn main() -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let cli = Cli::parse();
     match cli.verb {
-        Some(Verb::Openapi) => {
-            println!("{}", serde_json::to_string_pretty(&http::openapi())?);
-            Ok(())
-        }
+        Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),
         Some(Verb::Token { subject, role, days }) => {
             let until = days.map(|d| clock::wall() + Millis(u64::from(d) * 86_400_000));
             let (token, line) = tokens::new_token(&subject, role, until)?;
             println!("{line}");
             eprintln!("token (shown only once): {token}\nadd the line above to the server's token file");
-            Ok(())
         }
         Some(Verb::Key) => {
             let mut key = [0_u8; 32];
             SystemRandom::new().fill(&mut key).ok().context("cannot read the system's random source")?;
             println!("{}", tokens::hex(&key));
-            Ok(())
         }
         None => {
             tidegate_process::log::init(cli.serve.log_format, "info");
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             match cli.serve.restore.clone() {
-                Some(backup) => runtime.block_on(start::restore(cli.serve, backup)),
-                None => runtime.block_on(run::serve(cli.serve)),
+                Some(backup) => runtime.block_on(start::restore(cli.serve, backup))?,
+                None => runtime.block_on(run::serve(cli.serve))?,
             }
         }
     }
+    Ok(())
+}
+
+/// Locks a mutex even if a thread panicked while holding it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

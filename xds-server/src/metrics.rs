@@ -5,7 +5,8 @@
 
 mod kubernetes;
 
-use prometheus::{Encoder, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
+use prometheus::core::Collector;
+use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::ServerLine;
@@ -59,39 +60,30 @@ fn registry() -> anyhow::Result<Registry> {
 struct MetricBuilder<'a>(&'a Registry);
 
 impl MetricBuilder<'_> {
-    fn gauge(&self, name: &str, help: &str, value: i64) -> anyhow::Result<()> {
-        self.register_gauge(name, help)?.set(value);
-        Ok(())
+    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> anyhow::Result<M> {
+        self.0.register(Box::new(metric.clone()))?;
+        Ok(metric)
+    }
+    fn gauge(&self, name: &str, help: &str, value: impl TryInto<i64>) -> anyhow::Result<()> {
+        self.register_gauge(name, help).map(|gauge| gauge.set(int(value)))
     }
     fn register_gauge(&self, name: &str, help: &str) -> anyhow::Result<IntGauge> {
-        let gauge = IntGauge::new(name, help)?;
-        self.0.register(Box::new(gauge.clone()))?;
-        Ok(gauge)
+        self.register(IntGauge::new(name, help)?)
     }
     fn vec(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntGaugeVec> {
-        let vec = IntGaugeVec::new(Opts::new(name, help), labels)?;
-        self.0.register(Box::new(vec.clone()))?;
-        Ok(vec)
+        self.register(IntGaugeVec::new(Opts::new(name, help), labels)?)
     }
     fn counter(&self, name: &str, help: &str) -> anyhow::Result<IntCounter> {
-        let counter = IntCounter::new(name, help)?;
-        self.0.register(Box::new(counter.clone()))?;
-        Ok(counter)
+        self.register(IntCounter::new(name, help)?)
     }
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntCounterVec> {
-        let vec = IntCounterVec::new(Opts::new(name, help), labels)?;
-        self.0.register(Box::new(vec.clone()))?;
-        Ok(vec)
+        self.register(IntCounterVec::new(Opts::new(name, help), labels)?)
     }
     fn histograms(&self, name: &str, help: &str, labels: &[&str], buckets: &[f64]) -> anyhow::Result<HistogramVec> {
-        let vec = HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets.to_vec()), labels)?;
-        self.0.register(Box::new(vec.clone()))?;
-        Ok(vec)
+        self.register(HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets.to_vec()), labels)?)
     }
     fn histogram(&self, name: &str, help: &str, buckets: &[f64]) -> anyhow::Result<Histogram> {
-        let histogram = Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets.to_vec()))?;
-        self.0.register(Box::new(histogram.clone()))?;
-        Ok(histogram)
+        self.register(Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets.to_vec()))?)
     }
 }
 
@@ -133,36 +125,18 @@ impl Metrics {
 
     /// Renders the metrics in Prometheus text format.
     pub(crate) fn page(&self, inputs: &ScrapeInputs<'_>) -> anyhow::Result<String> {
-        let shown = registry()?;
-        let make = MetricBuilder(&shown);
-        make.gauge("edges_connected", "Connected xDS clients.", int(inputs.engine.connected()))?;
-        make.gauge(
-            "places_unresolved",
-            "Service and region pairs without any resolved address.",
-            int(inputs.unresolved),
-        )?;
-        make.gauge("store_file_bytes", "Size of the store's file in bytes.", int(inputs.store.file_bytes))?;
-        make.gauge(
-            "store_quota_bytes",
-            "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.",
-            int(inputs.store.quota_bytes),
-        )?;
-        make.gauge(
-            "store_reserve_bytes",
-            "Bytes of disk or etcd quota reserved for safety moves when the store is full.",
-            int(inputs.store.reserve_bytes),
-        )?;
-        make.gauge(
-            "store_reserve_wanted_bytes",
-            "Target size of the store's reserve in bytes.",
-            int(inputs.store.reserve_wanted),
-        )?;
+        let scraped = registry()?;
+        let (make, store) = (MetricBuilder(&scraped), inputs.store);
+        make.gauge("edges_connected", "Connected xDS clients.", inputs.engine.connected())?;
+        make.gauge("places_unresolved", "Service and region pairs without any resolved address.", inputs.unresolved)?;
+        make.gauge("store_file_bytes", "Size of the store's file in bytes.", store.file_bytes)?;
+        let help = "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.";
+        make.gauge("store_quota_bytes", help, store.quota_bytes)?;
+        let help = "Bytes of disk or etcd quota reserved for safety moves when the store is full.";
+        make.gauge("store_reserve_bytes", help, store.reserve_bytes)?;
+        make.gauge("store_reserve_wanted_bytes", "Target size of the store's reserve in bytes.", store.reserve_wanted)?;
         gossip(&make, inputs.gossip)?;
         peer_metrics(&make, inputs.servers, inputs.components)?;
-        if inputs.model.is_none() {
-            // Export 0 so that alerts fire for a server that never loads its store.
-            make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
-        }
         if let Some(model) = inputs.model {
             server_state(&make, model)?;
             counts(&make, model)?;
@@ -171,17 +145,14 @@ impl Metrics {
             splits(&make, model)?;
             kubernetes::export(&make, model)?;
             let behind = inputs.engine.acked_by_all(model.generation).outstanding.len();
-            make.gauge(
-                "edges_behind",
-                "xDS clients that have not acknowledged the committed generation.",
-                int(behind),
-            )?;
+            make.gauge("edges_behind", "xDS clients that have not acknowledged the committed generation.", behind)?;
+        } else {
+            // Export 0 so that alerts fire for a server that never loads its store.
+            make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
         }
-        let mut page = Vec::new();
         let mut families = self.counted.gather();
-        families.extend(shown.gather());
-        TextEncoder::new().encode(&families, &mut page)?;
-        Ok(String::from_utf8(page)?)
+        families.extend(scraped.gather());
+        Ok(TextEncoder::new().encode_to_string(&families)?)
     }
 }
 
@@ -191,7 +162,7 @@ fn int(value: impl TryInto<i64>) -> i64 {
 
 /// Exports the counters of the server's gossip member.
 fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
-    make.gauge("gossip_members", "Other gossip members that are alive or suspect.", int(gossip.members.len()))?;
+    make.gauge("gossip_members", "Other gossip members that are alive or suspect.", gossip.members.len())?;
     for family in gossip.counters.families() {
         let made = make.counters(family.name, family.help, family.label.as_slice())?;
         for (value, count) in &family.series {
@@ -205,35 +176,25 @@ fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
 fn peer_metrics(make: &MetricBuilder<'_>, servers: &[ServerLine], components: &[ComponentInfo]) -> anyhow::Result<()> {
     let unreachable = servers.iter().filter(|s| s.state == "unheard").count();
     let diverged = servers.iter().map(|s| s.diverged_ms).max().unwrap_or(0);
-    make.gauge("servers_unheard", "Running servers that this server cannot reach.", int(unreachable))?;
-    make.gauge("versions", "Distinct versions among live servers and probers.", int(versions(components).len()))?;
-    make.gauge(
-        "clocks_apart_milliseconds",
-        "Lower bound on the largest clock skew between any two servers or probers.",
-        int(max_clock_skew(components).ms),
-    )?;
-    make.gauge(
-        "server_generations_apart_milliseconds",
-        "How long another server has been serving a different generation from this one.",
-        int(diverged),
-    )
+    make.gauge("servers_unheard", "Running servers that this server cannot reach.", unreachable)?;
+    make.gauge("versions", "Distinct versions among live servers and probers.", versions(components).len())?;
+    let help = "Lower bound on the largest clock skew between any two servers or probers.";
+    make.gauge("clocks_apart_milliseconds", help, max_clock_skew(components).ms)?;
+    let help = "How long another server has been serving a different generation from this one.";
+    make.gauge("server_generations_apart_milliseconds", help, diverged)
 }
 
 /// Exports the server's own state.
 fn server_state(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let wall = crate::clock::wall();
     let cycle_age = int(crate::clock::mono().since(model.cycled).0);
-    make.gauge("generation", "Generation of the committed plan.", int(model.generation))?;
-    make.gauge("term", "Term of this server.", int(model.term))?;
-    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", i64::from(model.is_leader))?;
+    make.gauge("generation", "Generation of the committed plan.", model.generation)?;
+    make.gauge("term", "Term of this server.", model.term)?;
+    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", model.is_leader)?;
     make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, (wall.0 - cycle_age) / 1000)?;
-    make.gauge("store_well", "1 if the store accepts writes.", i64::from(model.store == StoreState::Healthy))?;
+    make.gauge("store_well", "1 if the store accepts writes.", model.store == StoreState::Healthy)?;
     let away = matches!(model.store, StoreState::Unavailable { .. });
-    make.gauge(
-        "store_away",
-        "1 while the store is unavailable and this server cannot make decisions.",
-        i64::from(away),
-    )?;
+    make.gauge("store_away", "1 while the store is unavailable and this server cannot make decisions.", away)?;
     let automation = make.vec("automation_on", "1 if this kind of automation is enabled.", &["kind"])?;
     let switches = &model.intents.automation;
     automation.with_label_values(&["safety"]).set(i64::from(switches.safety.is_on(wall)));
@@ -247,20 +208,13 @@ fn server_state(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 
 /// Exports the controller's counters.
 fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
-    let all = [
-        ("cycles_total", "Planning cycles run.", model.cycles),
-        ("plans_refused_total", "Plans rejected by the independent checker.", model.refused),
-        ("plans_held_total", "Plans that could not be written to the store.", model.held),
-        (
-            "decisions_superseded_total",
-            "Decisions superseded before all edges had acknowledged them.",
-            model.superseded,
-        ),
-        ("journal_entries_dropped_total", "Events that could not be written to the journal.", model.journal_dropped),
-    ];
-    for (name, help, value) in all {
-        make.counter(name, help)?.inc_by(value);
-    }
+    let count = |name, help, value| make.counter(name, help).map(|counter| counter.inc_by(value));
+    count("cycles_total", "Planning cycles run.", model.cycles)?;
+    count("plans_refused_total", "Plans rejected by the independent checker.", model.refused)?;
+    count("plans_held_total", "Plans that could not be written to the store.", model.held)?;
+    let help = "Decisions superseded before all edges had acknowledged them.";
+    count("decisions_superseded_total", help, model.superseded)?;
+    count("journal_entries_dropped_total", "Events that could not be written to the journal.", model.journal_dropped)?;
     let rollouts = make.counters("rollouts_total", "Configuration rollouts by outcome.", &["outcome"])?;
     for (outcome, count) in [("taken", model.rollouts.0), ("rolled_back", model.rollouts.1)] {
         rollouts.with_label_values(&[outcome]).inc_by(count);
@@ -301,11 +255,8 @@ fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
         provider_down.with_label_values(&[provider.name.as_str()]).set(i64::from(*health == Health::Down));
     }
     endpoints(make, model)?;
-    let failing = make.vec(
-        "path_failing",
-        "1 while the region is unreachable from this client group or provider.",
-        &["from", "region"],
-    )?;
+    let help = "1 while the region is unreachable from this client group or provider.";
+    let failing = make.vec("path_failing", help, &["from", "region"])?;
     // Export a series for every group, so that alert rules find it while everything is healthy.
     for (group, region) in fleet.groups.iter().flat_map(|g| fleet.regions.iter().map(move |r| (g, r))) {
         failing.with_label_values(&[group.name.as_str(), region.name.to_string().as_str()]).set(0);
@@ -323,9 +274,9 @@ fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
         api_impaired.with_label_values(&[provider.name.as_str()]).set(i64::from(impaired));
     }
     let cut = model.state.partition.as_ref().map_or(0, |p| p.lost.len());
-    make.gauge("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", int(cut))?;
+    make.gauge("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", cut)?;
     let lost = "Probers that were gossip members and are now unreachable.";
-    make.gauge("gossip_members_lost", lost, int(model.lost_members.len()))?;
+    make.gauge("gossip_members_lost", lost, model.lost_members.len())?;
     let open_help = "Requests and streams in progress, as reported by edges.";
     let open_there = make.vec("region_requests_in_progress", open_help, &["region"])?;
     let rate_help = "Request rate reported by edges, in thousandths of a request per second.";
@@ -346,9 +297,8 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let pools = fleet.kubernetes.pools.iter().zip(&model.state.pools);
     let idle: BTreeSet<usize> =
         pools.filter(|(_, state)| state.idle).filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect();
-    for (_, (endpoint, verdict)) in
-        fleet.endpoints.iter().zip(&model.state.endpoints).enumerate().filter(|(i, _)| !idle.contains(i))
-    {
+    let verdicts = fleet.endpoints.iter().zip(&model.state.endpoints).enumerate();
+    for (_, (endpoint, verdict)) in verdicts.filter(|(i, _)| !idle.contains(i)) {
         // Export zero counts too, so that alert rules find the series while everything is healthy.
         let counts_here = counts.entry((endpoint.service, endpoint.region)).or_default();
         counts_here[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
@@ -365,11 +315,8 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 /// Exports the traffic split of every client group.
 fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
-    let shares = make.vec(
-        "split_share_basis_points",
-        "Share of a class per region and client group.",
-        &["class", "group", "region"],
-    )?;
+    let help = "Share of a class per region and client group.";
+    let shares = make.vec("split_share_basis_points", help, &["class", "group", "region"])?;
     let sheds = make.vec("shed_basis_points", "Share of a class that is shed.", &["class", "group"])?;
     let (mut made, mut dropped) = (0, 0);
     for split in model.plan.iter().flat_map(|p| &p.splits) {

@@ -21,10 +21,10 @@ use tokio::sync::{mpsc, watch};
 /// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
 pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, RunningGossip)> {
     let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
-    let (store, of) = (Arc::clone(&app.store), app.flags.name.clone());
+    let (store, server) = (Arc::clone(&app.store), app.flags.name.clone());
     let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
     let number =
-        move || persist::number_start(&*store, &of, |last| tidegate_detector::gossip::next_start(last, wall_ms));
+        move || persist::number_start(&*store, &server, |last| tidegate_detector::gossip::next_start(last, wall_ms));
     let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {
         tracing::warn!(
             "cannot store the incarnation number; using the wall clock, which must not have moved backwards: {error}"
@@ -62,9 +62,9 @@ pub(crate) async fn listen(
                 let members: Vec<String> = now.members.iter().map(|m| m.name.to_string()).collect();
                 app.gossip.store(Arc::new(now));
                 // The counters change constantly, so send an input only when membership changes.
-                let news = last_sent.as_ref() != Some(&members);
+                let is_new = last_sent.as_ref() != Some(&members);
                 last_sent = Some(members.clone());
-                if news && app.inputs.send(Input::Members(members)).await.is_err() {
+                if is_new && app.inputs.send(Input::Members(members)).await.is_err() {
                     return;
                 }
             }
@@ -73,65 +73,58 @@ pub(crate) async fn listen(
 }
 
 fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
-    let tidegate_detector::gossip::ReceivedReport {
-        vantage,
-        incarnation,
-        sequence,
-        revision_short,
-        own: local_health,
-        states,
-        rtt,
-        causes,
-    } = report;
     IncomingReport {
-        vantage: vantage.to_string(),
-        incarnation,
-        sequence,
-        revision: revision_short,
-        local_health,
-        targets: states,
-        rtt,
-        causes,
+        vantage: report.vantage.to_string(),
+        incarnation: report.incarnation,
+        sequence: report.sequence,
+        revision: report.revision_short,
+        local_health: report.own,
+        targets: report.states,
+        rtt: report.rtt,
+        causes: report.causes,
     }
 }
 
 /// Forwards load reports to the main loop and to other servers. Reports are dropped when the queue is full; the next
 /// arrives in a second.
 #[derive(Debug)]
-pub(crate) struct LoadForwarder(
-    pub(crate) mpsc::Sender<Input>,
-    pub(crate) Arc<ArcSwap<EndpointAddressIndex>>,
-    pub(crate) Arc<Peers>,
-);
+pub(crate) struct LoadForwarder {
+    pub(crate) loads: mpsc::Sender<Input>,
+    pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
+    pub(crate) peers: Arc<Peers>,
+}
 
 impl LoadForwarder {
     fn send(&self, load: LoadEvent) {
-        self.2.record_load(&load);
-        if self.0.try_send(Input::Load(load)).is_err() {
+        self.peers.record_load(&load);
+        if self.loads.try_send(Input::Load(load)).is_err() {
             tracing::debug!("load report dropped: queue full");
         }
     }
 }
 
 /// Number of successful responses and their total duration.
-fn times(of: &[MetricLoad]) -> (u64, Millis) {
-    let took = of.iter().find(|m| m.name == RESPONSE_MS);
+fn times(metrics: &[MetricLoad]) -> (u64, Millis) {
+    let took = metrics.iter().find(|m| m.name == RESPONSE_MS);
     // The cast saturates.
     took.map_or((0, Millis(0)), |m| (m.finished, Millis(m.total as u64)))
 }
 
 /// Extracts a cluster's load for known endpoints.
-fn endpoints<'a>(addresses: &'a EndpointAddressIndex, of: &'a ClusterLoad) -> impl Iterator<Item = EndpointLoad> + 'a {
-    of.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
+fn endpoints<'a>(
+    addresses: &'a EndpointAddressIndex,
+    load: &'a ClusterLoad,
+) -> impl Iterator<Item = EndpointLoad> + 'a {
+    load.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
         let (timed, took) = times(&e.metrics);
-        let endpoint = addresses.endpoint(&of.cluster, e.address)?;
+        let endpoint = addresses.endpoint(&load.cluster, e.address)?;
         Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors, timed, took })
     })
 }
 
-fn location_load(of: LocalityLoad) -> RegionLoad {
-    let (timed, took) = times(&of.metrics);
-    RegionLoad { region: of.region, issued: of.issued, errors: of.errors, open: of.in_progress, timed, took }
+fn region_load(load: LocalityLoad) -> RegionLoad {
+    let (timed, took) = times(&load.metrics);
+    RegionLoad { region: load.region, issued: load.issued, errors: load.errors, open: load.in_progress, timed, took }
 }
 
 impl LoadObserver for LoadForwarder {
@@ -141,14 +134,14 @@ impl LoadObserver for LoadForwarder {
 
     /// Envoy clusters and localities are named after classes and regions (`translate::names`).
     fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>) {
-        let addresses = self.1.load();
-        let rows = clusters.iter().flat_map(|of| endpoints(&addresses, of)).collect();
+        let addresses = self.addresses.load();
+        let rows = clusters.iter().flat_map(|load| endpoints(&addresses, load)).collect();
         let endpoints = EndpointLoads { revision: addresses.revision, rows };
-        let classes = clusters.into_iter().map(|of| ClassLoad {
-            class: of.cluster,
-            interval: Millis(u64::try_from(of.interval.as_millis()).unwrap_or(u64::MAX)),
-            dropped: of.dropped,
-            regions: of.localities.into_iter().map(location_load).collect(),
+        let classes = clusters.into_iter().map(|load| ClassLoad {
+            class: load.cluster,
+            interval: Millis(u64::try_from(load.interval.as_millis()).unwrap_or(u64::MAX)),
+            dropped: load.dropped,
+            regions: load.localities.into_iter().map(region_load).collect(),
         });
         let (edge, group) = (node.id.clone(), node.region.clone());
         self.send(LoadEvent::Reported { edge, group, stream, classes: classes.collect(), endpoints });
@@ -208,18 +201,17 @@ pub(crate) fn progress(app: &App) -> Option<Input> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_xds::server::lrs::MetricLoad;
 
     /// Edges of every version use this metric name.
     #[test]
     fn response_time_metric_is_found_by_name() {
         let metric = |name: &str, total| MetricLoad { name: name.to_owned(), finished: 2, total };
-        let of = |metrics| {
-            location_load(LocalityLoad { region: "aws/eu-central-1".to_owned(), metrics, ..Default::default() })
+        let load = |metrics| {
+            region_load(LocalityLoad { region: "aws/eu-central-1".to_owned(), metrics, ..Default::default() })
         };
-        let found = of(vec![metric("other", 7.0), metric("tidegate.response_ms", 430.0)]);
+        let found = load(vec![metric("other", 7.0), metric("tidegate.response_ms", 430.0)]);
         assert_eq!((found.timed, found.took), (2, Millis(430)));
-        let none = of(vec![metric("other", 7.0)]);
+        let none = load(vec![metric("other", 7.0)]);
         assert_eq!((none.timed, none.took), (0, Millis(0)));
     }
 }

@@ -16,10 +16,11 @@ use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, Controller, DetectionLatency, Effect, HeadRead, Input, Model, persist,
 };
 use tidegate_detector::gossip::{KeyFile, task::RunningGossip};
-use tidegate_domain::{Fleet, Plan};
+use tidegate_domain::{Fleet, Mono, Plan};
 use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
+use tidegate_store::Store;
 use tidegate_translate::hosts::{hosts, known, unresolved_locations};
 use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_translate::{CanaryPlan as CanaryOverride, Publisher, ResolvedHosts};
@@ -49,12 +50,12 @@ const RESOLVE: Duration = Duration::from_secs(5);
 pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let identity = start::identity(&flags)?;
     let config_dir = flags.config.clone().context("--config DIR is required: the fleet's configuration directory")?;
-    let tokens = start::tokens(
-        flags.tokens.as_deref().context("--tokens FILE is required; generate its lines with `xds-server token`")?,
-    )?;
-    let keys = KeyFile::open(
-        flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?,
-    )?;
+    let token_file =
+        flags.tokens.clone().context("--tokens FILE is required; generate its lines with `xds-server token`")?;
+    let tokens = start::tokens(&token_file)?;
+    let keyring =
+        flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?;
+    let keys = KeyFile::open(keyring)?;
     let (api_listener, ending) = (http::ApiListener::default(), CancellationToken::new());
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
@@ -78,28 +79,29 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     peers::emit_journal(&*app)?;
     app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
-    let (number, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
+    let (incarnation, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
         observations::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);
-    let port = observations::LoadForwarder(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
-    tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), port), fleet_in, ending.clone()));
+    let (addresses, peers) = (Arc::clone(&app.addresses), Arc::clone(&app.peers));
+    let forwarder = observations::LoadForwarder { loads: load_out.clone(), addresses, peers };
+    tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), forwarder), fleet_in, ending.clone()));
     tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
     tasks.spawn(observations::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
     if app.store.is_shared() {
         tasks.spawn(peers::watch(Arc::clone(&app), app.inputs.clone()).map(Ok));
         tasks.spawn(peers::confirm_freshness(Arc::clone(&app)).map(Ok));
-        tasks.spawn(Arc::clone(&app.peers).run(number, load_out, app.inputs.clone()));
+        tasks.spawn(Arc::clone(&app.peers).run(incarnation, load_out, app.inputs.clone()));
     }
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
-    let (joins, tokens) = (Arc::clone(&app), app.flags.tokens.clone().unwrap_or_default());
-    tasks.spawn(tidegate_identity::follow(tokens, move |lines| joins.replace_tokens(lines)).map(Ok));
+    let for_tokens = Arc::clone(&app);
+    tasks.spawn(tidegate_identity::follow(token_file, move |lines| for_tokens.replace_tokens(lines)).map(Ok));
     let cost_state = spawn_observers(&app, &mut tasks)?;
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
     let mut main_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
-    main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect()).await;
+    main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect());
     let ended = tokio::select! {
         ended = main_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
@@ -127,9 +129,8 @@ async fn begin_shutdown(app: &Arc<App>) -> Duration {
 /// Starts the tasks that act on the latest snapshot: alerts, database failover and feeds. Returns the saved cost state.
 fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
-    tasks.spawn(
-        Arc::clone(&app.paging).run(move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()))),
-    );
+    let alert_inputs = move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()));
+    tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
     let App { store, identity, inputs, flags, databases, .. } = &**app;
     let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
     let (engine, peers) = (app.engine.clone(), Arc::clone(&app.peers));
@@ -170,24 +171,17 @@ async fn grpc(
     let incoming = listener
         .map_err(|error| anyhow::anyhow!("xDS {error}"))?
         .incoming(|peer| PeerInfo { address: Some(peer.address), identity: peer.component.map(|who| who.to_string()) });
+    let agents = discovery::Agents { discovery: Arc::clone(&app.discovery), inputs: app.inputs.clone() };
+    let probers =
+        targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
         .add_service(app.engine.service())
         .add_service(lrs::service(LoadConfig::new(groups, Arc::new(loads))))
         .add_service(app.peers.service())
-        .add_service(ClusterAgentsServer::new(discovery::Agents {
-            discovery: Arc::clone(&app.discovery),
-            inputs: app.inputs.clone(),
-        }))
-        .add_service(ProberFeedServer::new(targets::TargetFeed {
-            fleet,
-            discovered: app.discovery.samples(),
-            servers,
-            joins,
-            handshakes,
-            behind,
-        }))
+        .add_service(ClusterAgentsServer::new(agents))
+        .add_service(ProberFeedServer::new(probers))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
         .await
         .context("the gRPC server ended")
@@ -272,7 +266,7 @@ impl Loop {
                 Some(_) = self.lookups.join_next() => self.finish_lookups(),
                 () = sleep_until(deadline) => batch.push(Input::Tick),
             }
-            self.process(std::mem::take(&mut batch)).await;
+            self.process(std::mem::take(&mut batch));
             if self.app.stopped.load(Ordering::Relaxed) {
                 bail!("another server has taken over the store; exiting, and edges keep their current configuration");
             }
@@ -281,17 +275,15 @@ impl Loop {
 
     fn deadline(&self) -> Instant {
         let far = Instant::now() + Duration::from_secs(1);
-        let wanted = self
-            .controller
-            .next_deadline()
-            .map_or(far, |at| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0)));
+        let instant = |at: Mono| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0));
+        let wanted = self.controller.next_deadline().map_or(far, instant);
         let polling = self.canary.is_some() || (self.unacked && self.app.peers.edges() > 0);
         let poll = if polling { Instant::now() + ACK_POLL_INTERVAL } else { far };
         let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { far };
         wanted.min(self.resolve_at).min(far).min(poll).min(rediscover)
     }
 
-    async fn process(&mut self, batch: Vec<Input>) {
+    fn process(&mut self, batch: Vec<Input>) {
         let started = Instant::now();
         let mut effects = Vec::new();
         // Check even without an event: the last lagging edge may have disconnected, or there may be no edges.
@@ -309,7 +301,7 @@ impl Loop {
         let publishes = effects.iter().any(|e| matches!(e, Effect::Publish { .. }));
         let rediscovered = model.as_ref().is_some_and(|m| self.rediscover(m, publishes));
         for effect in effects {
-            self.run_effect(effect).await;
+            self.run_effect(effect);
         }
         if rerouted || (rediscovered && !publishes) {
             self.publish();
@@ -328,7 +320,7 @@ impl Loop {
             self.app.discovery.announce(&model);
         }
         for answer in replies {
-            self.run_effect(answer).await;
+            self.run_effect(answer);
         }
         self.app.metrics.step_seconds.observe(started.elapsed().as_secs_f64());
     }
@@ -341,19 +333,17 @@ impl Loop {
         (publishes || cycled || due) && self.publisher.discover(&self.app.discovery.addresses(model))
     }
 
-    async fn run_effect(&mut self, effect: Effect) {
+    fn run_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
-                let store = Arc::clone(&self.app.store);
-                self.writes.spawn_blocking(move || {
-                    let answer = persist::write(&*store, end_revision, puts, &blobs, safety, term);
+                self.spawn_store_call(move |store| {
+                    let answer = persist::write(store, end_revision, puts, &blobs, safety, term);
                     Input::Stored { number, answer }
                 });
             }
             Effect::ReadHead { number } => {
-                let store = Arc::clone(&self.app.store);
-                self.writes.spawn_blocking(move || {
-                    let head = persist::head(&*store).unwrap_or_else(|error| {
+                self.spawn_store_call(move |store| {
+                    let head = persist::head(store).unwrap_or_else(|error| {
                         tracing::warn!("the head of the store cannot be read: {error}");
                         HeadRead::Unreadable
                     });
@@ -386,10 +376,9 @@ impl Loop {
                 self.writes.spawn_blocking(move || Input::CampaignResult(peers::lead(&*app, claim, &me)));
             }
             Effect::Heartbeat { number, row } => {
-                let store = Arc::clone(&self.app.store);
-                self.writes.spawn_blocking(move || Input::HeartbeatResult {
+                self.spawn_store_call(move |store| Input::HeartbeatResult {
                     number,
-                    answer: persist::heartbeat(&*store, &row),
+                    answer: persist::heartbeat(store, &row),
                 });
             }
             Effect::Follow => {
@@ -403,6 +392,12 @@ impl Loop {
                 self.app.stopped.store(true, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Runs a blocking store operation. Its result becomes an input of the controller.
+    fn spawn_store_call(&mut self, call: impl FnOnce(&dyn Store) -> Input + Send + 'static) {
+        let store = Arc::clone(&self.app.store);
+        self.writes.spawn_blocking(move || call(&*store));
     }
 
     /// Publishes a new plan to all edges, which ends any canary.
@@ -427,14 +422,11 @@ impl Loop {
         }
         self.app.unresolved.store(Arc::new(lost));
         let variant = self.canary.as_ref().map(|(canary, _)| canary.variant()).unwrap_or_default();
-        let alone = self.canary.as_ref().map(|(CanaryPlan { edge, group, fleet, plan, .. }, _)| CanaryOverride {
-            edge,
-            group,
-            variant: &variant,
-            fleet,
-            plan,
+        let canary = self.canary.as_ref().map(|(canary, _)| {
+            let CanaryPlan { edge, group, fleet, plan, .. } = canary;
+            CanaryOverride { edge, group, variant: &variant, fleet, plan }
         });
-        match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), alone, &self.resolved) {
+        match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), canary, &self.resolved) {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
                 tracing::error!(
@@ -445,8 +437,8 @@ impl Loop {
             }
             Ok(canary_error) => {
                 // Pod churn alone is too frequent to log.
-                if self.logged.replace((*generation, variant.clone())).as_ref() != Some(&(*generation, variant.clone()))
-                    || fleet.kubernetes.pools.is_empty()
+                let current = Some((*generation, variant.clone()));
+                if std::mem::replace(&mut self.logged, current.clone()) != current || fleet.kubernetes.pools.is_empty()
                 {
                     tracing::info!(decision, generation, alone = variant, "published");
                 }
@@ -458,8 +450,8 @@ impl Loop {
 
     /// Reports the canary edge's status when a check is due.
     fn canary_status(&mut self) -> Option<Input> {
-        let (canary, again) = self.canary.as_mut().filter(|(_, again)| *again <= Instant::now())?;
-        *again = Instant::now() + ACK_POLL_INTERVAL;
+        let (canary, next_check) = self.canary.as_mut().filter(|(_, next_check)| *next_check <= Instant::now())?;
+        *next_check = Instant::now() + ACK_POLL_INTERVAL;
         let canary_error = self.canary_error.take().map(|message| CanaryEdgeState::Untranslatable { message });
         Some(Input::Canary { id: canary.id, state: canary_error.or_else(|| self.app.peers.canary_status(canary))? })
     }

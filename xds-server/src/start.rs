@@ -8,11 +8,11 @@ use prometheus::IntCounter;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidegate_api::tokens::Tokens;
+use tidegate_api::tokens::{Tokens, hex};
 use tidegate_config::Loaded;
 use tidegate_controller::Candidate;
-use tidegate_controller::policy::{Bundle, MaskOutcome};
-use tidegate_domain::{Fleet, Revision};
+use tidegate_controller::policy::{Bundle, DecisionLogEntry, MaskOutcome};
+use tidegate_domain::{Fleet, PolicyAnswer, Revision};
 use tidegate_identity::{ComponentRole, Identity};
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Embedded, Options, Store};
@@ -110,14 +110,11 @@ pub(crate) fn tokens(path: &Path) -> Result<Tokens> {
 pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Result<Candidate, Vec<String>> {
     let bundle = Bundle::compile(loaded.policy).map_err(|e| vec![e.to_string()])?;
     let outcome = evaluate_policy(&bundle, &loaded.fleet)?;
-    let hash = tidegate_api::tokens::hex(&bundle.hash());
+    let hash = hex(&bundle.hash());
     for entry in &outcome.decisions {
-        let (allow, reason, question) =
-            (entry.answer.allow, &entry.answer.reason, tidegate_api::tokens::hex(&entry.input_hash));
-        let (location, kind, widening_refused) =
-            (entry.country.to_string(), entry.kind.as_str(), entry.widening_refused);
-        widenings_refused.inc_by(u64::from(widening_refused));
-        let class = &entry.class;
+        let DecisionLogEntry { class, answer: PolicyAnswer { allow, reason }, widening_refused, .. } = entry;
+        let (question, location, kind) = (hex(&entry.input_hash), entry.country.to_string(), entry.kind.as_str());
+        widenings_refused.inc_by(u64::from(*widening_refused));
         tracing::info!(target: "tidegate::policy", bundle = hash, question, class, place = location, kind, allow, widening_refused, reason);
     }
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
@@ -142,10 +139,8 @@ pub(crate) fn initial_candidate(
     widenings_refused: &IntCounter,
 ) -> Result<Candidate> {
     let fresh = tidegate_config::load_dir(dir).map_err(|errors| anyhow::anyhow!("{errors}"));
-    if let Ok(loaded) = &fresh {
-        for warning in &loaded.warnings {
-            tracing::warn!("{warning}");
-        }
+    for warning in fresh.iter().flat_map(|loaded| &loaded.warnings) {
+        tracing::warn!("{warning}");
     }
     let ready = |loaded| {
         candidate(loaded, widenings_refused).map_err(|errors| anyhow::anyhow!("the policy: {}", errors.join("; ")))
@@ -155,18 +150,16 @@ pub(crate) fn initial_candidate(
         return fresh.and_then(ready).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
-    let committed_candidate =
-        match tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}")).and_then(ready) {
-            Ok(committed_candidate) => committed_candidate,
-            Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
-        };
-    if let Some(differs) = differs(dir, fresh, (committed_candidate.fleet.revision, committed_candidate.bundle.hash()))
-    {
-        tracing::error!(
-            "{differs}; the committed configuration stays active until you run `tidegate config reload --reason ...`"
-        );
+    let loaded = tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}"));
+    let active = match loaded.and_then(ready) {
+        Ok(active) => active,
+        Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
+    };
+    if let Some(differs) = differs(dir, fresh, (active.fleet.revision, active.bundle.hash())) {
+        let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
+        tracing::error!("{differs}; {remedy}");
     }
-    Ok(committed_candidate)
+    Ok(active)
 }
 
 /// Falls back to `dir` when this version rejects the committed configuration, but only if its revision is `named`. This
@@ -196,12 +189,12 @@ fn fallback_candidate(
 pub(crate) fn differs(
     dir: &Path,
     from_dir: Result<Loaded, impl Display>,
-    runs: (Revision, [u8; 32]),
+    active: (Revision, [u8; 32]),
 ) -> Option<String> {
     let dir = dir.display();
     let other = from_dir.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|from_dir| {
         let bundle = Bundle::compile(from_dir.policy).map_err(|error| format!("the policy: {error}"))?;
-        if (from_dir.fleet.revision, bundle.hash()) == runs {
+        if (from_dir.fleet.revision, bundle.hash()) == active {
             return Ok(None);
         }
         evaluate_policy(&bundle, &from_dir.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
@@ -209,7 +202,7 @@ pub(crate) fn differs(
     });
     match other {
         Ok(other) => other.map(|revision| {
-            let what = if revision == runs.0 { "policy" } else { "configuration" };
+            let what = if revision == active.0 { "policy" } else { "configuration" };
             format!("the {what} in {dir} (revision {revision}) is not the active one")
         }),
         Err(why) => Some(format!("the configuration in {dir} cannot be used: {why}")),
@@ -270,11 +263,8 @@ mod tests {
     #[test]
     fn resolved_addresses_survive_restart() -> Result<()> {
         let dir = tempfile::tempdir()?;
-        let found: ResolvedHosts = [
-            ("db.example".to_owned(), vec!["192.0.2.1".parse()?, "2001:db8::1".parse()?]),
-            ("lost.example".to_owned(), Vec::new()),
-        ]
-        .into();
+        let addresses = vec!["192.0.2.1".parse()?, "2001:db8::1".parse()?];
+        let found: ResolvedHosts = [("db.example".to_owned(), addresses), ("lost.example".to_owned(), vec![])].into();
         let store = open(&dir.path().join("store"))?;
         assert_eq!(resolved(&*store), ResolvedHosts::new());
         save_resolved(&*store, &found, None)?;

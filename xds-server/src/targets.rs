@@ -1,19 +1,20 @@
 //! Streams target lists to probers: the full list on connect, and again whenever the fleet changes.
 
 use crate::app::App;
-use crate::clock;
 use crate::cluster::ProberHandshakes;
+use crate::{clock, lock};
 use anyhow::Context;
 use futures::Stream;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_controller::Input;
 use tidegate_detector::gossip::KeyFile;
 use tidegate_detector::gossip::join::{JoinTokens, TOKEN_BYTES};
+use tidegate_detector::probe::{Assignment, build_target_list};
 use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
@@ -72,11 +73,10 @@ fn stale_server_error() -> Status {
 }
 
 /// Creates a join token for `vantage`.
-pub(crate) fn issue_join_token(open: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
+pub(crate) fn issue_join_token(tokens: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
     let mut random = [0; TOKEN_BYTES];
     SystemRandom::new().fill(&mut random).ok().context("cannot read the system's random source")?;
-    let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(open.issue(Name::new(vantage)?, ttl, random, clock::mono())?)
+    Ok(lock(tokens).issue(Name::new(vantage)?, ttl, random, clock::mono())?)
 }
 
 impl TargetFeed {
@@ -134,10 +134,7 @@ impl ProberFeed for TargetFeed {
         let (from, request_body) = (authenticate(&request, &request.get_ref().vantage)?, request.into_inner());
         let keyring = KeyFile::text(self.joins.keyring.as_deref().unwrap_or(Path::new("")));
         let keyring = keyring.map_err(|e| Status::internal(e.to_string()))?;
-        let redeemed = {
-            let mut open = self.joins.join_tokens.lock().unwrap_or_else(PoisonError::into_inner);
-            open.redeem(&request_body, &keyring, clock::mono())
-        };
+        let redeemed = lock(&self.joins.join_tokens).redeem(&request_body, &keyring, clock::mono());
         let (vantage, reply) = redeemed.map_err(|refusal| {
             tracing::warn!(?from, %refusal, "join request rejected");
             Status::permission_denied(refusal.to_string())
@@ -153,12 +150,7 @@ impl ProberFeed for TargetFeed {
 fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovered) -> TargetList {
     let me = fleet.vantages.iter().position(|v| v.name.as_str() == vantage).map(VantageIx::from);
     let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_planner::health::probe_assignments(fleet, me));
-    tidegate_detector::probe::build_target_list(
-        fleet,
-        &tidegate_detector::probe::Assignment { regions, apis },
-        servers,
-        discovered,
-    )
+    build_target_list(fleet, &Assignment { regions, apis }, servers, discovered)
 }
 
 #[cfg(test)]
@@ -168,23 +160,12 @@ mod tests {
 
     /// Returns a feed controlled by `behind`, a sender for fleet changes, and the initial fleet.
     fn feed(behind: watch::Receiver<bool>) -> (TargetFeed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {
-        let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-        let first = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
+        let first = crate::tests::example().unwrap().fleet;
         let (fleet_out, fleet) = watch::channel(Some(Arc::new(first.clone())));
         let (join_tokens, inputs) = (Arc::default(), mpsc::channel(1).0);
         let joins = JoinHandler { join_tokens, keyring: None, inputs };
-        (
-            TargetFeed {
-                fleet,
-                discovered: watch::channel(Arc::default()).1,
-                servers: Vec::new(),
-                joins,
-                handshakes: Arc::default(),
-                behind,
-            },
-            fleet_out,
-            first,
-        )
+        let (discovered, handshakes) = (watch::channel(Arc::default()).1, Arc::default());
+        (TargetFeed { fleet, discovered, servers: Vec::new(), joins, handshakes, behind }, fleet_out, first)
     }
 
     /// A watch request from the first vantage, which holds the list of `revision`.

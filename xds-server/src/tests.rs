@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use tidegate_api::tokens::{Role, Tokens, new_token};
 use tidegate_api::{ApiError, Audit, Checks, DecisionDetail, EventLine, SplitLine, WhatIf};
 use tidegate_controller::{
-    CommandReply, Controller, Denial, Effect, IncomingReport, Input, OperatorCommand, RampCommand, StoreState, Ticket,
-    history, keys, persist,
+    CommandReply, Controller, Denial, Effect, EventNotification, IncomingReport, Input, OperatorCommand, RampCommand,
+    StoreState, Ticket, history, keys, notification_from_entry, persist,
 };
 use tidegate_domain::{Millis, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::{UpdatesRequest, server_news_server::ServerNews};
@@ -35,7 +35,7 @@ const OPEN_POLICY: &str =
     "package tidegate.residency\nimport rego.v1\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
 
 struct TestServer {
-    _dir: TempDir,
+    dir: Arc<TempDir>,
     app: Arc<App>,
     /// Inputs sent by the handlers.
     inputs: mpsc::Receiver<Input>,
@@ -44,21 +44,24 @@ struct TestServer {
     answer: Option<Result<CommandReply, Denial>>,
 }
 
-fn app(store: Arc<dyn Store>, lines: &str) -> Result<(Arc<App>, mpsc::Receiver<Input>)> {
-    let engine = Engine::new(EngineConfig {
+pub(crate) fn engine() -> Engine {
+    Engine::new(EngineConfig {
         identifier: "server-1".to_owned(),
         limits: Limits::default(),
         clock: Arc::new(TokioClock::default()),
         admission: Arc::new(Groups::default()),
         observer: ChannelObserver::new(16).0,
-    });
-    let flags = Cli::parse_from(["xds-server"]).serve;
-    let (inputs, requested) = mpsc::channel(16);
-    let tokens = Tokens::parse(lines)?;
-    Ok((Arc::new(App::new(flags, None, engine, store, inputs, tokens, Metrics::new()?)), requested))
+    })
 }
 
-fn example() -> Result<tidegate_config::Loaded> {
+/// Reads a response's status and whole body.
+async fn status_and_text(response: axum::response::Response) -> Result<(StatusCode, String)> {
+    let status = response.status();
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
+    Ok((status, String::from_utf8(body.to_vec())?))
+}
+
+pub(crate) fn example() -> Result<tidegate_config::Loaded> {
     tidegate_config::load_documents(tidegate_config::example_payroll()).map_err(|f| anyhow::anyhow!("{f}"))
 }
 
@@ -70,14 +73,21 @@ impl TestServer {
     /// Creates a server that accepts Anna's token and those in `more`.
     fn with_tokens(more: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
-        let (token, line) = new_token("anna", Role::Operator, None)?;
-        let (app, requested) = app(start::open(&dir.path().join("store"))?, &format!("{line}\n{more}"))?;
-        let candidate =
-            start::candidate(example()?, &app.metrics.widenings_refused).map_err(|f| anyhow::anyhow!("{f:?}"))?;
-        let loaded = persist::load(&*app.store, candidate, "0.0.0")?;
-        let mut server = Self { _dir: dir, app, inputs: requested, token, controller: Controller::new(), answer: None };
+        let mut server = Self::on(start::open(&dir.path().join("store"))?, Arc::new(dir), more)?;
+        let candidate = start::candidate(example()?, &server.app.metrics.widenings_refused);
+        let loaded = persist::load(&*server.app.store, candidate.map_err(|e| anyhow::anyhow!("{e:?}"))?, "0.0.0")?;
         server.process(Input::Loaded(Box::new(loaded)))?;
         Ok(server)
+    }
+
+    /// Creates a server on `store`, which is in `dir`, without loading its state.
+    fn on(store: Arc<dyn Store>, dir: Arc<TempDir>, more_tokens: &str) -> Result<Self> {
+        let (token, line) = new_token("anna", Role::Operator, None)?;
+        let (flags, tokens) =
+            (Cli::parse_from(["xds-server"]).serve, Tokens::parse(&format!("{line}\n{more_tokens}"))?);
+        let (sender, inputs) = mpsc::channel(16);
+        let app = Arc::new(App::new(flags, None, engine(), store, sender, tokens, Metrics::new()?));
+        Ok(Self { dir, app, inputs, token, controller: Controller::new(), answer: None })
     }
 
     /// Runs the main loop's work on this thread.
@@ -121,28 +131,16 @@ impl TestServer {
         answer.map(|_| ()).map_err(|denial| anyhow::anyhow!("{denial:?}"))
     }
 
-    fn refused(&mut self, requested: String) -> Result<()> {
-        self.process(Input::Refused {
-            by: "anna".to_owned(),
-            reason: "a test".to_owned(),
-            request: requested,
-            why: "no".to_owned(),
-        })
+    fn refused(&mut self, request: String) -> Result<()> {
+        let [by, reason, why] = ["anna", "a test", "no"].map(str::to_owned);
+        self.process(Input::Refused { by, reason, request, why })
     }
 
     /// A server newly started on the same store, with no events in memory.
     fn restarted(&self) -> Result<Self> {
-        let (token, line) = new_token("anna", Role::Operator, None)?;
-        let (app, requested) = app(Arc::clone(&self.app.store), &line)?;
-        app.model.store(self.app.model.load_full());
-        Ok(Self {
-            _dir: tempfile::tempdir()?,
-            app,
-            inputs: requested,
-            token,
-            controller: Controller::new(),
-            answer: None,
-        })
+        let server = Self::on(Arc::clone(&self.app.store), Arc::clone(&self.dir), "")?;
+        server.app.model.store(self.app.model.load_full());
+        Ok(server)
     }
 
     async fn response(&self, path: &str) -> Result<axum::response::Response> {
@@ -151,10 +149,7 @@ impl TestServer {
     }
 
     async fn text(&self, path: &str) -> Result<(StatusCode, String)> {
-        let response = self.response(path).await?;
-        let status = response.status();
-        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
-        Ok((status, String::from_utf8(body.to_vec())?))
+        status_and_text(self.response(path).await?).await
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
@@ -278,7 +273,7 @@ async fn resumed_event_stream_falls_back_to_journal() -> Result<()> {
     let mut body =
         server.response(&format!("/v1/events?follow=true&from={}", end - 2)).await?.into_body().into_data_stream();
     let event = history::entries(&*server.app.store, end - 1, end, 1)?;
-    let mut next = tidegate_controller::notification_from_entry(&event[0]);
+    let mut next = notification_from_entry(&event[0]);
     next.sequence = end + 1;
     server.app.events.emit(next, true);
     for expected in [end - 1, end, end + 1] {
@@ -298,32 +293,29 @@ async fn follower_events_come_from_journal() -> Result<()> {
     let mut leader = TestServer::new()?;
     (0..5).try_for_each(|n| leader.refused(format!("thing {n}")))?;
     let (server, end) = (leader.restarted()?, leader.end()?);
-    let event = |n: u64| -> Result<tidegate_controller::EventNotification> {
-        Ok(tidegate_controller::notification_from_entry(&history::entries(&*leader.app.store, n - 1, n, 1)?[0]))
+    let event = |n: u64| -> Result<EventNotification> {
+        Ok(notification_from_entry(&history::entries(&*leader.app.store, n - 1, n, 1)?[0]))
     };
     crate::cluster::emit_journal(&*server.app)?;
     assert_eq!(sequences(&server.events("last=100").await?), (1..=end).collect::<Vec<_>>());
     // As leader it emitted an event that was never journaled. Then another server wrote.
-    let lost =
-        tidegate_controller::EventNotification { sequence: end + 1, text: "never kept".to_owned(), ..event(end)? };
+    let lost = EventNotification { sequence: end + 1, text: "never journalled".to_owned(), ..event(end)? };
     server.app.events.emit(lost, true);
     // Events that a follower generates go only to its log.
-    server.app.events.emit(tidegate_controller::EventNotification { sequence: 0, ..event(end)? }, false);
+    server.app.events.emit(EventNotification { sequence: 0, ..event(end)? }, false);
     leader.refused("one more thing".to_owned())?;
     crate::cluster::emit_journal(&*server.app)?;
     let events = server.events("last=100").await?;
     assert_eq!(events.last().map(|e| e.about.as_str()), Some("one more thing"));
-    assert!(events.iter().all(|e| e.sequence > 0 && e.text != "never kept"), "{events:?}");
+    assert!(events.iter().all(|e| e.sequence > 0 && e.text != "never journalled"), "{events:?}");
     Ok(())
 }
 
 #[tokio::test]
 async fn invalid_path_and_query_return_api_errors() -> Result<()> {
     let server = TestServer::new()?;
-    for path in
-        ["/v1/audit?after=x", "/v1/events?last=-1", "/v1/decisions?limit=1.5", "/v1/decisions/seven", "/v1/drains/x"]
-    {
-        let (status, text) = server.text(path).await?;
+    for path in ["audit?after=x", "events?last=-1", "decisions?limit=1.5", "decisions/seven", "drains/x"] {
+        let (status, text) = server.text(&format!("/v1/{path}")).await?;
         let error: ApiError = serde_json::from_str(&text).with_context(|| format!("{path}: {text}"))?;
         assert_eq!((status, error.code.as_str()), (StatusCode::BAD_REQUEST, "TG-1003"), "{path}");
         assert!(!error.remedy.is_empty() && !error.message.is_empty(), "{path}");
@@ -431,11 +423,8 @@ async fn directory_check_uses_current_contents() -> Result<()> {
 #[tokio::test]
 async fn impaired_provider_api_appears_in_all_views() -> Result<()> {
     let mut server = TestServer::new()?;
-    server.submit(OperatorCommand::ProviderApi {
-        provider: "aws".to_owned(),
-        impaired: Some(true),
-        duration: Millis(3_600_000),
-    })?;
+    let (provider, duration) = ("aws".to_owned(), Millis(3_600_000));
+    server.submit(OperatorCommand::ProviderApi { provider, impaired: Some(true), duration })?;
     server.process(Input::Tick)?;
     let status: tidegate_api::Status = server.get("/v1/status").await?;
     let shown = status.unhealthy.iter().find(|u| u.what == "api aws").context("not in status")?;
@@ -447,9 +436,8 @@ async fn impaired_provider_api_appears_in_all_views() -> Result<()> {
     let reasons = region.locations.iter().flat_map(|p| &p.reasons);
     assert!(reasons.into_iter().any(|r| r.starts_with("the API of aws is impaired")), "{region:?}");
     let (_, page) = server.text("/metrics").await?;
-    for line in
-        ["tidegate_provider_api_trouble{provider=\"aws\"} 1", "tidegate_provider_api_trouble{provider=\"gcp\"} 0"]
-    {
+    for (provider, value) in [("aws", 1), ("gcp", 0)] {
+        let line = format!("tidegate_provider_api_trouble{{provider=\"{provider}\"}} {value}");
         assert!(page.lines().any(|l| l == line), "{line}: {page}");
     }
     assert!(page.contains("tidegate_override_ends_timestamp_seconds{kind=\"api_word\"}"), "{page}");
@@ -537,12 +525,12 @@ async fn metrics_report_store_state_and_last_backup() -> Result<()> {
         }
     }
     // An interrupted backup does not count.
-    let (taken, began) = (&server.app.metrics.last_backup, clock::wall().0 / 1000);
+    let (last_backup, began) = (&server.app.metrics.last_backup, clock::wall().0 / 1000);
     drop(server.response("/v1/store/backup").await?);
-    assert_eq!(taken.get(), 0);
+    assert_eq!(last_backup.get(), 0);
     let backup = server.response("/v1/store/backup").await?;
-    assert_eq!((backup.status(), taken.get()), (StatusCode::OK, 0));
-    assert!(!axum::body::to_bytes(backup.into_body(), usize::MAX).await?.is_empty() && taken.get() >= began);
+    assert_eq!((backup.status(), last_backup.get()), (StatusCode::OK, 0));
+    assert!(!axum::body::to_bytes(backup.into_body(), usize::MAX).await?.is_empty() && last_backup.get() >= began);
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! Derives the active alerts from the controller's latest snapshot.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Alarm, Fleet, Health, Millis, ProblemKind, Subject};
+use tidegate_domain::{Alarm, Fleet, Health, Millis, ProblemKind, ServiceIx, Subject};
 
 /// A server with no cycle for this long is silent. Matches the rule `TidegateServerSilent`.
 const SILENT: Millis = Millis(15_000);
@@ -46,11 +47,8 @@ pub(crate) fn active_alerts(model: &Model, databases: &[String], now: Now) -> BT
         add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
     }
     if now.mono.since(model.cycled) > SILENT {
-        add(
-            "TidegateServerSilent",
-            vec![],
-            "no planning cycles are running, so this server makes no decisions".to_owned(),
-        );
+        let message = "no planning cycles are running, so this server makes no decisions";
+        add("TidegateServerSilent", vec![], message.to_owned());
     }
     if !model.intents.automation.safety.is_on(now.wall) {
         add("TidegateSafetyAutomationOff", vec![], "safety moves are switched off".to_owned());
@@ -66,17 +64,13 @@ fn down_locations(model: &Model) -> Vec<Line> {
     let down = || model.verdicts.iter().filter(|v| v.health == Health::Down);
     let gone = |provider| down().any(|v| v.subject == Subject::Provider(provider));
     let lines = down().filter_map(|verdict| {
-        let message =
-            format!("{} is down: {}", fleet.subject_name(verdict.subject), verdict.evidence(fleet, &findings));
+        let (name, evidence) = (fleet.subject_name(verdict.subject), verdict.evidence(fleet, &findings));
+        let message = format!("{name} is down: {evidence}");
         match verdict.subject {
-            Subject::Provider(provider) => {
-                let provider = fleet.providers[provider.at()].name.to_string();
-                Some(("TidegateProviderDown", vec![("provider", provider)], message))
-            }
+            Subject::Provider(_) => Some(("TidegateProviderDown", vec![("provider", name)], message)),
             Subject::Region(region) if !gone(fleet.provider_of(region)) => {
                 let provider = fleet.providers[fleet.provider_of(region).at()].name.to_string();
-                let region = fleet.regions[region.at()].name.to_string();
-                Some(("TidegateRegionDown", vec![("provider", provider), ("region", region)], message))
+                Some(("TidegateRegionDown", vec![("provider", provider), ("region", name)], message))
             }
             Subject::Region(_) | Subject::Endpoint(_) => None,
         }
@@ -86,28 +80,29 @@ fn down_locations(model: &Model) -> Vec<Line> {
 
 /// The alert rule and labels for an alarm.
 pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'static str, String)>) {
-    let class = |class| ("class", fleet.class_name(class));
-    let service = |at: usize| ("service", fleet.services[at].name.to_string());
+    let class_label = |class| ("class", fleet.class_name(class));
+    let label = |key, name: &dyn Display| (key, name.to_string());
+    let service_label = |service: ServiceIx| vec![label("service", &fleet.services[service.at()].name)];
     match alarm {
-        Alarm::AllDown { class: of } => ("TidegateAllDown", vec![class(*of)]),
-        Alarm::NoRegion { class: of } => ("TidegateNoPlace", vec![class(*of)]),
-        Alarm::MassFailureHold { service: of } => ("TidegateDoubt", vec![service(of.at())]),
-        Alarm::Shedding { class: of, group, shed: _ } => {
-            ("TidegateShedding", vec![class(*of), ("group", fleet.groups[group.at()].name.to_string())])
+        Alarm::AllDown { class } => ("TidegateAllDown", vec![class_label(*class)]),
+        Alarm::NoRegion { class } => ("TidegateNoPlace", vec![class_label(*class)]),
+        Alarm::MassFailureHold { service } => ("TidegateDoubt", service_label(*service)),
+        Alarm::Shedding { class, group, shed: _ } => {
+            ("TidegateShedding", vec![class_label(*class), label("group", &fleet.groups[group.at()].name)])
         }
         Alarm::LongUnknown { region } => {
-            ("TidegateLongUnknown", vec![("region", fleet.regions[region.at()].name.to_string())])
+            ("TidegateLongUnknown", vec![label("region", &fleet.regions[region.at()].name)])
         }
         Alarm::CutOff { vantage } => {
-            ("TidegateProberCutOff", vec![("vantage", fleet.vantages[vantage.at()].name.to_string())])
+            ("TidegateProberCutOff", vec![label("vantage", &fleet.vantages[vantage.at()].name)])
         }
         Alarm::ApiImpaired { provider } => {
-            ("TidegateProviderApiTrouble", vec![("provider", fleet.providers[provider.at()].name.to_string())])
+            ("TidegateProviderApiTrouble", vec![label("provider", &fleet.providers[provider.at()].name)])
         }
         Alarm::Partition => ("TidegateGossipCut", vec![]),
-        Alarm::FailureFollowed { service: of } => ("TidegateProblemFollowed", vec![service(of.at())]),
+        Alarm::FailureFollowed { service } => ("TidegateProblemFollowed", service_label(*service)),
         Alarm::ClusterUnreachable { cluster, api_error: _ } => {
-            ("TidegateClusterUnreachable", vec![("cluster", fleet.kubernetes.clusters[cluster.at()].name.to_string())])
+            ("TidegateClusterUnreachable", vec![label("cluster", &fleet.kubernetes.clusters[cluster.at()].name)])
         }
         Alarm::Workload { pool, problem } => {
             let forbidden = problem.kind == ProblemKind::Forbidden;

@@ -4,11 +4,12 @@
 use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
+use crate::lock;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use backon::BackoffBuilder;
 use reqwest::{Certificate, Url};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::checks::AlertmanagerStatus;
 use tidegate_controller::{Model, Now};
@@ -24,7 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Resend interval. Even an empty list is sent, so that delivery failures show before an alert is needed. Alertmanager
 /// resolves an alert after five minutes without an update.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
-/// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum and maximum retry delay.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
@@ -58,12 +58,9 @@ impl AlertmanagerFlags {
             let form = "use https://HOST:9093, or http:// for this host";
             let url = Url::parse(address).with_context(|| format!("--alertmanager {address}: {form}"))?;
             ensure!(matches!(url.scheme(), "http" | "https") && url.has_host(), "--alertmanager {address}: {form}");
-            if !url.username().is_empty() || url.password().is_some() {
-                bail!(
-                    "--alertmanager {}: put the user and password in --alertmanager-user FILE",
-                    url.host_str().unwrap_or("")
-                );
-            }
+            let (host, anonymous) =
+                (url.host_str().unwrap_or(""), url.username().is_empty() && url.password().is_none());
+            ensure!(anonymous, "--alertmanager {host}: put the user and password in --alertmanager-user FILE");
             ensure!(
                 url.scheme() == "https" || is_local_address(address) || insecure_plaintext,
                 "--alertmanager {address}: plaintext to another host; use https://, or --insecure-plaintext on a trusted network"
@@ -94,10 +91,8 @@ impl AlertmanagerFlags {
             let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
             pair.with_context(|| format!("--alertmanager-user {} must contain USER:PASSWORD", file.display()))
         });
-        Ok(Client {
-            http: http.build().context("cannot create the HTTP client for Alertmanager")?,
-            user: user.transpose()?,
-        })
+        let http = http.build().context("cannot create the HTTP client for Alertmanager")?;
+        Ok(Client { http, user: user.transpose()? })
     }
 }
 
@@ -135,12 +130,12 @@ impl Paging {
     #[must_use]
     pub(crate) fn statuses(&self) -> Vec<AlertmanagerStatus> {
         let now = (self.clock)().mono;
-        let pager = |target: &AlertmanagerTarget| {
-            let failure = target.error.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = |target: &AlertmanagerTarget| {
+            let failure = lock(&target.error);
             let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
             AlertmanagerStatus { address: target.address.clone(), error: failure }
         };
-        self.targets.iter().map(pager).collect()
+        self.targets.iter().map(status).collect()
     }
 
     /// Renders the delivery metric in Prometheus text format.
@@ -228,7 +223,7 @@ impl Paging {
 
     fn record_result(&self, target: &AlertmanagerTarget, result: Result<()>) {
         let (address, now) = (&target.address, (self.clock)().mono);
-        let mut failure = target.error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = lock(&target.error);
         match result {
             Ok(()) => {
                 if failure.take().is_some() {

@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tidegate_domain::Millis;
+use tidegate_process::duration::parse_millis;
 
 const SHIPPED: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 
@@ -50,11 +51,7 @@ pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
 }
 
 fn rule(raw: Raw) -> Result<(String, Rule)> {
-    let delay = raw.delay.as_deref().map_or(Ok(Millis(0)), duration).with_context(|| raw.alert.clone())?;
+    let delay = raw.delay.as_deref().map_or(Ok(0), parse_millis).map(Millis).with_context(|| raw.alert.clone())?;
     let Annotations { description, runbook } = raw.annotations;
     Ok((raw.alert, Rule { severity: raw.labels.severity, delay, description, runbook }))
-}
-
-fn duration(text: &str) -> Result<Millis> {
-    Ok(Millis(tidegate_process::duration::parse_millis(text)?))
 }

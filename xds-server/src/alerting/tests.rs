@@ -22,6 +22,10 @@ fn key(class: usize) -> Key {
     Key { rule: "TidegateShedding", labels: [("class", format!("c{class}"))].into() }
 }
 
+fn flags(addresses: &[&str]) -> AlertmanagerFlags {
+    AlertmanagerFlags { alertmanagers: addresses.iter().map(|&url| url.into()).collect(), ..Default::default() }
+}
+
 fn tracker() -> AlertTracker {
     AlertTracker::new("server-1".to_owned(), shipped().unwrap())
 }
@@ -47,29 +51,29 @@ fn every_alert_has_its_rule_and_its_runbook() {
 /// The rule `TidegateShedding` has a 15 s delay.
 #[test]
 fn alert_fires_after_delay_then_resolves() {
-    let mut board = tracker();
+    let mut tracker = tracker();
     assert_eq!(shipped().unwrap()["TidegateShedding"].delay, Millis(15_000));
-    assert!(update(&mut board, 0..1, 0).is_empty() && update(&mut board, 0..1, 14_999).is_empty());
-    let sent = update(&mut board, 0..1, 15_000);
+    assert!(update(&mut tracker, 0..1, 0).is_empty() && update(&mut tracker, 0..1, 14_999).is_empty());
+    let sent = update(&mut tracker, 0..1, 15_000);
     assert_eq!((sent.len(), &sent[0].ends_at), (1, &None));
     let label = |name| sent[0].labels[name].as_str();
     assert_eq!((label("severity"), label("server"), label("class")), ("page", "server-1", "c0"));
     assert_eq!(sent[0].annotations["runbook"], "docs/runbooks/shedding.md");
-    let ended = update(&mut board, 0..0, 20_000);
+    let ended = update(&mut tracker, 0..0, 20_000);
     assert_eq!(ended[0].ends_at.as_deref(), Some("2027-01-15T08:00:20Z"));
-    assert_eq!(update(&mut board, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
-    assert!(update(&mut board, 0..0, 320_000).is_empty());
+    assert_eq!(update(&mut tracker, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
+    assert!(update(&mut tracker, 0..0, 320_000).is_empty());
     // A recurring alert restarts its delay, and one that ends during the delay is never sent.
-    assert!(update(&mut board, 0..1, 400_000).is_empty() && update(&mut board, 0..0, 414_000).is_empty());
+    assert!(update(&mut tracker, 0..1, 400_000).is_empty() && update(&mut tracker, 0..0, 414_000).is_empty());
 }
 
 #[test]
 fn excess_alerts_are_replaced_by_a_count() {
-    let mut board = tracker();
-    update(&mut board, 500..500 + MAX_PER_RULE, 0);
-    let sent = update(&mut board, 0..9_000, 1_000);
+    let mut tracker = tracker();
+    update(&mut tracker, 500..500 + MAX_PER_RULE, 0);
+    let sent = update(&mut tracker, 0..9_000, 1_000);
     assert!(sent.is_empty());
-    let sent = update(&mut board, 0..9_000, 16_000);
+    let sent = update(&mut tracker, 0..9_000, 16_000);
     assert_eq!(sent.len(), MAX_PER_RULE + 1);
     let old = |alert: &&Alert| alert.labels.get("class").is_some_and(|c| (500..550).any(|n| *c == format!("c{n}")));
     assert_eq!(sent.iter().filter(old).count(), MAX_PER_RULE, "alerts already sent keep being sent");
@@ -80,30 +84,23 @@ fn excess_alerts_are_replaced_by_a_count() {
 #[test]
 fn invalid_flags_are_rejected_with_a_hint() {
     crypto();
-    let check = |address: &str, insecure| {
-        let access = AlertmanagerFlags { alertmanagers: vec![address.to_owned()], ..AlertmanagerFlags::default() };
-        access.check(insecure).map_err(|error| format!("{error:#}"))
-    };
+    let check = |address: &str, insecure| flags(&[address]).check(insecure).map_err(|error| format!("{error:#}"));
     assert_eq!(check("http://127.0.0.1:9093", false), Ok(()));
     assert_eq!(check("http://10.0.0.1:9093", true), Ok(()));
-    for (address, word) in [
+    for (address, hint) in [
         ("http://10.0.0.1:9093", "--insecure-plaintext"),
         ("10.0.0.1:9093", "https://HOST:9093"),
         ("ftp://10.0.0.1", "https://HOST:9093"),
         ("https://me:secret@10.0.0.1:9093", "--alertmanager-user"),
     ] {
         let why = check(address, false).unwrap_err();
-        assert!(why.contains(word) && !why.contains("secret"), "{why}");
+        assert!(why.contains(hint) && !why.contains("secret"), "{why}");
     }
-    let user = AlertmanagerFlags {
-        alertmanagers: vec!["http://127.0.0.1:9093".to_owned()],
-        alertmanager_user: Some("/nowhere".into()),
-        ..AlertmanagerFlags::default()
-    };
+    let user = AlertmanagerFlags { alertmanager_user: Some("/nowhere".into()), ..flags(&["http://127.0.0.1:9093"]) };
     assert!(format!("{:#}", user.check(false).unwrap_err()).contains("/nowhere"));
 }
 
-/// A fake Alertmanager that returns 200, or 503 while `ill` is set, and counts accepted requests.
+/// A fake Alertmanager that returns 200, or 503 while the returned flag is set, and counts accepted requests.
 async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, failing, accepted) =
@@ -141,8 +138,7 @@ async fn hung_alertmanager_does_not_block_others() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, failing, accepted) = fake_alertmanager().await;
     let hangs = format!("http://{}", silent.local_addr().unwrap());
-    let access = AlertmanagerFlags { alertmanagers: vec![hangs, address], ..AlertmanagerFlags::default() };
-    let paging = Arc::new(Paging::new("server-1", &access, || at(0)));
+    let paging = Arc::new(Paging::new("server-1", &flags(&[&hangs, &address]), || at(0)));
     let errors = || paging.statuses().into_iter().map(|p| p.error).collect::<Vec<_>>();
     let running = tokio::spawn(Arc::clone(&paging).run(|| None));
     let until = async |what: &dyn Fn(&[Option<String>]) -> bool| {

@@ -76,9 +76,8 @@ impl AlertTracker {
             }
             (None, Some((at, _))) => now.mono.since(at) < RESOLVED_RETENTION,
         });
-        tracked.extend(
-            found.into_iter().map(|(key, message)| (key, TrackedAlert { message, since: now.mono, ended: None })),
-        );
+        let new = |message| TrackedAlert { message, since: now.mono, ended: None };
+        tracked.extend(found.into_iter().map(|(key, message)| (key, new(message))));
         self.tracked = tracked;
     }
 

@@ -11,7 +11,6 @@ use tidegate_controller::keys::{self, CURRENT_LAYOUT};
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Condition, Op, Store, Txn};
 
-/// One migration step.
 struct MigrationStep {
     to: u32,
     /// Returns the next batch of changes, or none when the step is complete. Called again after each batch, possibly by
@@ -23,7 +22,6 @@ struct MigrationStep {
 /// builds.
 const STEPS: &[MigrationStep] = &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }];
 
-/// The result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MigrationOutcome {
     /// The store already has this build's layout.
@@ -157,11 +155,7 @@ mod tests {
         assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
         let restored = Memory::new(ManualClock::default().clock(), 8);
         crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
-        assert_eq!(
-            (count(&restored, "old/"), layout(&restored).unwrap()),
-            (250, Some(0)),
-            "the backup has the old layout"
-        );
+        assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "the backup's layout");
         assert_eq!(run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(), MigrationOutcome::Current);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "exactly one backup, and no partial file");
     }
@@ -173,10 +167,8 @@ mod tests {
         assert!(run_steps(&store, Some(dir.path()), &head(), LATER).is_err());
         assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (130, Some(1)));
         LEFT.set(-1);
-        assert!(matches!(
-            run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(),
-            MigrationOutcome::Migrated(1, _)
-        ));
+        let resumed = run_steps(&store, Some(dir.path()), &head(), LATER).unwrap();
+        assert!(matches!(resumed, MigrationOutcome::Migrated(1, _)));
         assert_eq!((count(&store, "new/"), layout(&store).unwrap()), (250, Some(2)));
     }
 
@@ -190,10 +182,8 @@ mod tests {
         assert_eq!(run_steps(&store, None, &head(), LATER).unwrap(), MigrationOutcome::Skipped(0));
         run_steps(&store, Some(dir.path()), &head(), LATER).unwrap();
         let refused = migrate(&store, None, &head()).unwrap_err();
-        assert!(
-            refused.to_string().contains("layout 2") && matches!(refused, BackupOperationError::Newer { .. }),
-            "{refused}"
-        );
+        assert!(refused.to_string().contains("layout 2"), "{refused}");
+        assert!(matches!(refused, BackupOperationError::Newer { .. }), "{refused}");
         let empty = Memory::new(ManualClock::default().clock(), 8);
         assert_eq!(layout(&empty).unwrap(), None);
         assert_eq!(migrate(&empty, None, &head()).unwrap(), MigrationOutcome::Current);

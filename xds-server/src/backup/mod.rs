@@ -28,8 +28,8 @@ use tokio::sync::mpsc;
 const ROWS: usize = 256;
 /// Blobs read at a time.
 const BLOBS: usize = 8;
-/// A restored store's counters resume at the time since 1970 in this unit. No counter rises faster, so that exceeds any
-/// value issued since the backup or since an earlier restore of it.
+/// After a restore, the term and the generation resume at the Unix time in this unit. Neither rises that fast in
+/// operation, so both exceed every value issued since the backup, even by an earlier restore of it.
 const TICK: Millis = Millis(100);
 
 /// Why a store could not be backed up or restored.
@@ -63,7 +63,6 @@ pub enum BackupOperationError {
     OutcomeUnknown(StoreError),
 }
 
-/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
     pub head: BackupHeader,
@@ -223,16 +222,12 @@ fn for_each_part(
     Ok(reader.head().clone())
 }
 
-/// Marks a store that was found empty.
+/// Marks the store as being restored, if the snapshot `found` is empty and no server has started on it since.
 fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), BackupOperationError> {
     let mark = Txn::of(vec![Op::put(keys::RESTORING, "")]);
-    // A server may have started on it meanwhile.
     let mark = mark.when(keys::END, Condition::Absent).when(keys::TERM, Condition::Absent);
-    if found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded {
-        Ok(())
-    } else {
-        Err(BackupOperationError::NotEmpty)
-    }
+    let marked = found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded;
+    marked.then_some(()).ok_or(BackupOperationError::NotEmpty)
 }
 
 /// Marks the store as being restored, and deletes leftovers of an interrupted restore.
@@ -294,12 +289,8 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
         generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} is now generation {is}"));
     let alarm =
         format!("the store was restored from a backup; {outcome}; what was decided after the backup is not on record");
-    let event = Event {
-        subject: Principal("server".to_owned()),
-        reason: String::new(),
-        kind: EventKind::AlarmRaised { alarm },
-        decision: None,
-    };
+    let (subject, kind) = (Principal("server".to_owned()), EventKind::AlarmRaised { alarm });
+    let event = Event { subject, reason: String::new(), kind, decision: None };
     let entry = Entry::following(&history::end(store)?, now, EntryBody::Event(event));
     puts.insert(keys::journal(entry.sequence), encode_entry(&entry));
     puts.insert(keys::END.to_owned(), keys::encode_end(&entry.link()));
@@ -307,9 +298,7 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     ops.push(Op::delete(keys::RESTORING));
     match store.txn(Txn::of(ops)) {
         Err(error) if error.changed() == WriteEffect::Perhaps => confirm_finished(store, term.1, error)?,
-        result => {
-            result?;
-        }
+        result => _ = result?,
     }
     Ok(RestoreSummary { head, entries: entry.sequence, generation, term })
 }

@@ -38,7 +38,6 @@ fn backup(store: &dyn Store) -> Vec<u8> {
 /// The fixture is a backup written by commit 3ed9be9 after its demo: an outage, a recovery and a drain.
 #[test]
 fn released_backup_opens_verifies_and_replays_identically() {
-    use tidegate_controller::history;
     let store = memory();
     restore(Cursor::new(include_bytes!("../../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
     let checked = history::verified_page(&store, 0, 10_000).unwrap();
@@ -101,10 +100,8 @@ fn restore_rejects_non_empty_store_and_damaged_backup() {
     assert!(matches!(restore(Cursor::new(&whole), &full, HEAD.at), Err(BackupOperationError::NotEmpty)));
     assert!(rows(&full) == before);
     for cut in [0, 30, whole.len() / 2, whole.len() - 1] {
-        assert!(
-            matches!(restore(Cursor::new(&whole[..cut]), &empty, HEAD.at), Err(BackupOperationError::Backup(_))),
-            "cut at {cut}"
-        );
+        let result = restore(Cursor::new(&whole[..cut]), &empty, HEAD.at);
+        assert!(matches!(result, Err(BackupOperationError::Backup(_))), "cut at {cut}");
         assert_eq!(rows(&empty), BTreeMap::new());
     }
 }
@@ -118,12 +115,12 @@ fn interrupted_restore_starts_over() {
     assert!(!rows.contains_key("left behind") && !rows.contains_key(keys::RESTORING));
 }
 
-/// A store that never answers the last step of a restore. `keeps` decides whether that write is applied, and `recovers`
-/// whether later reads succeed.
+/// A store that never answers the last step of a restore. `applies` decides whether that write is applied, and
+/// `recovers` whether later reads succeed.
 #[derive(Debug)]
 struct UnansweringStore {
     store: Memory,
-    keeps: bool,
+    applies: bool,
     mute: AtomicBool,
     recovers: bool,
 }
@@ -138,7 +135,7 @@ impl Store for UnansweringStore {
         if !txn.ops.contains(&Op::delete(keys::RESTORING)) {
             return self.store.txn(txn);
         }
-        if self.keeps {
+        if self.applies {
             self.store.txn(txn)?;
         }
         self.mute.store(true, Ordering::Relaxed);
@@ -190,8 +187,8 @@ impl Store for UnansweringStore {
 #[test]
 fn unanswered_last_step_is_resolved_by_a_read() {
     let whole = backup(&filled());
-    let run = |keeps, recovers| {
-        let new = UnansweringStore { store: memory(), keeps, mute: AtomicBool::new(false), recovers };
+    let run = |applies, recovers| {
+        let new = UnansweringStore { store: memory(), applies, mute: AtomicBool::new(false), recovers };
         let first = restore(Cursor::new(&whole), &new, HEAD.at);
         (first, restore(Cursor::new(&whole), &new.store, HEAD.at))
     };
@@ -203,14 +200,12 @@ fn unanswered_last_step_is_resolved_by_a_read() {
     again.unwrap();
     let (unknown, again) = run(true, false);
     let message = unknown.unwrap_err().to_string();
-    assert!(
-        message.contains("run the same command again") && matches!(again, Err(BackupOperationError::NotEmpty)),
-        "{message}"
-    );
+    assert!(message.contains("run the same command again"), "{message}");
+    assert!(matches!(again, Err(BackupOperationError::NotEmpty)));
 }
 
 #[test]
-fn a_store_on_which_a_server_begins_is_not_marked() {
+fn store_is_not_marked_if_a_server_has_just_started_on_it() {
     // A server takes its term between the emptiness check and the marker write.
     let store = memory();
     let looked = store.snapshot().unwrap();

@@ -16,8 +16,7 @@ pub(crate) struct DuplicateNameDetector {
 }
 
 impl DuplicateNameDetector {
-    /// Records this server's write.
-    pub(crate) fn last_write(&mut self, revision: u64) {
+    pub(crate) fn record_write(&mut self, revision: u64) {
         self.last_write = Some(revision);
     }
 

@@ -2,8 +2,9 @@
 //!
 //! The leader emits its controller's events and a follower emits the journal's. No event is emitted twice.
 
+use crate::lock;
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use tidegate_api::tokens::hex;
 use tidegate_api::{self as api, EventLine};
 use tidegate_controller::{EventNotification, notification_from_entry};
@@ -15,7 +16,6 @@ const CAPACITY: usize = 4_096;
 /// A subscriber that lags by this many events is disconnected.
 const MAX_SUBSCRIBER_LAG: usize = 1_024;
 
-/// The newest events.
 #[derive(Debug)]
 pub struct Events {
     recent: Mutex<VecDeque<EventLine>>,
@@ -35,7 +35,7 @@ impl Events {
         let (decision, by) = (line.decision.unwrap_or(0), line.by.as_deref().unwrap_or(""));
         tracing::info!(target: "tidegate::event", kind = line.kind, decision, by, about = line.about, "{}", line.text);
         if line.sequence > 0 || is_leader {
-            self.push(&mut self.recent.lock().unwrap_or_else(PoisonError::into_inner), line);
+            self.push(&mut lock(&self.recent), line);
         }
     }
 
@@ -51,7 +51,7 @@ impl Events {
     /// Merges journal entries in order, skipping those already emitted. Drops events that were emitted but never
     /// journaled because another server took over.
     pub fn fill(&self, entries: &[Entry]) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = lock(&self.recent);
         for line in entries.iter().map(event_line) {
             let cached = recent.iter().rfind(|k| k.sequence == line.sequence);
             if cached.is_none_or(|cached| (cached.at_ms, &cached.text) != (line.at_ms, &line.text)) {
@@ -64,7 +64,7 @@ impl Events {
     /// Returns all events in memory and a receiver for exactly the events after them.
     #[must_use]
     pub fn all(&self) -> (Vec<EventLine>, broadcast::Receiver<EventLine>) {
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = lock(&self.recent);
         (recent.iter().cloned().collect(), self.follow.subscribe())
     }
 }
@@ -83,14 +83,10 @@ fn move_message(m: &MoveSummary) -> String {
 /// The details of a decision that are available without replay.
 #[must_use]
 pub fn decision_head(decision: &Decision) -> api::DecisionDetail {
+    let Decision { id, at, generation, .. } = *decision;
     api::DecisionDetail {
         api_version: api::VERSION.to_owned(),
-        line: api::DecisionLine {
-            id: decision.id,
-            at_ms: decision.at.0,
-            generation: decision.generation,
-            summary: decision.summary.clone(),
-        },
+        line: api::DecisionLine { id, at_ms: at.0, generation, summary: decision.summary.clone() },
         moves: decision.moves.iter().map(move_message).collect(),
         term: decision.term,
         fleet: hex(&decision.fleet.0),

@@ -2,12 +2,13 @@
 
 use crate::cluster::names::HostResolver;
 use crate::cluster::service::Peers;
+use crate::lock;
 use anyhow::Result;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::mem::{discriminant, replace, take};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 use tidegate_controller::history::JournalReadError;
@@ -31,9 +32,7 @@ const MAX_BACKLOG: u64 = 1_000;
 
 /// The parts of the server that following the store depends on.
 pub trait ServerContext: Send + Sync + 'static {
-    /// This server's view of its peers.
     fn peers(&self) -> &Peers;
-    /// The resolved host names.
     fn names(&self) -> &HostResolver;
     /// The current term if this server is the leader.
     fn term(&self) -> Option<u64>;
@@ -56,24 +55,17 @@ pub struct FollowerState {
     /// Store revision of the leader's row: the last seen on a follower, the highest seen on the leader.
     leader_revision: AtomicU64,
     /// Whether a read of other servers' writes is in progress.
-    reads: AtomicBool,
+    pub(super) reading: AtomicBool,
     /// The last logged error from trying to become leader; empty after success.
     takeover_error: Mutex<String>,
     /// Requests a full reload from the store.
     reload: Notify,
 }
 
-impl FollowerState {
-    /// Whether a read of other servers' writes is in progress.
-    pub(crate) fn reads(&self) -> bool {
-        self.reads.load(Ordering::Relaxed)
-    }
-}
-
 impl Peers {
     /// Caches a candidate, such as the one the server started with.
     pub fn cache_candidate(&self, root: Option<BlobHash>, candidate: Candidate) {
-        *self.followed.candidate.lock().unwrap_or_else(PoisonError::into_inner) = Some((root, candidate));
+        *lock(&self.followed.candidate) = Some((root, candidate));
     }
 
     /// Reloads the state from the store after this server loses leadership.
@@ -84,9 +76,9 @@ impl Peers {
 
 fn candidate(server: &impl ServerContext, head: &HeadSnapshot) -> Result<Candidate> {
     let (peers, root) = (server.peers(), head.documents()?);
-    let cached = peers.followed.candidate.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    if let Some((of, candidate)) = cached
-        && (of == root || root.is_none())
+    let cached = lock(&peers.followed.candidate).clone();
+    if let Some((cached_root, candidate)) = cached
+        && (cached_root == root || root.is_none())
     {
         return Ok(candidate);
     }
@@ -123,20 +115,17 @@ struct KnownRevisions {
 impl KnownRevisions {
     /// Call before reading the store, so that the store is guaranteed to be at least this recent.
     fn capture(server: &impl ServerContext) -> Self {
-        let Peers { followed, .. } = server.peers();
-        Self {
-            served: server.peers().latest_published(),
-            leader_revision: followed.leader_revision.load(Ordering::Relaxed),
-        }
+        let served = server.peers().latest_published();
+        Self { served, leader_revision: server.peers().followed.leader_revision.load(Ordering::Relaxed) }
     }
 }
 
-/// Loads the stored state that `names` refers to.
+/// Loads the stored state that `head` refers to.
 fn read(server: &impl ServerContext, head: &HeadSnapshot, known: KnownRevisions) -> Result<LoadedState> {
     let store = &*server.peers().store;
     let (leader, _) = head.leader()?;
     let loaded = thread::scope(|scope| -> Result<LoadedState> {
-        // Read addresses after `names`: they were stored first, so they are available when the plan is published here.
+        // The leader stores addresses before the plan, so reading them after `head` finds all that the plan needs.
         scope.spawn(|| server.names().read());
         Ok(persist::load_of(store, head, candidate(server, head)?, env!("CARGO_PKG_VERSION"))?)
     })?;
@@ -152,7 +141,7 @@ pub fn emit_journal(server: &impl ServerContext) -> Result<()> {
 
 fn emit_up_to(server: &impl ServerContext, end: u64) -> Result<()> {
     let Peers { store, followed, .. } = server.peers();
-    let mut emitted = followed.emitted.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut emitted = lock(&followed.emitted);
     let from = (*emitted).max(end.saturating_sub(MAX_BACKLOG));
     if from < end {
         server.on_journal_entries(&history::entries(&**store, from, end, history::SLICE_MAX)?);
@@ -161,15 +150,14 @@ fn emit_up_to(server: &impl ServerContext, end: u64) -> Result<()> {
     Ok(())
 }
 
-/// Becomes leader if the claim in `seen` is still valid. Blocks.
-pub fn lead(server: &impl ServerContext, seen: LeaderClaim, me: &ServerIdentity) -> CampaignResult {
+/// Becomes leader if `claim` is still valid. Blocks.
+pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity) -> CampaignResult {
     let Peers { store, followed, .. } = server.peers();
     let known = KnownRevisions::capture(server);
-    let result = persist::take_over(&**store, seen, me, || read(server, &HeadSnapshot::read(&**store)?, known));
+    let result = persist::take_over(&**store, claim, me, || read(server, &HeadSnapshot::read(&**store)?, known));
     let why = if let CampaignResult::Unavailable { message } = &result { message.clone() } else { String::new() };
     // This is retried twice a second, so log each error only once.
-    let emitted =
-        replace(&mut *followed.takeover_error.lock().unwrap_or_else(PoisonError::into_inner), why.clone()) == why;
+    let logged = replace(&mut *lock(&followed.takeover_error), why.clone()) == why;
     match &result {
         CampaignResult::Won { term, loaded } => {
             tracing::info!(term, "this server is now the leader");
@@ -178,7 +166,7 @@ pub fn lead(server: &impl ServerContext, seen: LeaderClaim, me: &ServerIdentity)
                 tracing::warn!("events from earlier terms are missing on this server: {error:#}");
             }
         }
-        CampaignResult::Unavailable { message } if !emitted => tracing::warn!("cannot become leader: {message}"),
+        CampaignResult::Unavailable { message } if !logged => tracing::warn!("cannot become leader: {message}"),
         CampaignResult::Lost | CampaignResult::Unavailable { .. } => {}
     }
     result
@@ -236,14 +224,11 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
     let (mut leader, mut plan) = (None, None);
     let (mut store, mut reload) = (StoreState::Healthy, true);
     loop {
-        let lost = take(&mut reload);
-        let args = (Arc::clone(&server), heads, lost);
-        let (updates, leader_seen, seen) =
-            match tokio::task::spawn_blocking(move || poll_store(&*args.0, args.1, args.2)).await {
-                Ok(polled) => polled,
-                Err(_) => return,
-            };
-        heads = seen;
+        let reloading = take(&mut reload);
+        let context = Arc::clone(&server);
+        let polled = tokio::task::spawn_blocking(move || poll_store(&*context, heads, reloading)).await;
+        let Ok((updates, leader_seen, advanced)) = polled else { return };
+        heads = advanced;
         let (mut updates, found) = match updates {
             Ok(updates) => (updates, StoreState::Healthy),
             Err(error) => (leader_seen.into_iter().collect(), store_state(&error)),
@@ -263,7 +248,7 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
         }
         // After losing leadership, the controller may assume a healthy store or hold a stale failure, so always send
         // the state.
-        if changed || lost {
+        if changed || reloading {
             updates.insert(0, Input::StoreHealth(found));
         }
         for input in updates {
@@ -272,7 +257,7 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
             }
         }
         // Do this after the plan, which edges are waiting for. A damaged entry does not make the store unhealthy.
-        if store == StoreState::Healthy && (lost || server.term().is_none()) {
+        if store == StoreState::Healthy && (reloading || server.term().is_none()) {
             let emitter = Arc::clone(&server);
             match tokio::task::spawn_blocking(move || emit_journal(&*emitter)).await {
                 Ok(Ok(())) => {}
@@ -305,10 +290,10 @@ fn poll_store(
     let Peers { store, followed, .. } = server.peers();
     let known = KnownRevisions::capture(server);
     let updates = heads.poll_inputs(&**store, follows, |head| {
-        followed.reads.store(true, Ordering::Relaxed);
+        followed.reading.store(true, Ordering::Relaxed);
         read(server, head, known)
     });
-    followed.reads.store(false, Ordering::Relaxed);
+    followed.reading.store(false, Ordering::Relaxed);
     // The leader does not reload the state, so it keeps the highest revision to detect a rollback after losing
     // leadership.
     let before = if follows() { 0 } else { followed.leader_revision.load(Ordering::Relaxed) };
@@ -328,12 +313,8 @@ async fn key_changed(peers: &Peers, watch: &mut Option<Watch>, key: &'static str
         let open = move || -> Result<Watch, StoreError> { store.watch(key, store.revision()? + 1) };
         *watch = tokio::task::spawn_blocking(open).await.ok().and_then(Result::ok);
     }
-    match watch {
-        Some(open) => {
-            if open.next().await.is_err() {
-                *watch = None;
-            }
-        }
-        None => std::future::pending().await,
+    let Some(open) = watch else { return std::future::pending().await };
+    if open.next().await.is_err() {
+        *watch = None;
     }
 }

@@ -1,7 +1,8 @@
 //! Tracks the version and clock offset that each prober reports in its handshake.
 
+use crate::lock;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use tidegate_api::MemberLine;
 use tidegate_api::skew::ComponentInfo;
 use tidegate_controller::Now;
@@ -19,7 +20,7 @@ impl ProberHandshakes {
     /// Records a handshake. The caller must check that the vantage is in the fleet.
     pub fn record(&self, handshake: HandshakeRequest, now: Now) -> HandshakeReply {
         let HandshakeRequest { vantage, version, ahead_ms, error_ms } = handshake;
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, (at, _)| now.mono.since(*at) < HANDSHAKE_TTL);
         // The first of the two handshakes has no measurement yet.
         let before = all.get(&vantage).and_then(|(_, before)| before.ahead);
@@ -31,7 +32,7 @@ impl ProberHandshakes {
     /// Lists probers with a recent handshake.
     #[must_use]
     pub fn components(&self, now: Mono) -> Vec<ComponentInfo> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.0);
         all.values().filter(|(at, _)| now.since(*at) < HANDSHAKE_TTL).map(|(_, component)| component.clone()).collect()
     }
 

@@ -172,8 +172,8 @@ impl HostResolver {
         }
         let (store, found) = (Arc::clone(&self.store), known.clone());
         // A single server needs no term check.
-        let of = store.is_shared().then_some(term);
-        let written = tokio::task::spawn_blocking(move || persist::save_resolved(&*store, &found, of)).await;
+        let checked_term = store.is_shared().then_some(term);
+        let written = tokio::task::spawn_blocking(move || persist::save_resolved(&*store, &found, checked_term)).await;
         match written {
             Ok(Ok(())) => *stored = StoredAddresses { term, addresses: known, error_logged: false },
             Ok(Err(error)) if !std::mem::replace(&mut stored.error_logged, true) => {
@@ -217,7 +217,7 @@ mod tests {
         vec![[192, 0, 2, last].into()]
     }
 
-    fn names(store: &Arc<dyn Store>) -> Arc<HostResolver> {
+    fn resolver(store: &Arc<dyn Store>) -> Arc<HostResolver> {
         Arc::new(HostResolver::new(Arc::clone(store), || Now { mono: at(1), wall: Wall(0) }))
     }
 
@@ -254,7 +254,7 @@ mod tests {
 
     #[tokio::test]
     async fn unresolvable_name_does_not_block_others() {
-        let names = names(&store());
+        let names = resolver(&store());
         names.look_up(&hosts(&["localhost", "no-such-host.invalid"])).await;
         let found = names.known();
         assert!(found.get("localhost").is_some_and(|a| a.iter().all(IpAddr::is_loopback)), "{found:?}");
@@ -264,7 +264,7 @@ mod tests {
     #[tokio::test]
     async fn followers_read_addresses_resolved_by_leader() {
         let store = store();
-        let (leader, follower) = (names(&store), names(&store));
+        let (leader, follower) = (resolver(&store), resolver(&store));
         leader.cache.send_modify(|cache| cache.read([("a.example".to_owned(), ip(1))].into(), at(1)));
         follower.read();
         assert!(follower.known().is_empty());
@@ -272,17 +272,17 @@ mod tests {
         follower.read();
         assert_eq!(follower.known(), leader.known());
         // Nothing is written twice in one term. In a new term, another server may have written in between.
-        let written = store.revision().expect("a store in memory answers");
+        let written = store.revision().unwrap();
         leader.persist(1).await;
-        assert_eq!(store.revision().expect("it answers"), written);
+        assert_eq!(store.revision().unwrap(), written);
         leader.persist(2).await;
-        assert!(store.revision().expect("it answers") > written);
+        assert!(store.revision().unwrap() > written);
     }
 
     #[tokio::test]
     async fn failed_store_write_is_retried() {
         let store = store();
-        let leader = names(&store);
+        let leader = resolver(&store);
         let many = (0..30_000).map(|n| (format!("a-rather-long-host-name-{n}.example"), ip(1))).collect();
         leader.cache.send_modify(|cache| cache.read(many, at(1)));
         leader.persist(1).await;

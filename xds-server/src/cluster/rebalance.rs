@@ -1,10 +1,10 @@
 //! Rebalances edges when this server has more than its share, so that a new or last-upgraded server does not stay
 //! empty. Edges are served until they are disconnected.
 //!
-//! It cannot oscillate. A server only sheds edges above the mean, so it never falls below it, every shed edge has a
-//! free slot elsewhere, and the free slots only decrease. The newest streams go first, so an edge that lands on a full
-//! server moves on itself and finds a slot within one pass of its server list. An edge that keeps returning because it
-//! knows or reaches no other server is disconnected at most twice an hour.
+//! It cannot oscillate. A server disconnects only the edges that it has above the mean, so another server always has
+//! room for them. The newest streams are closed first, so an edge that lands on a full server is the next to move, and
+//! finds room within one pass of its server list. An edge that keeps returning, because it reaches no other server, is
+//! disconnected at most twice an hour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Millis, Mono};
@@ -17,7 +17,6 @@ pub(crate) const REBALANCE_PERIOD: Millis = Millis(60_000);
 const MAX_DISCONNECTS: u32 = 2;
 const DISCONNECT_WINDOW: Millis = Millis(3_600_000);
 
-/// Rebalancing state.
 #[derive(Debug, Default)]
 pub(crate) struct EdgeRebalancer {
     /// Start of the current imbalance.
@@ -36,7 +35,8 @@ fn above(own: usize, others: &[usize]) -> (usize, bool) {
 }
 
 impl EdgeRebalancer {
-    /// Returns the streams to close over [`REBALANCE_PERIOD`]. Call repeatedly: a stream that is no longer listed stays open.
+    /// Returns the streams to close over [`REBALANCE_PERIOD`]. Call repeatedly: a stream that is no longer listed stays
+    /// open.
     ///
     /// `own` and `others` are edge counts. `others` is `None`, which pauses rebalancing, if a server is unreachable or
     /// serves another generation. `streams` lists the open streams with their edge names.
@@ -48,9 +48,9 @@ impl EdgeRebalancer {
         streams: impl FnOnce() -> Vec<(u64, String)>,
     ) -> BTreeSet<u64> {
         let Some(others) = others else { return BTreeSet::new() };
-        let (above, much) = above(own, others);
+        let (above, is_large) = above(own, others);
         // Once started, continue down to the mean.
-        let too_many = above > 0 && (much || self.closing.is_some());
+        let too_many = above > 0 && (is_large || self.closing.is_some());
         let lasted = self.since.map_or(Millis(0), |since| now.since(since));
         if !too_many || lasted >= Millis(IMBALANCE_DELAY.0 + REBALANCE_PERIOD.0) {
             (self.since, self.closing) = (None, None);

@@ -3,39 +3,27 @@
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Denial;
 
-/// Converts a denial to an API error.
 #[must_use]
 pub fn refusal(denial: Denial) -> ApiError {
     use tidegate_controller::DenialKind as K;
     let Denial { kind, why, remedy, details, leader_url } = denial;
-    let code = match kind {
-        K::NotFound => Code::NotFound,
-        K::BadRequest => Code::BadRequest,
-        K::Unsafe => Code::DrainRefused,
-        K::Covered => Code::RestoreRefused,
-        K::TooMany => Code::TooManyDrains,
-        K::Checker => Code::PlanRefused,
-        K::Removes => Code::ReloadRefused,
-        K::Raced => Code::ReloadRaced,
-        K::Gap => Code::GapRefused,
-        K::CanaryRunning => Code::CanaryRunning,
-        K::NoCanaryEdge => Code::NoCanaryEdge,
-        K::Full => Code::StoreFull,
-        K::Unavailable => Code::StoreUnavailable,
-        K::NotReady => Code::NotReady,
-        K::NotLeader => Code::NotLeader,
+    let (code, retry) = match kind {
+        K::NotFound => (Code::NotFound, false),
+        K::BadRequest => (Code::BadRequest, false),
+        K::Unsafe => (Code::DrainRefused, false),
+        K::Covered => (Code::RestoreRefused, false),
+        K::TooMany => (Code::TooManyDrains, false),
+        K::Checker => (Code::PlanRefused, false),
+        K::Removes => (Code::ReloadRefused, false),
+        K::Raced => (Code::ReloadRaced, true),
+        K::Gap => (Code::GapRefused, false),
+        K::CanaryRunning => (Code::CanaryRunning, true),
+        K::NoCanaryEdge => (Code::NoCanaryEdge, false),
+        K::Full => (Code::StoreFull, true),
+        K::Unavailable => (Code::StoreUnavailable, true),
+        K::NotReady => (Code::NotReady, true),
+        K::NotLeader => (Code::NotLeader, true),
     };
     let error = ApiError::new(code, why, remedy).with_details(details).with_redirect(leader_url);
-    match kind {
-        K::Full | K::Unavailable | K::NotReady | K::Raced | K::NotLeader | K::CanaryRunning => error.retryable(),
-        K::NotFound
-        | K::BadRequest
-        | K::Unsafe
-        | K::Covered
-        | K::TooMany
-        | K::Checker
-        | K::Removes
-        | K::Gap
-        | K::NoCanaryEdge => error,
-    }
+    if retry { error.retryable() } else { error }
 }

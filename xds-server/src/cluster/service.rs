@@ -1,7 +1,7 @@
 //! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
 //!
-//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the store. With
-//! certificates, only servers may read updates.
+//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the
+//! store. With certificates, only servers may read updates.
 
 use crate::cluster::duplicate_name::DuplicateNameDetector;
 use crate::cluster::edges;
@@ -11,17 +11,18 @@ use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
+use crate::lock;
 use anyhow::{Result, anyhow, bail};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::skew::ComponentInfo;
 use tidegate_api::{EdgeLine, ServerLine};
 use tidegate_controller::{
-    CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now,
-    ServerIdentity as Named, keys,
+    CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now, ServerIdentity, keys,
 };
 use tidegate_identity::{
     ComponentRole, Identity, IdentityError, check_url, error_chain, expect, explain_tls_error, is_local_address,
@@ -30,8 +31,7 @@ use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
-use tidegate_xds::server::LagDetector;
-use tidegate_xds::server::{Engine, FreshnessBound, NodeStatus, PeerInfo, Progress};
+use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -86,10 +86,6 @@ pub struct Peers {
     pub(crate) followed: FollowerState,
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn key(name: &str) -> String {
     format!("{}{name}", keys::SERVERS)
 }
@@ -97,11 +93,8 @@ fn key(name: &str) -> String {
 /// Builds the gRPC endpoint for another server.
 fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityError> {
     let uri = check_url(address, address, me.identity.is_some(), me.insecure_plaintext)?;
-    Ok(Endpoint::from(uri)
-        .connect_timeout(KEEPALIVE)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
-        .keep_alive_while_idle(true))
+    let endpoint = Endpoint::from(uri).connect_timeout(KEEPALIVE).http2_keep_alive_interval(KEEPALIVE);
+    Ok(endpoint.keep_alive_timeout(KEEPALIVE).keep_alive_while_idle(true))
 }
 
 /// Formats a status: the server's own message, or the full cause chain of a transport error.
@@ -123,24 +116,20 @@ impl Peers {
             }
         }
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
-        let updates = Mutex::new((None, UpdateLog::new(me.name.clone(), process)));
-        let (others, left, followed) = (Mutex::default(), Mutex::default(), FollowerState::default());
-        let (behind, is_behind, rebalance) = (Mutex::default(), watch::Sender::new(false), Mutex::default());
-        let (handshakes, duplicate_name) = (Arc::default(), Mutex::default());
         Self {
+            updates: Mutex::new((None, UpdateLog::new(me.name.clone(), process))),
             me,
             store,
             engine,
             clock,
-            updates,
-            others,
-            handshakes,
-            behind,
-            is_behind,
-            rebalance,
-            duplicate_name,
-            left,
-            followed,
+            others: Mutex::default(),
+            handshakes: Arc::default(),
+            behind: Mutex::default(),
+            is_behind: watch::Sender::new(false),
+            rebalance: Mutex::default(),
+            duplicate_name: Mutex::default(),
+            left: Mutex::default(),
+            followed: FollowerState::default(),
         }
     }
 
@@ -148,7 +137,7 @@ impl Peers {
     #[must_use]
     pub fn controller(&self) -> Controller {
         let LocalServer { name, api, .. } = self.me.clone();
-        if self.store.is_shared() { Controller::clustered(Named { name, api }) } else { Controller::new() }
+        if self.store.is_shared() { Controller::clustered(ServerIdentity { name, api }) } else { Controller::new() }
     }
 
     /// Records a load report from one of this server's edges.
@@ -206,13 +195,12 @@ impl Peers {
     #[must_use]
     pub fn canary_candidates(&self) -> Vec<ConnectedEdge> {
         let tag = self.engine.tag();
-        let whole = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
-        let here = |(server, n): (String, NodeStatus)| ConnectedEdge {
-            name: n.node.id.clone(),
-            group: n.node.region.clone(),
-            remote: server != self.me.name,
+        let is_synced = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
+        let connected = |(server, n): (String, NodeStatus)| {
+            let remote = server != self.me.name;
+            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), remote }
         };
-        self.nodes().into_iter().filter(|(_, n)| whole(n)).map(here).collect()
+        self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()
     }
 
     /// The canary edge's status; `None` if it has not responded yet.
@@ -236,8 +224,8 @@ impl Peers {
     fn check_lag(&self) {
         let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let mut behind = lock(&self.behind);
-        let served =
-            behind.update(own, lock(&self.others).generations(now), self.followed.reads(), Duration::from_nanos(now.0));
+        let reading = self.followed.reading.load(Ordering::Relaxed);
+        let served = behind.update(own, lock(&self.others).generations(now), reading, Duration::from_nanos(now.0));
         self.engine.set_peer_generation(served);
         if !self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists) {
             return;
@@ -269,7 +257,7 @@ impl Peers {
         };
         let closing = lock(&self.rebalance).update(own, others.as_deref(), now, streams);
         if chosen && !closing.is_empty() {
-            tracing::info!(own, ?others, go = closing.len(), "rebalancing edges to servers that have fewer");
+            tracing::info!(own, ?others, closing = closing.len(), "rebalancing edges to servers that have fewer");
         }
         self.engine.rebalance(closing, Duration::from_millis(REBALANCE_PERIOD.0));
     }
@@ -304,10 +292,8 @@ impl Peers {
         let (now, version) = ((self.clock)().mono, env!("CARGO_PKG_VERSION").to_owned());
         let own = ComponentInfo { name: self.me.name.clone(), version, ahead: Some((0, 0)) };
         let others = lock(&self.others).lines(now).into_iter().filter(|line| line.state != "silent");
-        let mut all: Vec<ComponentInfo> =
-            std::iter::once(own).chain(others.map(|line| ComponentInfo::from(&line))).collect();
-        all.extend(self.handshakes.components(now));
-        all
+        let servers = std::iter::once(own).chain(others.map(|line| ComponentInfo::from(&line)));
+        servers.chain(self.handshakes.components(now)).collect()
     }
 
     /// The gRPC service that other servers poll.
@@ -336,7 +322,7 @@ impl Peers {
         let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::CURRENT_LAYOUT, start };
         // Write even if the store is nearly full, because unlisted servers are not polled.
         let committed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
-        lock(&self.duplicate_name).last_write(committed.revision);
+        lock(&self.duplicate_name).record_write(committed.revision);
         let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
         let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
@@ -364,7 +350,7 @@ impl Peers {
         loads: mpsc::Sender<Input>,
         inputs: mpsc::Sender<Input>,
     ) -> Result<()> {
-        let mut asked: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
+        let mut pollers: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
         let (mut tasks, mut ticks) = (JoinSet::new(), interval(MEMBERSHIP_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -382,15 +368,9 @@ impl Peers {
                 Err(_) => return Ok(()),
             }
             let live: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
-            asked.retain(|server, task| {
-                let stays = live.contains(server);
-                if !stays {
-                    task.abort();
-                }
-                stays
-            });
+            pollers.extract_if(.., |server, _| !live.contains(server)).for_each(|(_, task)| task.abort());
             for server in live {
-                asked.entry(server).or_insert_with_key(|(name, address)| {
+                pollers.entry(server).or_insert_with_key(|(name, address)| {
                     let (name, address) = (name.clone(), address.clone());
                     tasks.spawn(Arc::clone(&self).poll_peer(name, address, loads.clone(), inputs.clone()))
                 });
@@ -419,10 +399,8 @@ impl Peers {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let update = match timeout(POLL_TIMEOUT, self.poll_once(&name, &endpoint, &mut client)).await {
-                Ok(update) => update,
-                Err(_) => Err(anyhow!("no answer within {POLL_TIMEOUT:?}")),
-            };
+            let update = timeout(POLL_TIMEOUT, self.poll_once(&name, &endpoint, &mut client)).await;
+            let update = update.unwrap_or_else(|_| Err(anyhow!("no answer within {POLL_TIMEOUT:?}")));
             self.check_lag();
             let update = match update {
                 Ok(update) => update,
@@ -462,11 +440,11 @@ impl Peers {
                 ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };
-        let (request, asked) = (lock(&self.others).next_request(name), (self.clock)());
+        let (request, sent_at) = (lock(&self.others).next_request(name), (self.clock)());
         let response = connected.news(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
-        lock(&self.others).apply_response(name, response, generation, (asked, (self.clock)()))
+        lock(&self.others).apply_response(name, response, generation, (sent_at, (self.clock)()))
     }
 }
 
@@ -475,9 +453,9 @@ impl ServerNews for Peers {
     async fn news(&self, request: Request<UpdatesRequest>) -> Result<Response<UpdatesReply>, Status> {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
         expect(proven, ComponentRole::Server, None).map_err(|e| Status::permission_denied(e.to_string()))?;
-        let asked = request.into_inner();
-        if asked.format != FORMAT {
-            let why = format!("unsupported message version {}; this server uses {FORMAT}", asked.format);
+        let request = request.into_inner();
+        if request.format != FORMAT {
+            let why = format!("unsupported message version {}; this server uses {FORMAT}", request.format);
             return Err(Status::invalid_argument(why));
         }
         let mut updates = lock(&self.updates);
@@ -486,6 +464,6 @@ impl ServerNews for Peers {
             updates.1.edges(&self.engine.nodes(), (self.clock)().mono);
             updates.0 = Some(changes);
         }
-        Ok(Response::new(updates.1.respond(&asked, self.engine.tag().unwrap_or(0), (self.clock)())))
+        Ok(Response::new(updates.1.respond(&request, self.engine.tag().unwrap_or(0), (self.clock)())))
     }
 }

@@ -31,7 +31,6 @@ pub(crate) struct PeerUpdate {
     pub(crate) recovered: bool,
 }
 
-/// One other server.
 #[derive(Debug, Default)]
 struct PeerState {
     row: ServerRow,
@@ -42,6 +41,7 @@ struct PeerState {
     last_seen: Option<Mono>,
     /// Reason it is unreachable; empty if it is reachable.
     why_not: String,
+    /// Identifies its process, and the last update received from that process.
     process: u64,
     last: u64,
     /// Identifies the process, because stream numbers restart with every start.
@@ -66,8 +66,8 @@ impl PeerState {
 
     /// Applies its edge updates and returns any new NACKs.
     fn edges(&mut self, response: &mut UpdatesReply, now: Mono) -> Vec<Input> {
-        let whole = response.whole || response.process != self.process;
-        let mut before = if whole { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
+        let is_snapshot = response.whole || response.process != self.process;
+        let mut before = if is_snapshot { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
         if response.process != self.process {
             before.clear();
         }
@@ -76,13 +76,10 @@ impl PeerState {
             let held = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
             for t in &edge.types {
                 let known = held.and_then(|(_, h)| h.types.iter().find(|h| h.kind == t.kind)).and_then(|h| h.nacked);
-                if let (Some(generation), Some(kind)) =
-                    (t.nacked.filter(|n| known != Some(*n)), TypeUrl::ALL.get(t.kind as usize))
-                {
-                    let (node, resource_type, message) =
-                        (edge.node.clone(), kind.short().to_owned(), t.message.clone());
-                    nacks.push(Input::Nacked { node, resource_type, generation, message });
-                }
+                let new = t.nacked.filter(|generation| known != Some(*generation));
+                let Some((generation, kind)) = new.zip(TypeUrl::ALL.get(t.kind as usize)) else { continue };
+                let (node, resource_type) = (edge.node.clone(), kind.short().to_owned());
+                nacks.push(Input::Nacked { node, resource_type, generation, message: t.message.clone() });
             }
             self.edges.insert(edge.stream, (now, edge));
         }

@@ -10,15 +10,13 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use tidegate_api::tokens::hex;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadEvent, Now, RegionLoad, keys};
 use tidegate_domain::{EndpointIx, Millis, Mono, Revision, Wall};
 use tidegate_proto::v1::{ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Memory, Store};
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{
-    AdmitAll, Engine, EngineConfig, GenerationAge, Limits, NackStatus, NoObserver, NodeInfo, NodeStatus, PeerInfo,
-    Progress, TokioClock, TypeStatus, Variant,
-};
+use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, Progress, TypeStatus, Variant};
 
 #[path = "../../../fuzz/replay.rs"]
 mod replay;
@@ -57,14 +55,8 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
 
 /// A one-second load report for `classes` classes, each in `region_count` regions with two endpoints.
 fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadEvent {
-    let region_load = |p: u32| RegionLoad {
-        region: format!("aws/region-{p}"),
-        issued: 25,
-        errors: 1,
-        open: 2,
-        timed: 24,
-        took: Millis(480),
-    };
+    let load = RegionLoad { region: String::new(), issued: 25, errors: 1, open: 2, timed: 24, took: Millis(480) };
+    let region_load = |p: u32| RegionLoad { region: format!("aws/region-{p}"), ..load };
     let class = |c: u32| ClassLoad {
         class: format!("payroll/class-{c}"),
         interval: Millis(1_000),
@@ -73,16 +65,9 @@ fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadE
     };
     let endpoint =
         |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, timed: 12, took: Millis(240) };
-    LoadEvent::Reported {
-        edge: edge.to_owned(),
-        group: "edge-de".to_owned(),
-        stream,
-        classes: (0..classes).map(class).collect(),
-        endpoints: EndpointLoads {
-            revision: Revision([7; 32]),
-            rows: (0..2 * classes * region_count).map(endpoint).collect(),
-        },
-    }
+    let rows = (0..2 * classes * region_count).map(endpoint).collect();
+    let (classes, endpoints) = ((0..classes).map(class).collect(), EndpointLoads { revision: Revision([7; 32]), rows });
+    LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream, classes, endpoints }
 }
 
 fn opened(edge: &str, stream: u64) -> LoadEvent {
@@ -189,19 +174,16 @@ fn progress_includes_edges_of_all_servers() {
     let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.edges(&[node(1, "edge-1", 6, None), node(2, "edge-2", 7, None)], at(0).mono);
     poll(&mut others, &mut updates, 0);
-    let own = |outstanding: &[&str]| Progress {
-        acked: 3,
-        outstanding: outstanding.iter().map(|node| (*node).to_owned()).collect(),
-    };
-    let of = |others: &PeerTable, own: Progress, ms: u64| {
+    let progress = |outstanding_here: &[&str], ms: u64| {
+        let own = Progress { acked: 3, outstanding: outstanding_here.iter().map(|node| (*node).to_owned()).collect() };
         let found = others.progress(own, 7, at(ms).mono);
         (found.acked, found.outstanding)
     };
-    assert_eq!(of(&others, own(&[]), 0), (4, vec!["edge-1".to_owned()]));
+    assert_eq!(progress(&[], 0), (4, vec!["edge-1".to_owned()]));
     // edge-2 has just moved there, and its old stream here has not timed out yet.
-    assert_eq!(of(&others, own(&["edge-2"]), 0), (4, vec!["edge-1".to_owned()]));
+    assert_eq!(progress(&["edge-2"], 0), (4, vec!["edge-1".to_owned()]));
     // An unreachable server's edges are not counted, and it is listed as unreachable.
-    assert_eq!(of(&others, own(&[]), 2_000), (3, vec![]));
+    assert_eq!(progress(&[], 2_000), (3, vec![]));
     assert_eq!(others.unreachable(at(2_000).mono), ["server-2"]);
 }
 
@@ -228,10 +210,8 @@ fn response_from_wrong_server_is_rejected() {
     let response = updates.respond(&others.next_request("server-2"), 7, at(0));
     let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err().to_string();
     assert!(why.contains("leads to server-1") && why.contains("--xds-url"), "{why}");
-    assert!(
-        others.mark_unreachable("server-2", why.clone()) && !others.mark_unreachable("server-2", why),
-        "reported once"
-    );
+    assert!(others.mark_unreachable("server-2", why.clone()));
+    assert!(!others.mark_unreachable("server-2", why), "it is reported only once");
     let line = &others.lines(at(0).mono)[0];
     assert!(line.state == "unheard" && line.why_not.contains("server-1"), "{line:?}");
 }
@@ -262,17 +242,17 @@ fn server_that_stops_renewing_is_removed() {
 
 /// Simulates edge streams on mutually reachable servers, in one-second steps.
 struct EdgeSimulation {
-    at: Vec<BTreeMap<u64, String>>,
-    shares: Vec<EdgeRebalancer>,
+    /// Edge names by server and stream.
+    edges: Vec<BTreeMap<u64, String>>,
+    rebalancers: Vec<EdgeRebalancer>,
     streams: u64,
     seconds: u64,
 }
 
 impl EdgeSimulation {
     fn of(counts: &[usize]) -> Self {
-        let (at, shares) =
-            (vec![BTreeMap::new(); counts.len()], counts.iter().map(|_| EdgeRebalancer::default()).collect());
-        let mut sim = Self { at, shares, streams: 0, seconds: 0 };
+        let rebalancers = counts.iter().map(|_| EdgeRebalancer::default()).collect();
+        let mut sim = Self { edges: vec![BTreeMap::new(); counts.len()], rebalancers, streams: 0, seconds: 0 };
         for (server, count) in counts.iter().enumerate() {
             (0..*count).for_each(|edge| sim.open(server, format!("edge-{server}-{edge}")));
         }
@@ -281,31 +261,31 @@ impl EdgeSimulation {
 
     fn open(&mut self, server: usize, edge: String) {
         self.streams += 1;
-        self.at[server].insert(self.streams, edge);
+        self.edges[server].insert(self.streams, edge);
     }
 
     fn counts(&self) -> Vec<usize> {
-        self.at.iter().map(BTreeMap::len).collect()
+        self.edges.iter().map(BTreeMap::len).collect()
     }
 
     /// Advances time. Each second, each server closes one of its chosen streams and the edge moves to server `next`.
-    /// Returns the number of moves. `level` is whether all servers serve the same generation.
-    fn pass(&mut self, seconds: u64, level: bool, next: impl Fn(usize) -> usize) -> usize {
-        let mut went = 0;
+    /// Returns the number of moves. `in_sync` is whether all servers serve the same generation.
+    fn pass(&mut self, seconds: u64, in_sync: bool, next: impl Fn(usize) -> usize) -> usize {
+        let mut moved = 0;
         for _ in 0..seconds {
             self.seconds += 1;
             let (counts, now) = (self.counts(), at(self.seconds * 1_000).mono);
             for server in 0..counts.len() {
                 let mut others = counts.clone();
-                let (own, open) = (others.remove(server), &self.at[server]);
+                let (own, open) = (others.remove(server), &self.edges[server]);
                 let streams = || open.iter().map(|(stream, edge)| (*stream, edge.clone())).collect();
-                let going = self.shares[server].update(own, level.then_some(&others[..]), now, streams);
-                let gone = going.iter().find_map(|stream| self.at[server].remove(stream));
-                went += usize::from(gone.is_some());
+                let going = self.rebalancers[server].update(own, in_sync.then_some(&others[..]), now, streams);
+                let gone = going.iter().find_map(|stream| self.edges[server].remove(stream));
+                moved += usize::from(gone.is_some());
                 gone.into_iter().for_each(|edge| self.open(next(server), edge));
             }
         }
-        went
+        moved
     }
 }
 
@@ -332,8 +312,8 @@ fn rebalancing_pauses_on_divergence_and_limits_disconnects() {
     assert_eq!(sim.pass(3_600, true, |server| server), 20, "each is disconnected twice");
     // A new generation pauses the remaining moves.
     let mut sim = EdgeSimulation::of(&[40, 0]);
-    let went = sim.pass(130, true, |server| 1 - server);
-    assert!(went > 0 && went < 20, "{went}");
+    let moved = sim.pass(130, true, |server| 1 - server);
+    assert!(moved > 0 && moved < 20, "{moved}");
     assert_eq!(sim.pass(10, false, |server| 1 - server), 0);
 }
 
@@ -371,13 +351,7 @@ fn rolled_back_store_is_detected() {
 #[tokio::test]
 async fn duplicate_name_stops_later_server_but_not_a_restart() {
     let store: Arc<dyn Store> = Arc::new(Memory::new(Arc::new(|| at(0).mono), 100));
-    let engine = Engine::new(EngineConfig {
-        identifier: "server-1".to_owned(),
-        limits: Limits::default(),
-        clock: Arc::new(TokioClock::default()),
-        admission: Arc::new(AdmitAll(Variant::new("edge-de"))),
-        observer: Arc::new(NoObserver),
-    });
+    let engine = crate::tests::engine();
     let server = |host: &str| {
         let (name, api, grpc) = ("server-1".to_owned(), format!("http://{host}:8400"), format!("http://{host}:8401"));
         let me = LocalServer { name, api, grpc, identity: None, insecure_plaintext: true };
@@ -390,9 +364,9 @@ async fn duplicate_name_stops_later_server_but_not_a_restart() {
     assert!((0..5).all(|_| renew(&first, 5).is_none()), "the restarted server continues");
 
     let second = server("192.0.2.2");
-    let went: Vec<Option<String>> =
+    let conflicts: Vec<Option<String>> =
         (0..3).map(|_| (renew(&second, 6), renew(&first, 5))).map(|(second, first)| second.or(first)).collect();
-    assert_eq!(went, [None, None, Some("http://192.0.2.1:8400".to_owned())]);
+    assert_eq!(conflicts, [None, None, Some("http://192.0.2.1:8400".to_owned())]);
     // The duplicate must not delete the other server's row.
     second.leave().unwrap();
     assert_eq!(store.range(keys::SERVERS).unwrap().1.len(), 1);
@@ -434,9 +408,8 @@ fn golden_bytes() {
     let mut updates = UpdateLog::new("server-2".to_owned(), 1_700_000_000_000);
     updates.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(0).mono);
     updates.edges(&[node(1, "edge-1", 6, Some(7))], at(10).mono);
-    for load in
-        [opened("edge-1", 1), report("edge-1", 1, (1, 2)), LoadEvent::Gone { edge: "edge-1".to_owned(), stream: 1 }]
-    {
+    let gone = LoadEvent::Gone { edge: "edge-1".to_owned(), stream: 1 };
+    for load in [opened("edge-1", 1), report("edge-1", 1, (1, 2)), gone] {
         updates.load(load, at(20).mono);
     }
     let request = UpdatesRequest { format: 1, after: 300, process: 1_700_000_000_000 };
@@ -445,7 +418,6 @@ fn golden_bytes() {
         ("asked", request.encode_to_vec()),
         ("told", updates.respond(&UpdatesRequest::default(), 7, at(50)).encode_to_vec()),
     ];
-    let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/messages.txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {

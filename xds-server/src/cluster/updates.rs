@@ -25,7 +25,7 @@ enum LogEntry {
 }
 
 /// The update log of one process.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct UpdateLog {
     name: String,
     process: u64,
@@ -44,8 +44,7 @@ pub(crate) struct UpdateLog {
 
 impl UpdateLog {
     pub(crate) fn new(name: String, process: u64) -> Self {
-        let (edges, numbers, entries) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
-        Self { name, process, last: 0, edges, numbers, entries, forgotten: 0, routes: Vec::new() }
+        Self { name, process, ..Self::default() }
     }
 
     fn number(&mut self) -> u64 {
@@ -60,14 +59,12 @@ impl UpdateLog {
     }
 
     fn forget(&mut self, now: Mono) {
-        while self.entries.len() > ENTRIES_MAX
-            || self.entries.front().is_some_and(|(_, at, _)| now.since(*at) > RETENTION)
-        {
+        let expired = |(_, at, _): &(u64, Mono, LogEntry)| now.since(*at) > RETENTION;
+        while self.entries.len() > ENTRIES_MAX || self.entries.front().is_some_and(expired) {
             self.forgotten = self.entries.pop_front().map_or(self.forgotten, |(number, ..)| number);
         }
     }
 
-    /// Appends a load report.
     pub(crate) fn load(&mut self, load: LoadEvent, now: Mono) {
         self.append(LogEntry::Load(load), now);
     }

@@ -14,8 +14,8 @@ use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, Peer
 pub(crate) const FORMAT: u32 = 1;
 
 /// Encodes a stream's state.
-pub(crate) fn edge(of: &NodeStatus) -> PeerEdge {
-    let one = |t: &TypeStatus| {
+pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
+    let convert = |t: &TypeStatus| {
         let answered = t.nacked.as_ref().map(|n| n.generation).or(t.acked);
         PeerResourceType {
             kind: u32::try_from(t.type_url.index()).unwrap_or(u32::MAX),
@@ -28,20 +28,20 @@ pub(crate) fn edge(of: &NodeStatus) -> PeerEdge {
         }
     };
     PeerEdge {
-        stream: of.stream,
-        node: of.node.id.clone(),
-        group: of.node.region.clone(),
-        agent: of.node.user_agent.clone(),
-        peer: of.node.peer.address.map_or_else(String::new, |a| a.to_string()),
-        connected_ms: of.age_ms,
-        types: of.types.iter().map(one).collect(),
-        variant: Some(of.variant.as_str()).filter(|v| *v != of.node.region).unwrap_or_default().to_owned(),
+        stream: source.stream,
+        node: source.node.id.clone(),
+        group: source.node.region.clone(),
+        agent: source.node.user_agent.clone(),
+        peer: source.node.peer.address.map_or_else(String::new, |a| a.to_string()),
+        connected_ms: source.age_ms,
+        types: source.types.iter().map(convert).collect(),
+        variant: Some(source.variant.as_str()).filter(|v| *v != source.node.region).unwrap_or_default().to_owned(),
     }
 }
 
 /// Adds `by` to the ages in a stream's state.
-pub(crate) fn aged(of: &PeerEdge, by: Millis) -> PeerEdge {
-    let mut edge = of.clone();
+pub(crate) fn aged(source: &PeerEdge, by: Millis) -> PeerEdge {
+    let mut edge = source.clone();
     edge.connected_ms = edge.connected_ms.saturating_add(by.0);
     for t in &mut edge.types {
         t.answered_ms = t.answered_ms.saturating_add(by.0);
@@ -58,39 +58,36 @@ pub(crate) fn same(a: &PeerEdge, b: &PeerEdge) -> bool {
 }
 
 /// Decodes a stream's state. Response counts and rejected resources are not transmitted.
-pub(crate) fn node(of: &PeerEdge) -> NodeStatus {
-    let one = |t: &PeerResourceType| {
+pub(crate) fn node(source: &PeerEdge) -> NodeStatus {
+    let convert = |t: &PeerResourceType| {
         let mark = |tag| GenerationAge { tag, age_ms: t.answered_ms };
+        let nack = |tag| NackStatus { generation: mark(tag), message: t.message.clone(), resources: Vec::new() };
         Some(TypeStatus {
             type_url: *TypeUrl::ALL.get(t.kind as usize)?,
             wildcard: false,
             sent: t.sent.map(mark),
             acked: t.acked.map(mark),
             synced_tag: t.synced,
-            nacked: t.nacked.map(|tag| NackStatus {
-                generation: mark(tag),
-                message: t.message.clone(),
-                resources: Vec::new(),
-            }),
+            nacked: t.nacked.map(nack),
             sent_count: 0,
             acked_count: 0,
             nacked_count: 0,
         })
     };
     let node = NodeInfo {
-        id: of.node.clone(),
-        region: of.group.clone(),
-        user_agent: of.agent.clone(),
-        peer: PeerInfo { address: of.peer.parse().ok(), identity: None },
+        id: source.node.clone(),
+        region: source.group.clone(),
+        user_agent: source.agent.clone(),
+        peer: PeerInfo { address: source.peer.parse().ok(), identity: None },
         ..NodeInfo::default()
     };
     NodeStatus {
         node: Arc::new(node),
-        stream: of.stream,
-        variant: Variant::new(if of.variant.is_empty() { &of.group } else { &of.variant }),
+        stream: source.stream,
+        variant: Variant::new(if source.variant.is_empty() { &source.group } else { &source.variant }),
         connected: true,
-        age_ms: of.connected_ms,
-        types: of.types.iter().filter_map(one).collect(),
+        age_ms: source.connected_ms,
+        types: source.types.iter().filter_map(convert).collect(),
     }
 }
 
@@ -113,15 +110,10 @@ impl NameTable {
 }
 
 /// Encodes a load event, omitting endpoint rows whose indexes are not for `revision`.
-pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision: Revision) -> PeerLoad {
-    let bare = |kind: LoadEventKind, edge: u32, stream: u64| PeerLoad {
-        kind: kind.into(),
-        edge,
-        stream,
-        age_ms: age.0,
-        ..PeerLoad::default()
-    };
-    match of {
+pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revision: Revision) -> PeerLoad {
+    let base = PeerLoad { age_ms: age.0, ..PeerLoad::default() };
+    let bare = |kind: LoadEventKind, edge, stream| PeerLoad { kind: kind.into(), edge, stream, ..base };
+    match source {
         LoadEvent::Opened { edge, stream } => bare(LoadEventKind::Opened, names.intern(edge), *stream),
         LoadEvent::Gone { edge, stream } => bare(LoadEventKind::Gone, names.intern(edge), *stream),
         LoadEvent::Reported { edge, group, stream, classes, endpoints } => {
@@ -137,8 +129,8 @@ pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision:
     }
 }
 
-fn class(names: &mut NameTable, of: &ClassLoad) -> PeerClassLoad {
-    let ClassLoad { class, interval, dropped, regions } = of;
+fn class(names: &mut NameTable, source: &ClassLoad) -> PeerClassLoad {
+    let ClassLoad { class, interval, dropped, regions } = source;
     let mut message =
         PeerClassLoad { class: names.intern(class), interval_ms: interval.0, dropped: *dropped, regions: Vec::new() };
     for RegionLoad { region, issued, errors, open, timed, took } in regions {
@@ -152,13 +144,11 @@ pub(crate) fn loads(message: &UpdatesReply) -> anyhow::Result<Vec<(Millis, LoadE
     if message.format != FORMAT {
         bail!("it uses message version {}, but this server uses {FORMAT}", message.format);
     }
-    let revision = match message.revision.len() {
-        0 => Revision::default(),
-        _ => {
-            Revision(message.revision.as_slice().try_into().map_err(|_| anyhow!("a fleet revision must be 32 bytes"))?)
-        }
+    let revision = match message.revision.as_slice() {
+        [] => Revision::default(),
+        bytes => Revision(bytes.try_into().map_err(|_| anyhow!("a fleet revision must be 32 bytes"))?),
     };
-    message.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &message.names, revision)?))).collect()
+    message.loads.iter().map(|load| Ok((Millis(load.age_ms), decode_load(load, &message.names, revision)?))).collect()
 }
 
 fn name(names: &[String], index: u64) -> anyhow::Result<String> {
@@ -172,31 +162,28 @@ fn rows<const N: usize>(numbers: &[u64]) -> anyhow::Result<&[[u64; N]]> {
     if rest.is_empty() { Ok(rows) } else { Err(anyhow!("{} numbers do not divide into rows of {N}", numbers.len())) }
 }
 
-fn load_in(of: &PeerLoad, names: &[String], revision: Revision) -> anyhow::Result<LoadEvent> {
-    let (edge, stream) = (name(names, of.edge.into())?, of.stream);
-    match LoadEventKind::try_from(of.kind) {
+fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyhow::Result<LoadEvent> {
+    let (edge, stream) = (name(names, source.edge.into())?, source.stream);
+    match LoadEventKind::try_from(source.kind) {
         Ok(LoadEventKind::Opened) => return Ok(LoadEvent::Opened { edge, stream }),
         Ok(LoadEventKind::Gone) => return Ok(LoadEvent::Gone { edge, stream }),
         Ok(LoadEventKind::Reported) => {}
-        Err(_) => bail!("unknown load event type {}", of.kind),
+        Err(_) => bail!("unknown load event type {}", source.kind),
     }
-    let index = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
-        let region = name(names, *region)?;
-        let (issued, errors, open, timed, took) = (*issued, *errors, *open, *timed, Millis(*took));
-        Ok(RegionLoad { region, issued, errors, open, timed, took })
+    let region = |&[region, issued, errors, open, timed, took]: &[u64; 6]| {
+        Ok(RegionLoad { region: name(names, region)?, issued, errors, open, timed, took: Millis(took) })
     };
     let class = |c: &PeerClassLoad| {
-        let regions = rows(&c.regions)?.iter().map(index).collect::<anyhow::Result<_>>()?;
+        let regions = rows(&c.regions)?.iter().map(region).collect::<anyhow::Result<_>>()?;
         let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
-    let endpoint = |[endpoint, issued, errors, timed, took]: &[u64; 5]| {
-        let endpoint =
-            EndpointIx(u32::try_from(*endpoint).map_err(|_| anyhow!("{endpoint} is not a valid endpoint index"))?);
-        Ok(EndpointLoad { endpoint, issued: *issued, errors: *errors, timed: *timed, took: Millis(*took) })
+    let endpoint = |&[index, issued, errors, timed, took]: &[u64; 5]| {
+        let endpoint = EndpointIx(u32::try_from(index).map_err(|_| anyhow!("{index} is not a valid endpoint index"))?);
+        Ok(EndpointLoad { endpoint, issued, errors, timed, took: Millis(took) })
     };
-    let classes = of.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
-    let endpoints = rows(&of.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;
-    let (group, endpoints) = (name(names, of.group.into())?, EndpointLoads { revision, rows: endpoints });
+    let classes = source.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
+    let endpoints = rows(&source.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;
+    let (group, endpoints) = (name(names, source.group.into())?, EndpointLoads { revision, rows: endpoints });
     Ok(LoadEvent::Reported { edge, group, stream, classes, endpoints })
 }

@@ -33,10 +33,8 @@ pub(crate) fn read(dir: &Path) -> Option<SavedCostState> {
     };
     let set_aside = |why: anyhow::Error| {
         let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");
-        tracing::error!(
-            "{} is ignored{aside}: {why}; regret and this month's spending restart at zero",
-            path.display()
-        );
+        let path = path.display();
+        tracing::error!("{path} is ignored{aside}: {why}; regret and this month's spending restart at zero");
     };
     checked().map_err(set_aside).ok()
 }
@@ -50,10 +48,8 @@ mod tests {
     fn cost_state_is_restored_intact_or_set_aside() -> Result<()> {
         let home = tempfile::tempdir()?;
         let dir = home.path().join("cost");
-        let saved = SavedCostState {
-            fleet: Fleet::default().into(),
-            cost_state: CostState { clock: Millis(7), ..CostState::default() }.into(),
-        };
+        let cost_state = CostState { clock: Millis(7), ..CostState::default() }.into();
+        let saved = SavedCostState { fleet: Fleet::default().into(), cost_state };
         assert_eq!(read(&dir), None);
         write(&dir, &saved)?;
         fs::write(dir.join("books.new"), "what a crash left")?;

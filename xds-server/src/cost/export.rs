@@ -1,6 +1,7 @@
 //! Exports history as CSV: cost records in FOCUS columns, and readings in the backtest's input format.
 
-use crate::cost::{Market, lock};
+use crate::cost::Market;
+use crate::lock;
 use std::sync::Arc;
 use tidegate_api::{ApiError, Code};
 use tidegate_domain::Wall;
@@ -22,12 +23,8 @@ impl Market {
     pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
         let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
         if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {
-            return Err(ApiError::new(
-                Code::BadRequest,
-                "`to` is not within a day after `from`",
-                "request one day at a time",
-            )
-            .into());
+            let why = "`to` is not within a day after `from`";
+            return Err(ApiError::new(Code::BadRequest, why, "request one day at a time").into());
         }
         let none =
             || ApiError::new(Code::NotFound, "this server has no history", "run `tidegate cost feeds` for the cause");
@@ -50,9 +47,8 @@ impl Market {
                 tokio::task::spawn_blocking(move || write_trace(&mut csv, &readings).map(|()| csv))
             }
             _ => {
-                return Err(
-                    ApiError::new(Code::NotFound, format!("unknown export `{what}`"), "use costs or readings").into()
-                );
+                let why = format!("unknown export `{what}`");
+                return Err(ApiError::new(Code::NotFound, why, "use costs or readings").into());
             }
         };
         written.await.map_err(failed)?.map_err(failed)
@@ -60,9 +56,6 @@ impl Market {
 }
 
 fn failed(why: impl std::fmt::Display) -> Box<ApiError> {
-    Box::new(ApiError::new(
-        Code::Internal,
-        format!("the history cannot be read: {why}"),
-        "run `tidegate cost feeds` for details",
-    ))
+    let why = format!("the history cannot be read: {why}");
+    Box::new(ApiError::new(Code::Internal, why, "run `tidegate cost feeds` for details"))
 }

@@ -1,8 +1,9 @@
 //! Health of feeds, prices and cost state, as a full report, as checks and as a status line. Problems are only
 //! warnings, because traffic safety does not depend on prices.
 
+use crate::cost::Market;
 use crate::cost::render::{is_blocked, micros, month};
-use crate::cost::{Market, lock};
+use crate::lock;
 use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, render::counted};
 use tidegate_controller::Model;
 use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, InstancePool, ReadingRejection, Wall};
@@ -26,15 +27,12 @@ impl Market {
             failures: feed.failures.values().sum(),
             failing: feed.failing.iter().map(|(subject, error)| format!("{subject}: {error}")).collect(),
         };
-        let notices = economy
-            .notices
-            .iter()
-            .map(|(name, until)| NoticeLine { endpoint: name.clone(), left_ms: (*until - now).0 });
+        let notice = |(name, until): (&String, &Wall)| NoticeLine { endpoint: name.clone(), left_ms: (*until - now).0 };
         let rejected = ReadingRejection::ALL
             .map(|why| (why.as_str().to_owned(), economy.rejected.get(&why).copied().unwrap_or(0)));
         let newest = lock(&self.newest);
-        let suspect = newest.iter().filter_map(|((of, what), reading)| {
-            Some(format!("{what} of {of}: {}", rejection_reason(&model.fleet, reading)?))
+        let suspect = newest.iter().filter_map(|((subject, figure), reading)| {
+            Some(format!("{figure} of {subject}: {}", rejection_reason(&model.fleet, reading)?))
         });
         let history = self.history.get().map(History::status).filter(|s| s.failing).and_then(|s| s.last_error);
         let persistence_errors =
@@ -43,7 +41,7 @@ impl Market {
             api_version: VERSION.to_owned(),
             feeds: self.polled().into_iter().map(feed).collect(),
             pools: pools(model, now),
-            notices: notices.collect(),
+            notices: economy.notices.iter().map(notice).collect(),
             accepted: economy.accepted,
             rejected: rejected.into(),
             suspect_figures: suspect.collect(),
@@ -60,7 +58,7 @@ impl Market {
             return Vec::new();
         }
         let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} is failing", f.name));
-        let stale = pools.iter().filter(|p| p.stale).map(|p| format!("a figure for {} is stale or missing", p.region));
+        let stale = pools.iter().filter(|p| p.stale).map(|p| format!("feed data for {} is stale or missing", p.region));
         let over_budget =
             month(model).into_iter().filter(|s| s.over_budget).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
@@ -105,19 +103,15 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
     let line = |pool: &InstancePool| {
         let quote = model.economy.quotes.get(pool.region.at()).copied().unwrap_or_default();
         let price = InstancePrice::of(economics, pool, &quote);
-        let times = [
-            quote.on_demand.map(|f| f.at),
-            quote.spot.map(|f| f.at),
-            quote.available.map(|f| f.at),
-            quote.carbon.map(|f| f.at),
-        ];
+        let price_times = [quote.on_demand, quote.spot].map(|price| price.map(|p| p.at));
+        let times = price_times.into_iter().chain([quote.available.map(|f| f.at), quote.carbon.map(|f| f.at)]);
         PoolLine {
             region: model.fleet.regions[pool.region.at()].name.to_string(),
             on_demand_micros: micros(price.without_spot),
             spot_micros: quote.spot.map(|f| micros(f.value)),
             spot_available: price.available,
             carbon_mg_per_kwh: quote.carbon.map(|f| f.value).or(pool.carbon),
-            age_ms: times.into_iter().flatten().min().map(|at| (now - at).0),
+            age_ms: times.flatten().min().map(|at| (now - at).0),
             stale: price.until <= now,
         }
     };

@@ -34,12 +34,9 @@ fn account(fleet: &Fleet, class: ClassIx, group: Option<GroupIx>) -> (String, Op
 impl Meter {
     /// Creates a meter that treats the moves in the saved cost state as already metered.
     pub(crate) fn after(saved: &SavedCostState) -> Self {
-        let accounts = saved.cost_state.accounts.iter().map(|a| {
-            (
-                account(&saved.fleet, a.class, a.group),
-                AccountSnapshot { moving: a.totals.moving, ..AccountSnapshot::default() },
-            )
-        });
+        let snapshot = |moving| AccountSnapshot { moving, ..AccountSnapshot::default() };
+        let accounts = saved.cost_state.accounts.iter();
+        let accounts = accounts.map(|a| (account(&saved.fleet, a.class, a.group), snapshot(a.totals.moving)));
         Self { accounts: accounts.collect(), ..Self::default() }
     }
 
@@ -78,9 +75,9 @@ impl Meter {
         let name = |line: &CostLine| &fleet.regions[line.region.at()].name;
         let carrying = || breakdown.lines.iter().filter(|line| line.share > Bps::ZERO);
         for line in carrying() {
-            CostTerm::ALL
-                .into_iter()
-                .for_each(|term| add(name(line), term, line.hourly[term].share(line.share).over(span)));
+            for term in CostTerm::ALL {
+                add(name(line), term, line.hourly[term].share(line.share).over(span));
+            }
         }
         let seen = self.accounts.entry(account(fleet, breakdown.class, breakdown.group)).or_default();
         let gain =

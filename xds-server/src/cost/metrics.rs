@@ -33,47 +33,26 @@ impl Market {
 
     fn render(&self, model: &Model) -> Result<String> {
         let (page, all) = (Page(Registry::new_custom(Some("tidegate_cost".to_owned()), None)?), self.feeds(model));
-        for (name, help, count) in [
-            (
-                "feeds_failing",
-                "Feeds whose last poll of a subject failed.",
-                all.feeds.iter().filter(|f| !f.failing.is_empty()).count(),
-            ),
-            (
-                "pools_stale",
-                "Pools with a figure that is too old or missing.",
-                all.pools.iter().filter(|p| p.stale).count(),
-            ),
-            (
-                "budgets_passed",
-                "Services that have exceeded a budget this month.",
-                month(model).iter().filter(|s| s.over_budget).count(),
-            ),
-            ("endpoints_evicted", "Endpoints with an active eviction notice.", model.economy.evaluation.evicted.len()),
-            (
-                "unkept",
-                "Number of cost outputs (cost state, history) that cannot be written.",
-                all.persistence_errors.len(),
-            ),
-        ] {
-            page.gauge(name, help)?.set(count as f64);
-        }
-        let polls = page.counters(
-            "feed_polls_total",
-            "Feed polls by outcome: ok or the cause of the failure.",
-            &["feed", "outcome"],
-        )?;
+        let count = |name, help, count: usize| page.gauge(name, help).map(|gauge| gauge.set(count as f64));
+        let failing = all.feeds.iter().filter(|f| !f.failing.is_empty()).count();
+        count("feeds_failing", "Feeds whose last poll of a subject failed.", failing)?;
+        let stale = all.pools.iter().filter(|p| p.stale).count();
+        count("pools_stale", "Pools with a figure that is too old or missing.", stale)?;
+        let over_budget = month(model).iter().filter(|s| s.over_budget).count();
+        count("budgets_passed", "Services that have exceeded a budget this month.", over_budget)?;
+        let (evicted, errors) = (model.economy.evaluation.evicted.len(), all.persistence_errors.len());
+        count("endpoints_evicted", "Endpoints with an active eviction notice.", evicted)?;
+        count("unkept", "Number of cost outputs (cost state, history) that cannot be written.", errors)?;
+        let help = "Feed polls by outcome: ok or the cause of the failure.";
+        let polls = page.counters("feed_polls_total", help, &["feed", "outcome"])?;
         for feed in self.polled() {
             let good = feed.polls - feed.failures.values().sum::<u64>();
             for (outcome, count) in feed.failures.iter().map(|(cause, n)| (cause.as_str(), *n)).chain([("ok", good)]) {
                 polls.with_label_values(&[feed.name.as_str(), outcome]).inc_by(count);
             }
         }
-        let records = page.counters(
-            "history_records_total",
-            "Readings and cost records written to the history or dropped.",
-            &["outcome"],
-        )?;
+        let help = "Readings and cost records written to the history or dropped.";
+        let records = page.counters("history_records_total", help, &["outcome"])?;
         if let Some(status) = self.history.get().map(|history| history.status()) {
             records.with_label_values(&["written"]).inc_by(status.written);
             records.with_label_values(&["dropped"]).inc_by(status.dropped);
@@ -85,11 +64,8 @@ impl Market {
 }
 
 fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
-    let readings = page.counters(
-        "readings_total",
-        "Feed readings by outcome: believed (accepted) or the reason for rejection.",
-        &["outcome"],
-    )?;
+    let help = "Feed readings by outcome: believed (accepted) or the reason for rejection.";
+    let readings = page.counters("readings_total", help, &["outcome"])?;
     readings.with_label_values(&["believed"]).inc_by(all.accepted);
     all.rejected.iter().for_each(|(why, count)| readings.with_label_values(&[why]).inc_by(*count));
     let price =
@@ -97,9 +73,8 @@ fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
     let carbon =
         page.gauges("grid_grams_per_kwh", "Accepted grid carbon intensity in grams of CO2e per kWh.", &["region"])?;
     for pool in &all.pools {
-        for (bought, micros) in
-            pool.spot_micros.map(|m| ("spot", m)).into_iter().chain([("on_demand", pool.on_demand_micros)])
-        {
+        let spot = pool.spot_micros.map(|micros| ("spot", micros));
+        for (bought, micros) in spot.into_iter().chain([("on_demand", pool.on_demand_micros)]) {
             price.with_label_values(&[pool.region.as_str(), bought]).set(micros as f64 / 1e6);
         }
         if let Some(mg) = pool.carbon_mg_per_kwh {
@@ -111,11 +86,8 @@ fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
 
 /// These are gauges because removing a class removes its totals.
 fn totals(page: &Page, model: &Model) -> Result<()> {
-    let sums = page.gauges(
-        "booked_dollars",
-        "Cost totals of all classes since cost tracking began, in US dollars.",
-        &["sum"],
-    )?;
+    let help = "Cost totals of all classes since cost tracking began, in US dollars.";
+    let sums = page.gauges("booked_dollars", help, &["sum"])?;
     let carbon = page.gauge("booked_carbon_grams", "Grams of CO2e since cost tracking began.")?;
     for t in model.economy.cost_state.accounts.iter().map(|account| &account.totals) {
         for (sum, amount) in
@@ -126,11 +98,8 @@ fn totals(page: &Page, model: &Model) -> Result<()> {
         carbon.add(t.carbon as f64 / 1e3);
     }
     let decisions = page.gauges("rulings", "Splits by the outcome of their latest cost evaluation.", &["outcome"])?;
-    model
-        .economy
-        .evaluation
-        .decisions
-        .iter()
-        .for_each(|decision| decisions.with_label_values(&[outcome(decision)]).inc());
+    for decision in model.economy.evaluation.decisions.iter() {
+        decisions.with_label_values(&[outcome(decision)]).inc();
+    }
     Ok(())
 }

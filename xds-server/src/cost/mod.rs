@@ -17,11 +17,12 @@ pub(crate) use notices::role_for;
 pub(crate) use render::{explain, report};
 pub(crate) use what_if::WhatIfQuery;
 
+use crate::lock;
 use anyhow::{Context, Result, anyhow, ensure};
 use meter::Meter;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tidegate_controller::{Input, Model, Now};
 use tidegate_domain::{FeedFact, FeedReading, FeedValue};
@@ -114,7 +115,7 @@ impl Market {
             dir.is_some() || flags.signals.is_none(),
             "--signals requires --cost-dir DIR with this store, for cost state and history"
         );
-        let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|trouble| anyhow!("feeds: {trouble}"))?;
+        let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|error| anyhow!("feeds: {error}"))?;
         let saved = dir.as_deref().and_then(cost_state::read);
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
@@ -156,9 +157,9 @@ impl Market {
                     self.forward(again).await;
                 }
                 if std::mem::replace(&mut metered, model.economy.evaluations) != metered {
-                    let cost_state = metered >= saved + SAVE_EVERY;
-                    saved = if cost_state { metered } else { saved };
-                    self.persist(model, cost_state, false).await;
+                    let save_state = metered >= saved + SAVE_EVERY;
+                    saved = if save_state { metered } else { saved };
+                    self.persist(model, save_state, false).await;
                 }
             }
         };
@@ -173,7 +174,7 @@ impl Market {
         self.flush().await;
     }
 
-    /// The history logs failures and shows them in its status.
+    /// Waits up to 2 s for the history's writes. The history logs its own failures.
     async fn flush(&self) {
         if let Some(history) = self.history.get() {
             let _ = tokio::time::timeout(Duration::from_secs(2), history.flush()).await;
@@ -194,7 +195,7 @@ impl Market {
         let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(here).collect())).await;
     }
 
-    async fn persist(self: &Arc<Self>, model: Arc<Model>, cost_state: bool, last: bool) {
+    async fn persist(self: &Arc<Self>, model: Arc<Model>, save_state: bool, ends_hour: bool) {
         let this = Arc::clone(self);
         let work = move || {
             let now = (this.now)();
@@ -202,21 +203,14 @@ impl Market {
             // Held until the end to serialize writes.
             let mut meter = lock(&this.meter);
             let mut ended = meter.record(&model.fleet, model.economy.evaluations, &breakdowns, now.wall);
-            if last {
+            if ends_hour {
                 ended.extend(meter.end(now.wall));
             }
             let recorded = this.history().map(|history| history.record_costs(&ended));
-            if cost_state {
-                let saved = SavedCostState {
-                    fleet: Arc::clone(&model.fleet),
-                    cost_state: Arc::clone(&model.economy.cost_state),
-                };
-                let failure = this
-                    .dir()
-                    .and_then(|dir| cost_state::write(dir, &saved))
-                    .and(recorded)
-                    .err()
-                    .map(|e| format!("{e:#}"));
+            if save_state {
+                let (fleet, cost_state) = (Arc::clone(&model.fleet), Arc::clone(&model.economy.cost_state));
+                let written = this.dir().and_then(|dir| cost_state::write(dir, &SavedCostState { fleet, cost_state }));
+                let failure = written.and(recorded).err().map(|e| format!("{e:#}"));
                 let before = std::mem::replace(&mut *lock(&this.write_error), failure.clone());
                 if let (None, Some(failure)) = (before, failure) {
                     tracing::warn!("{failure}; cost evaluation continues");
@@ -253,10 +247,6 @@ fn figure(fact: &FeedFact) -> Option<(String, &'static str)> {
         FeedFact::Demand { class, group, .. } => Some((format!("{class} at {group}"), "the demand")),
         FeedFact::Eviction { .. } => None,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -13,11 +13,8 @@ const SELF_NOTICE_MIN: Millis = Millis(60_000);
 /// The role required for this request. An instance may only evict itself, which it could also do by stopping.
 #[must_use]
 pub(crate) fn role_for(request: &NoticeRequest, subject: &str, has: Role) -> Role {
-    if has == Role::Machine && request.endpoint == subject && request.for_ms > 0 {
-        Role::Machine
-    } else {
-        Role::Operator
-    }
+    let evicts_itself = has == Role::Machine && request.endpoint == subject && request.for_ms > 0;
+    if evicts_itself { Role::Machine } else { Role::Operator }
 }
 
 fn matching_endpoints<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
@@ -28,18 +25,15 @@ fn matching_endpoints<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
 /// Finds a notice under another name (host or endpoint) that covers one of the same endpoints.
 fn overlapping_notice<'a>(model: &'a Model, name: &str) -> Option<&'a String> {
     let own = matching_endpoints(model, name);
-    model
-        .economy
-        .notices
-        .keys()
-        .find(|other| *other != name && matching_endpoints(model, other).iter().any(|e| own.contains(e)))
+    let overlaps = |other: &str| matching_endpoints(model, other).iter().any(|e| own.contains(e));
+    model.economy.notices.keys().find(|other| *other != name && overlaps(other))
 }
 
 impl Market {
     /// Applies a notice from `by`, who must have the role returned by [`role_for`].
     pub(crate) async fn notice(&self, model: &Model, by: &str, request: &NoticeRequest) -> Result<Done, Box<ApiError>> {
-        let (endpoint, duration, names) =
-            (request.endpoint.clone(), Millis(request.for_ms), matching_endpoints(model, &request.endpoint).join(", "));
+        let (endpoint, duration) = (request.endpoint.clone(), Millis(request.for_ms));
+        let names = matching_endpoints(model, &endpoint).join(", ");
         if names.is_empty() {
             let why = format!("the fleet has no endpoint or host `{endpoint}`");
             return Err(ApiError::new(Code::NotFound, why, "`tidegate verdicts --all` lists the endpoints").into());
@@ -64,14 +58,8 @@ impl Market {
             let _ = self.inputs.send(Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration }).await;
         }
         if (was_active || active) && !request.dry_run {
-            let at = (self.now)().wall;
-            self.ingest(vec![FeedReading {
-                fact: FeedFact::Eviction { endpoint },
-                at,
-                available_at: at,
-                fresh_until: at + duration,
-            }])
-            .await;
+            let (fact, at) = (FeedFact::Eviction { endpoint }, (self.now)().wall);
+            self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at + duration }]).await;
         }
         Ok(Done { api_version: VERSION.to_owned(), changed, messages: vec![message] })
     }
@@ -94,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn machine_role_can_only_evict_itself() {
+    fn instance_can_only_evict_itself() {
         for (subject, has, for_ms, may) in [
             ("web-1", Role::Machine, 1, true),
             ("web-2", Role::Machine, 1, false),

@@ -14,18 +14,13 @@ pub(crate) fn micros(amount: PicoDollars) -> i64 {
 
 fn accounting(fleet: &Fleet) -> Result<api::Accounting, Box<ApiError>> {
     let remedy = "declare Economics, pools and workloads; see docs/how-to/cost.md";
-    let Economics { carbon_method, carbon_price, hour, .. } = fleet
-        .economics
-        .as_ref()
-        .ok_or_else(|| ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", remedy))?;
-    Ok(api::Accounting {
-        carbon_method: carbon_method.as_str().to_owned(),
-        carbon_price_micros: micros(*carbon_price),
-        hour_ms: hour.0,
-    })
+    let missing = || ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", remedy);
+    let Economics { carbon_method, carbon_price, hour, .. } = fleet.economics.as_ref().ok_or_else(missing)?;
+    let carbon_method = carbon_method.as_str().to_owned();
+    Ok(api::Accounting { carbon_method, carbon_price_micros: micros(*carbon_price), hour_ms: hour.0 })
 }
 
-fn group(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
+fn group_name(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
     group.map(|group| fleet.groups[group.at()].name.to_string())
 }
 
@@ -33,18 +28,12 @@ fn group(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
 pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::CostExplanation, Box<ApiError>> {
     let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
-        let why = format!("the fleet has no service `{service}`");
-        return Err(
-            ApiError::new(Code::NotFound, why, "`tidegate cost report` lists the services evaluated for cost").into()
-        );
+        let remedy = "`tidegate cost report` lists the services evaluated for cost";
+        return Err(ApiError::new(Code::NotFound, format!("the fleet has no service `{service}`"), remedy).into());
     };
     let breakdowns = model.cost_breakdowns(Some(at.into()), now).iter().map(|s| breakdown(fleet, s)).collect();
-    let unevaluated = fleet.services[at]
-        .classes
-        .iter()
-        .filter(|c| !fleet.is_cost_managed(**c))
-        .map(|c| fleet.class_name(*c))
-        .collect();
+    let unevaluated = fleet.services[at].classes.iter().filter(|class| !fleet.is_cost_managed(**class));
+    let unevaluated = unevaluated.map(|class| fleet.class_name(*class)).collect();
     Ok(api::CostExplanation { api_version: api::VERSION.to_owned(), accounting, breakdowns, unevaluated })
 }
 
@@ -62,7 +51,7 @@ fn breakdown(fleet: &Fleet, breakdown: &CostBreakdown) -> api::CostBreakdown {
     };
     api::CostBreakdown {
         class: fleet.class_name(breakdown.class),
-        group: group(fleet, breakdown.group),
+        group: group_name(fleet, breakdown.group),
         demand_milli_rps: breakdown.demand.0,
         hourly_micros: micros(breakdown.lines.iter().map(|line| line.hourly.total().share(line.share)).sum()),
         regions: breakdown.lines.iter().map(line).collect(),
@@ -70,12 +59,10 @@ fn breakdown(fleet: &Fleet, breakdown: &CostBreakdown) -> api::CostBreakdown {
     }
 }
 
-fn cost(terms: &CostTerms, never: &[CostTerm]) -> api::Cost {
-    let one = |term: CostTerm| api::CostTerm { term: term.as_str().to_owned(), micros: micros(terms[term]) };
-    api::Cost {
-        total_micros: micros(terms.total()),
-        terms: CostTerm::ALL.into_iter().filter(|t| !never.contains(t)).map(one).collect(),
-    }
+fn cost(terms: &CostTerms, omitted: &[CostTerm]) -> api::Cost {
+    let convert = |term: CostTerm| api::CostTerm { term: term.as_str().to_owned(), micros: micros(terms[term]) };
+    let applicable = CostTerm::ALL.into_iter().filter(|term| !omitted.contains(term));
+    api::Cost { total_micros: micros(terms.total()), terms: applicable.map(convert).collect() }
 }
 
 pub(crate) fn outcome(decision: &CostDecision) -> &'static str {
@@ -115,9 +102,9 @@ pub(crate) fn decision_line(fleet: &Fleet, decision: &CostDecision) -> api::Cost
 /// Reports the cost since tracking began, with the best cost in hindsight and the guaranteed bound.
 pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
     let fleet = &model.fleet;
-    let line = |CostAccount { class, group: of, totals, .. }: &CostAccount| api::AccountLine {
+    let line = |CostAccount { class, group, totals, .. }: &CostAccount| api::AccountLine {
         class: fleet.class_name(*class),
-        group: group(fleet, *of),
+        group: group_name(fleet, *group),
         booked_ms: totals.elapsed.0,
         paid_micros: micros(totals.paid),
         moving_micros: micros(totals.moving),
@@ -129,12 +116,8 @@ pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
         carbon_mg: totals.carbon,
     };
     let accounts = model.economy.cost_state.accounts.iter().map(line).collect();
-    Ok(api::CostReport {
-        api_version: api::VERSION.to_owned(),
-        accounting: accounting(fleet)?,
-        accounts,
-        month: month(model),
-    })
+    let accounting = accounting(fleet)?;
+    Ok(api::CostReport { api_version: api::VERSION.to_owned(), accounting, accounts, month: month(model) })
 }
 
 pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {

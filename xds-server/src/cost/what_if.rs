@@ -14,7 +14,8 @@ pub(crate) struct WhatIfQuery {
 }
 
 impl WhatIfQuery {
-    /// Computes the immediate plan and, with `Economics` or a price change, forecasts the next day's cost moves. May take seconds.
+    /// Computes the immediate plan and, with `Economics` or a price change, forecasts the next day's cost moves. May
+    /// take seconds.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let (fleet, lost, price_args) = (&model.fleet, list(&self.lose), list(&self.price));
@@ -25,10 +26,10 @@ impl WhatIfQuery {
         if lost.is_empty() && price_args.is_empty() {
             return Err(bad("the query specifies neither a lost location nor a price change".to_owned()));
         }
-        let prices = price_args
-            .iter()
-            .map(|text| parse_price_change(text).map(|(location, percent)| PriceChange { location, percent }));
-        let prices = prices.collect::<Result<Vec<_>, _>>().map_err(|error| bad(error.to_string()))?;
+        let parse =
+            |text: &String| parse_price_change(text).map(|(location, percent)| PriceChange { location, percent });
+        let prices =
+            price_args.iter().map(parse).collect::<Result<Vec<_>, _>>().map_err(|error| bad(error.to_string()))?;
         let (cost, found) = if prices.is_empty() && fleet.economics.is_none() {
             (None, model.what_if(&lost, now)?)
         } else {
@@ -36,16 +37,13 @@ impl WhatIfQuery {
             (Some(outlook(fleet, price_args, &forecast)), forecast.immediate)
         };
         let pod_starts = tidegate_api::PodStartLine::all(fleet, &found.starts);
-        Ok(WhatIf {
-            cost,
-            pod_starts,
-            ..render::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps)
-        })
+        let traffic = render::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps);
+        Ok(WhatIf { cost, pod_starts, ..traffic })
     }
 }
 
 fn outlook(fleet: &Fleet, prices: Vec<String>, forecast: &WhatIfForecast) -> CostOutlook {
-    let group = |of: &CostDecision| fleet.groups[of.group.at()].name.to_string();
+    let group = |decision: &CostDecision| fleet.groups[decision.group.at()].name.to_string();
     let moves = forecast.moves.iter().map(|later| LaterMove {
         after_ms: later.after.0,
         class: fleet.class_name(later.decision.class),

@@ -82,10 +82,9 @@ impl DatabaseHandle {
                 Err(why) => last = why.to_string(),
             }
         }
-        let why = format!(
-            "{} did not finish a checkpoint in time ({last}): a switchover would pause writes for too long",
-            name(&self.database, primary)
-        );
+        let who = name(&self.database, primary);
+        let why =
+            format!("{who} did not finish a checkpoint in time ({last}): a switchover would pause writes for too long");
         Err(Box::new(ApiError::new(Code::PromotionRefused, why, "try again when the write load is lower").retryable()))
     }
 }
@@ -101,9 +100,7 @@ fn to_intent(database: &Database, command: &DatabaseOrder) -> Result<OperatorReq
             }),
         },
         DatabaseOrder::Attest { destroyed } => {
-            let id = |name: &String| {
-                database.named(name).map(|member| member.id).ok_or_else(|| no_such_member(database, name))
-            };
+            let id = |name: &String| database.named(name).map(|m| m.id).ok_or_else(|| no_such_member(database, name));
             OperatorRequest::AttestDestroyed(destroyed.iter().map(id).collect::<Result<_, _>>()?)
         }
     })

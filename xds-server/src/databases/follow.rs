@@ -5,6 +5,7 @@
 //! stays where it is.
 
 use crate::databases::commands::DatabaseHandle;
+use crate::databases::finding_input;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};
@@ -22,12 +23,12 @@ const SWITCHOVER_WINDOW: Millis = Millis(60_000);
 /// For a single-site class, returns the region that serves all of it and the time a cost move put it there.
 fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Option<Mono>)> {
     let fleet = &model.fleet;
-    let mut whole = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.single_site).map(|w| w.class);
-    let class: ClassIx = whole.find(|class| Some(fleet.class_name(*class)) == database.class)?;
+    let mut single_site = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.single_site).map(|w| w.class);
+    let class: ClassIx = single_site.find(|class| Some(fleet.class_name(*class)) == database.class)?;
     let plan = model.plan.as_ref()?;
     let mut weights = (0..fleet.groups.len()).filter_map(|g| plan.split(class, g.into())).flat_map(|s| &s.weights);
     let region = weights.next()?.region;
-    let last = |of: &[Option<Mono>]| of.get(class.at()).copied().flatten();
+    let last = |times: &[Option<Mono>]| times.get(class.at()).copied().flatten();
     let cost_move_at = last(&model.state.moved).filter(|at| Some(*at) > last(&model.state.forced));
     weights.all(|w| w.region == region).then(|| (&fleet.regions[region.at()].name, cost_move_at))
 }
@@ -48,13 +49,7 @@ pub(crate) async fn follow(
     newest: impl Fn() -> Option<Arc<Model>>,
 ) {
     let (mut seen, mut refusal) = (None, String::new());
-    let journal = |finding: &str, evidence: String| {
-        inputs.send(Input::Finding {
-            about: format!("database {}", handle.database.name),
-            finding: finding.to_owned(),
-            evidence,
-        })
-    };
+    let journal = |finding: &str, evidence: String| inputs.send(finding_input(&handle.database, finding, evidence));
     let stamp = || handle.snapshot.borrow().record.as_ref().map(|record| record.stamp);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

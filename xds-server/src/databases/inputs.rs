@@ -1,10 +1,9 @@
 //! Derives from the fleet whether each database member may become primary, and the health of its region.
 
-use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_config::Database;
 use tidegate_controller::Model;
 use tidegate_domain::{
-    ClassIx, Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict, Wall,
+    ClassIx, Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict,
 };
 use tidegate_failover::core::coordinator::{CoordinatorInput, MemberInfo};
 
@@ -19,10 +18,8 @@ pub(crate) fn warn_of_unknown_names(database: &Database, fleet: &Fleet) {
         tracing::error!("database {name}: the fleet has no class `{class}`, so no member can become primary");
     }
     for member in database.members.iter().filter(|m| m.region.as_ref().and_then(|r| fleet.region(r)).is_none()) {
-        tracing::error!(
-            "database {name}: the region of {} is not in the fleet, so it cannot become primary",
-            member.name
-        );
+        let member = &member.name;
+        tracing::error!("database {name}: the region of {member} is not in the fleet, so it cannot become primary");
     }
 }
 
@@ -33,20 +30,19 @@ fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
 
 /// Derives a database's planning inputs from the latest snapshot.
 pub(crate) fn current_input(database: &Database, model: &Model) -> CoordinatorInput {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
-    let mut known = coordinator_input(database, &model.fleet, &model.mask, &model.verdicts);
-    for (info, member) in known.members.iter_mut().zip(&database.members) {
+    let paused = !model.intents.automation.safety.is_on(crate::clock::wall());
+    let mut input = coordinator_input(database, &model.fleet, &model.mask, &model.verdicts);
+    for (info, member) in input.members.iter_mut().zip(&database.members) {
         let region = member.region.as_ref().and_then(|name| model.fleet.region(name));
         if info.health == Health::Unknown && region.is_some_and(|region| is_idle_and_reporting(model, region)) {
             info.health = Health::Healthy;
         }
     }
-    CoordinatorInput { paused, ..known }
+    CoordinatorInput { paused, ..input }
 }
 
-/// A region whose clusters are scaled to zero has nothing to probe, and so no verdict. A report from there shows that it
-/// is alive, so a standby in it stays eligible.
+/// A region whose clusters are scaled to zero has nothing to probe, and so no verdict. A report from there shows that
+/// it is alive, so a standby in it stays eligible.
 fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
     let mut clusters = model.fleet.kubernetes.clusters.iter().zip(&model.pods.clusters);
     model.verdicts.iter().all(|verdict| verdict.subject != Subject::Region(region))
@@ -81,10 +77,7 @@ pub(crate) fn coordinator_input(
 
 /// The verdict on a region, or `Down` if its provider is down.
 fn region_health(fleet: &Fleet, verdicts: &[Verdict], region: RegionIx) -> Health {
-    let on = |of| verdicts.iter().find(|verdict| verdict.subject == of).map(|verdict| verdict.health);
-    let provider = on(Subject::Provider(fleet.provider_of(region)));
-    match provider {
-        Some(Health::Down) => Health::Down,
-        _ => on(Subject::Region(region)).unwrap_or_default(),
-    }
+    let health = |subject| verdicts.iter().find(|verdict| verdict.subject == subject).map(|verdict| verdict.health);
+    let provider_down = health(Subject::Provider(fleet.provider_of(region))).filter(|health| *health == Health::Down);
+    provider_down.or_else(|| health(Subject::Region(region))).unwrap_or_default()
 }

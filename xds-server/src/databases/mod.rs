@@ -20,12 +20,13 @@ pub(crate) use commands::DatabaseHandle;
 pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
+use crate::lock;
 use anyhow::{Result, ensure};
 use inputs::{current_input, warn_of_unknown_names};
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, load_databases};
@@ -74,8 +75,8 @@ impl Databases {
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
-    /// Adds each database's outcome to a what-if result; one that would stop taking writes goes in `gaps`. Fails on a follower that has
-    /// databases.
+    /// Adds each database's outcome to a what-if result; one that would stop taking writes goes in `gaps`. Fails on a
+    /// follower that has databases.
     pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
         if !model.is_leader && self.configured.load(Ordering::Relaxed) {
             if model.leader.is_some() {
@@ -95,8 +96,8 @@ impl Databases {
     /// Returns the handle used to send commands to a database. Fails on a follower.
     pub(crate) fn named(&self, model: &Model, name: &str) -> Result<DatabaseHandle, Box<ApiError>> {
         require_leader(model)?;
-        let all = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().find(|one| one.database.name.as_str() == name).cloned().ok_or_else(|| {
+        let all = lock(&self.handles);
+        all.iter().find(|handle| handle.database.name.as_str() == name).cloned().ok_or_else(|| {
             let why = format!("database `{name}` is not managed by Tidegate");
             Box::new(ApiError::new(Code::NotFound, why, "`tidegate replicas` lists them"))
         })
@@ -115,9 +116,8 @@ impl Databases {
         all.extend(self.routes.alarms(&model.fleet));
         for (database, snapshot) in self.snapshots() {
             all.extend(follow::colocation_alarm(&database, &snapshot, model));
-            all.extend(
-                risks::risks(&database, &snapshot).iter().map(|risk| format!("database {}: {risk}", database.name)),
-            );
+            let risks = risks::risks(&database, &snapshot);
+            all.extend(risks.iter().map(|risk| format!("database {}: {risk}", database.name)));
         }
         all
     }
@@ -133,12 +133,12 @@ impl Databases {
     }
 
     fn snapshots(&self) -> Vec<(Arc<Database>, DatabaseSnapshot)> {
-        let all = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().map(|one| (Arc::clone(&one.database), one.snapshot.borrow().clone())).collect()
+        let all = lock(&self.handles);
+        all.iter().map(|handle| (Arc::clone(&handle.database), handle.snapshot.borrow().clone())).collect()
     }
 
     fn set(&self, all: Vec<DatabaseHandle>) {
-        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = all;
+        *lock(&self.handles) = all;
     }
 }
 
@@ -178,7 +178,7 @@ struct ManagedDatabase {
 
 /// Tasks that run while this server is the leader.
 struct RunningCoordinators {
-    known: Vec<watch::Sender<CoordinatorInput>>,
+    inputs: Vec<watch::Sender<CoordinatorInput>>,
     /// Aborted on drop.
     _coordinators: JoinSet<()>,
 }
@@ -188,19 +188,18 @@ struct RunningCoordinators {
 pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
     dir: Option<&Path>,
     deps: DatabaseDependencies,
-    shown: Arc<Databases>,
+    databases: Arc<Databases>,
     model: M,
 ) -> Result<impl Future<Output = ()> + Send + use<M>> {
-    let all = match dir {
-        Some(dir) => load(dir, &deps)?,
-        None => Vec::new(),
-    };
-    shown.configured.store(!all.is_empty(), Ordering::Relaxed);
+    let all = dir.map(|dir| load(dir, &deps)).transpose()?.unwrap_or_default();
+    databases.configured.store(!all.is_empty(), Ordering::Relaxed);
     let (mut routing, newest) = (JoinSet::new(), model.clone());
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
-        routing.spawn(shown.routes.follow(&managed.database, &deps)?);
+        routing.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    routing.spawn(Arc::clone(&shown.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)));
+    routing.spawn(
+        Arc::clone(&databases.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)),
+    );
     Ok(async move {
         let _abort_on_drop = routing;
         let (mut running, mut every) = (None::<RunningCoordinators>, interval(POLL_INTERVAL));
@@ -211,13 +210,13 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
             let Some(model) = model().filter(|model| model.is_leader && !all.is_empty()) else {
                 if running.take().is_some() {
                     tracing::warn!("no longer the leader: stopping database coordinators");
-                    shown.set(Vec::new());
+                    databases.set(Vec::new());
                 }
                 continue;
             };
-            let running = running.get_or_insert_with(|| start_coordinators(&deps, &all, &shown, &model, &newest));
-            for (managed, senders) in all.iter().zip(&running.known) {
-                let now = shown.input_for(&managed.database, &model);
+            let running = running.get_or_insert_with(|| start_coordinators(&deps, &all, &databases, &model, &newest));
+            for (managed, senders) in all.iter().zip(&running.inputs) {
+                let now = databases.input_for(&managed.database, &model);
                 senders.send_if_modified(|input| std::mem::replace(input, now.clone()) != now);
             }
         }
@@ -227,8 +226,8 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
 fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>> {
     let all = load_databases(dir).map_err(|errors| anyhow::anyhow!("--databases {}: {errors}", dir.display()))?;
     ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
-    let alone = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
-    ensure!(deps.store.is_shared(), "{alone}");
+    let needs_etcd = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
+    ensure!(deps.store.is_shared(), "{needs_etcd}");
     let managed = |database: Database| {
         let member = |m: &tidegate_config::DatabaseMember| AgentAddress { id: m.id, agent: m.agent.clone() };
         let members: Vec<AgentAddress> = database.members.iter().map(member).collect();
@@ -246,13 +245,13 @@ fn start_coordinators(
     model: &Model,
     newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static),
 ) -> RunningCoordinators {
-    let (mut coordinators, mut senders, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
+    let (mut coordinators, mut senders, mut handles) = (JoinSet::new(), Vec::new(), Vec::new());
     for ManagedDatabase { database, agents } in all {
         warn_of_unknown_names(database, &model.fleet);
-        let (known_out, input) = watch::channel(databases.input_for(database, model));
+        let (input_out, input) = watch::channel(databases.input_for(database, model));
         let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
         let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
-        let (transitions, moved_in) = mpsc::channel(STEP_QUEUE);
+        let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
         let task = CoordinatorTask {
             records: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
             agents: Arc::clone(agents),
@@ -266,15 +265,15 @@ fn start_coordinators(
         };
         tracing::info!(database = %database.name, "coordinating failover");
         coordinators.spawn(task.run());
-        coordinators.spawn(journal_steps(deps.inputs.clone(), Arc::clone(database), moved_in));
-        senders.push(known_out);
+        coordinators.spawn(journal_steps(deps.inputs.clone(), Arc::clone(database), transitions_in));
+        senders.push(input_out);
         let (database, agents) = (Arc::clone(database), Arc::clone(agents));
         let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
         coordinators.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest.clone()));
-        shown.push(handle);
+        handles.push(handle);
     }
-    databases.set(shown);
-    RunningCoordinators { known: senders, _coordinators: coordinators }
+    databases.set(handles);
+    RunningCoordinators { inputs: senders, _coordinators: coordinators }
 }
 
 /// Journals each failover step.
@@ -285,19 +284,17 @@ async fn journal_steps(
 ) {
     while let Some(TransitionEvent { record, message }) = transitions.recv().await {
         let primary = record.primary.and_then(|id| database.member(id)).map_or("nobody", |m| m.name.as_str());
-        let found = Input::Finding {
-            about: format!("database {}", database.name),
-            finding: phase(&record.phase).to_owned(),
-            evidence: format!(
-                "epoch {}, primary {primary}: {message}{}",
-                record.stamp.epoch,
-                render::detail(&database, &record)
-            ),
-        };
-        if inputs.send(found).await.is_err() {
+        let detail = render::detail(&database, &record);
+        let evidence = format!("epoch {}, primary {primary}: {message}{detail}", record.stamp.epoch);
+        if inputs.send(finding_input(&database, phase(&record.phase), evidence)).await.is_err() {
             return;
         }
     }
+}
+
+/// A journal entry about a database. `timeline` parses these entries.
+fn finding_input(database: &Database, finding: &str, evidence: String) -> Input {
+    Input::Finding { about: format!("database {}", database.name), finding: finding.to_owned(), evidence }
 }
 
 /// The display name of a phase.

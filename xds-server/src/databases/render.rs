@@ -30,8 +30,7 @@ pub(crate) fn detail(database: &Database, record: &DatabaseRecord) -> String {
 }
 
 pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::DatabaseLine {
-    let serves = risks::serves(snapshot);
-    let record = snapshot.record.as_ref();
+    let (serves, record) = (risks::serves(snapshot), snapshot.record.as_ref());
     let blocker = match record.map(|record| &record.phase) {
         Some(FailoverPhase::Blocked(why)) => Some(why),
         _ => snapshot.held.as_ref(),
@@ -51,9 +50,7 @@ pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::Dat
         routes: Vec::new(),
         timeline: Vec::new(),
         risks: risks::risks(database, snapshot),
-        last_promotion: record
-            .and_then(|record| record.last_promotion.as_ref())
-            .map(|choice| promotion(database, choice)),
+        last_promotion: record.and_then(|record| Some(promotion(database, record.last_promotion.as_ref()?))),
     }
 }
 

@@ -25,7 +25,8 @@ pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
     };
     // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
     let lags = |id: &MemberId| {
-        let rejections = snapshot.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, rejections)| rejections);
+        let rejections =
+            snapshot.outlook.iter().filter(|(member, _)| member == id).flat_map(|(_, rejections)| rejections);
         rejections.into_iter().any(|refusal| matches!(refusal, CandidateRejection::Lagging { .. }))
     };
     let enough = snapshot.record.as_ref().is_some_and(|record| {
@@ -76,9 +77,7 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
         let forbidden = rejections.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
         if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
-            all.push(format!(
-                "{who} is unresponsive but still counted: writes would stop if the store became unavailable"
-            ));
+            all.push(format!("{who} is unresponsive but still counted: writes would stop if the store failed"));
         } else if let Some(why) =
             rejections.first().filter(|_| record.sync.quorum > 0 && record.sync.standbys.contains(*id))
         {

@@ -3,33 +3,22 @@
 use crate::databases::inputs::coordinator_input;
 use crate::databases::render::line;
 use crate::databases::risks::{outage, risks};
+use crate::databases::routes::tests::{load, record};
 use anyhow::{Context, Result};
-use tidegate_config::{Database, load_databases};
+use tidegate_config::Database;
 use tidegate_domain::*;
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{AgentStatus, PostgresState, ReplicaStatus};
 
-fn file() -> String {
+fn database() -> Database {
     let member = |number: u8, region: &str| {
         format!(
             "    - {{ name: pg-{number}, number: {number}, region: {region}, agent: \"http://127.0.0.1:1\", writer: \"a:1\", replication: \"a:2\" }}\n"
         )
     };
     let members = member(0, "aws/eu-central-1") + &member(1, "aws/us-east-1") + &member(2, "aws/nowhere");
-    format!(
-        "apiVersion: tidegate/v1\nkind: Database\nname: payroll\nspec:\n  writesWaitFor: 1\n  class: payroll/eu\n  members:\n{members}"
-    )
-}
-
-fn database() -> Result<Database> {
-    let dir = tempfile::tempdir()?;
-    std::fs::write(dir.path().join("payroll.yaml"), file())?;
-    let [database]: [Database; 1] = load_databases(dir.path())
-        .map_err(|errors| anyhow::anyhow!("{errors}"))?
-        .try_into()
-        .ok()
-        .context("one database")?;
-    Ok(database)
+    let head = "apiVersion: tidegate/v1\nkind: Database\nname: payroll\n";
+    load(&format!("{head}spec:\n  writesWaitFor: 1\n  class: payroll/eu\n  members:\n{members}"))
 }
 
 /// A database that is blocked by `why`, in which only the standby pg-1 responds.
@@ -40,34 +29,16 @@ fn blocked_snapshot(why: FailoverBlocker) -> DatabaseSnapshot {
     let members: MemberSet = [a, b, c].into_iter().collect();
     let record = DatabaseRecord {
         stamp,
-        phase: FailoverPhase::Blocked(why),
-        primary: Some(a),
-        tried: MemberSet::NONE,
         membership: DatabaseMembership { members, acknowledged: MemberSet::only(a), leaving: MemberSet::NONE },
         sample: Some(PrimarySample { position, system_id: 7, taken_at: Wall(10_000) }),
         sync: SyncMode::default(),
-        fenced_by: FencedBy::Lease,
-        accepted_loss: None,
-        switchover_target: None,
-        last_promotion: None,
-        peak_rate: 0,
+        ..record(FailoverPhase::Blocked(why))
     };
-    let replica = ReplicaStatus {
-        system_id: 7,
-        timeline: 1,
-        received: Some(Lsn(9)),
-        replayed: None,
-        heartbeat: Some(Wall(9_000)),
-    };
-    let (sent_at, received_at) = (Mono(0), Mono(0));
-    let answer = AgentStatus {
-        sent_at,
-        received_at,
-        seen: stamp,
-        promised: false,
-        leased: false,
-        postgres: PostgresState::Standby(replica),
-    };
+    let (received, heartbeat) = (Some(Lsn(9)), Some(Wall(9_000)));
+    let postgres =
+        PostgresState::Standby(ReplicaStatus { system_id: 7, timeline: 1, received, replayed: None, heartbeat });
+    let answer =
+        AgentStatus { sent_at: Mono(0), received_at: Mono(0), seen: stamp, promised: false, leased: false, postgres };
     DatabaseSnapshot {
         record: Some(record),
         alive: Some(Wall(10_500)),
@@ -79,16 +50,12 @@ fn blocked_snapshot(why: FailoverBlocker) -> DatabaseSnapshot {
 #[test]
 fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     let [a, b] = [0, 1].map(MemberId);
-    let of = |refusals: &[CandidateRejection]| refusals.to_vec();
     let unhealthy = CandidateRejection::Unhealthy(Health::Down);
-    let why = FailoverBlocker::NoCandidate(vec![
-        (a, of(&[unhealthy])),
-        (b, of(&[CandidateRejection::Unresponsive, CandidateRejection::CapacityUnknown])),
-    ]);
-    let snapshot = blocked_snapshot(why);
-    let alarm = outage(&database()?, &snapshot).context("an alarm")?;
+    let against_b = vec![CandidateRejection::Unresponsive, CandidateRejection::CapacityUnknown];
+    let snapshot = blocked_snapshot(FailoverBlocker::NoCandidate(vec![(a, vec![unhealthy]), (b, against_b)]));
+    let alarm = outage(&database(), &snapshot).context("an alarm")?;
     assert!(alarm.starts_with("database payroll is BLOCKED and not accepting writes: pg-0 is down;"), "{alarm}");
-    let status = line(&database()?, &snapshot);
+    let status = line(&database(), &snapshot);
     assert_eq!((status.phase.as_str(), status.epoch, status.primary.as_deref()), ("blocked", 4, Some("pg-0")));
     let reasons: Vec<_> =
         status.blockers.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.remedy.as_str())).collect();
@@ -99,22 +66,21 @@ fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
     assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));
     assert_eq!((status.members[2].runs.as_str(), status.members[2].last_seen_ms), ("unheard", None));
-    let page = crate::databases::metrics::page(&[(database()?.into(), snapshot.clone())])?;
+    let page = crate::databases::metrics::page(&[(database().into(), snapshot.clone())])?;
     assert!(page.contains("tidegate_databases_down 1"), "{page}");
     assert!(page.contains("tidegate_databases_lag_seconds{database=\"payroll\",member=\"pg-1\"} 1.5"), "{page}");
 
     let record = snapshot.record.clone().map(|record| DatabaseRecord { phase: FailoverPhase::Steady, ..record });
     let snapshot = DatabaseSnapshot { record, outlook: vec![(b, vec![unhealthy])], ..snapshot };
-    assert_eq!(outage(&database()?, &snapshot), None);
-    let risks = risks(&database()?, &snapshot).join("; ");
+    assert_eq!(outage(&database(), &snapshot), None);
+    let risks = risks(&database(), &snapshot).join("; ");
     assert!(risks.starts_with("no standby could be promoted; synchronous replication is not in force"), "{risks}");
     Ok(())
 }
 
 #[test]
 fn fleet_determines_member_eligibility_and_health() -> Result<()> {
-    let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    let (mut database, fleet) = (database()?, loaded.map_err(|errors| anyhow::anyhow!("{errors}"))?.fleet);
+    let (mut database, fleet) = (database(), crate::tests::example()?.fleet);
     let answers = fleet.regions.iter().flat_map(|region| {
         let allow = |class| ((ClassIx::from(class), region.jurisdiction, MoveKind::Safety), true);
         (0..fleet.classes.len()).map(allow)
@@ -133,22 +99,19 @@ fn fleet_determines_member_eligibility_and_health() -> Result<()> {
     };
     let mut verdicts: Vec<Verdict> =
         (0..fleet.regions.len()).map(|i| verdict(Subject::Region(RegionIx::from(i)), Health::Healthy)).collect();
-    let of = |database: &Database, mask: &PolicyMask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
-        coordinator_input(database, &fleet, mask, verdicts)
-            .members
-            .iter()
-            .map(|seen| (seen.permitted, seen.health))
-            .collect()
+    let members = |database: &Database, mask: &PolicyMask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
+        let members = coordinator_input(database, &fleet, mask, verdicts).members;
+        members.iter().map(|member| (member.permitted, member.health)).collect()
     };
     let (healthy, unknown) = (Health::Healthy, Health::Unknown);
-    assert_eq!(of(&database, &mask, &verdicts), [(true, healthy), (false, healthy), (false, unknown)]);
-    assert!(!of(&database, &PolicyMask::default(), &verdicts)[0].0, "policy did not answer");
+    assert_eq!(members(&database, &mask, &verdicts), [(true, healthy), (false, healthy), (false, unknown)]);
+    assert!(!members(&database, &PolicyMask::default(), &verdicts)[0].0, "policy did not answer");
     // A down provider makes its regions down.
     let region = fleet.region(&RegionName::new("aws/eu-central-1")?).context("a region")?;
     verdicts.push(verdict(Subject::Provider(fleet.provider_of(region)), Health::Down));
-    assert_eq!(of(&database, &mask, &verdicts)[0], (true, Health::Down));
+    assert_eq!(members(&database, &mask, &verdicts)[0], (true, Health::Down));
     database.class = Some("payroll/none".to_owned());
-    assert!(of(&database, &mask, &verdicts).iter().all(|(permitted, _)| !permitted));
+    assert!(members(&database, &mask, &verdicts).iter().all(|(permitted, _)| !permitted));
     Ok(())
 }
 

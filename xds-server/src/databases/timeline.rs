@@ -17,8 +17,8 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     let regions: Vec<String> = database.members.iter().filter_map(|m| Some(m.region.as_ref()?.to_string())).collect();
     let holds_a_member =
         |location: &str| regions.iter().any(|r| r == location || r.split('/').next() == Some(location));
-    let fell = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
-    let verdicts: Vec<&EventLine> = near().filter(fell).collect();
+    let went_down = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
+    let verdicts: Vec<&EventLine> = near().filter(went_down).collect();
     // Endpoints may fail and lose traffic one cycle before their location is declared down.
     let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.as_str());
     let moves = near().filter(is_safety).filter(|_| !verdicts.is_empty());
@@ -36,16 +36,16 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
 fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
     let about = format!("database {}", database.name);
     let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
-    let is =
-        |e: &EventLine, phases: &[&str]| phases.iter().any(|word| e.text.starts_with(&format!("{about} is {word} ")));
+    let is_in =
+        |e: &EventLine, phases: &[&str]| phases.iter().any(|phase| e.text.starts_with(&format!("{about} is {phase} ")));
     let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_command(e)).collect();
-    let Some(fenced) = all.iter().rposition(|e| is(e, &["fencing"])) else { return Vec::new() };
+    let Some(fenced) = all.iter().rposition(|e| is_in(e, &["fencing"])) else { return Vec::new() };
     let unserved = |e: &EventLine| {
         let requested = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
-        requested || is(e, &["fencing", "unrouted", "promoting", "blocked"])
+        requested || is_in(e, &["fencing", "unrouted", "promoting", "blocked"])
     };
     let begin = all[..fenced].iter().rposition(|e| !unserved(e)).map_or(0, |served| served + 1);
-    let end = all[fenced..].iter().position(|e| is(e, &["steady"])).map_or(all.len(), |steady| fenced + steady + 1);
+    let end = all[fenced..].iter().position(|e| is_in(e, &["steady"])).map_or(all.len(), |steady| fenced + steady + 1);
     all[begin..end].to_vec()
 }
 
@@ -57,21 +57,21 @@ mod tests {
     #[test]
     fn timeline_has_only_latest_failover_and_related_traffic() {
         let step =
-            |wanted, second, word| (wanted, second, "finding", "database payroll", None, format!("is {word} (…)"));
+            |wanted, second, phase| (wanted, second, "finding", "database payroll", None, format!("is {phase} (…)"));
         let down = |wanted, second, location, id| {
             (wanted, second, "verdict", location, Some(id), "went from healthy to down (…)".into())
         };
-        let of = |wanted, second, kind, id| (wanted, second, kind, "generation 9", Some(id), String::new());
+        let decided = |wanted, second, kind, id| (wanted, second, kind, "generation 9", Some(id), String::new());
         let scenario = [
             down(false, 0, "aws", 1),
             step(false, 1, "fencing"),
             step(false, 9, "steady"),
             step(true, 100, "fencing"),
             down(true, 101, "aws", 2),
-            of(true, 101, "decision", 2),
-            of(true, 101, "acked", 2),
+            decided(true, 101, "decision", 2),
+            decided(true, 101, "acked", 2),
             down(false, 102, "oracle", 3),
-            of(false, 102, "decision", 3),
+            decided(false, 102, "decision", 3),
             step(true, 105, "promoting"),
             step(true, 135, "fencing"),
             step(true, 141, "routed"),
@@ -81,16 +81,8 @@ mod tests {
         let (mut events, mut expected) = (Vec::new(), Vec::new());
         for (sequence, (wanted, second, kind, about, decision, text)) in (1..).zip(scenario) {
             let (kind, text, about) = (kind.to_owned(), format!("{about} {text}"), about.to_owned());
-            events.push(EventLine {
-                sequence,
-                at_ms: second * 1000,
-                mono_ns: 0,
-                kind,
-                decision,
-                about,
-                by: None,
-                text,
-            });
+            let at_ms = second * 1000;
+            events.push(EventLine { sequence, at_ms, mono_ns: 0, kind, decision, about, by: None, text });
             expected.extend(wanted.then_some(sequence));
         }
         assert_eq!(timeline(&database(), &events).iter().map(|e| e.sequence).collect::<Vec<_>>(), expected);

@@ -78,10 +78,8 @@ mod tests {
             let outlook = vec![(B, against_b.to_vec()), (C, Vec::new())];
             let snapshot = DatabaseSnapshot { record: Some(record), outlook, ..DatabaseSnapshot::default() };
             let outcome = what_if(&database(), &snapshot, &lost.split(' ').map(str::to_owned).collect::<Vec<_>>());
-            assert!(
-                outcome.is_ok() == covered && format!("{outcome:?}").contains(expected),
-                "{lost}, {quorum}: {outcome:?}"
-            );
+            assert_eq!(outcome.is_ok(), covered, "{lost}, {quorum}: {outcome:?}");
+            assert!(format!("{outcome:?}").contains(expected), "{lost}, {quorum}: {outcome:?}");
         }
     }
 }

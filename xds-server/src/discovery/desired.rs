@@ -48,11 +48,7 @@ fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorklo
         deployment: placement.deployment.name.clone(),
         service: service.map(|service| service.name.clone()).unwrap_or_default(),
         port: service.map(|service| service.port.clone()).unwrap_or_default(),
-        gateway: gateway.map(|g| v1::ServicePort {
-            namespace: g.namespace.clone(),
-            name: g.name.clone(),
-            port: g.port.clone(),
-        }),
+        gateway: gateway.cloned().map(|g| v1::ServicePort { namespace: g.namespace, name: g.name, port: g.port }),
         scaler: scaler.into(),
         // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.
         replicas: replicas.filter(|count| !forbidden || *count == 0),

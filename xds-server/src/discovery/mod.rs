@@ -14,11 +14,12 @@ pub(crate) use saved::{restore, sync_saved};
 pub(crate) use service::Agents;
 
 use crate::clock;
+use crate::lock;
 use anyhow::anyhow;
 use dashmap::DashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tidegate_controller::{AddressSet, ClusterUpdate, Model};
 use tidegate_domain::{DeploymentName, Discovered, Millis, Mono, Name, PoolKey, PoolObservation};
 use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
@@ -59,7 +60,7 @@ struct Pool {
 pub(crate) struct Discovery {
     pools: DashMap<PoolKey, Pool>,
     agents: DashMap<Name, Agent>,
-    /// The Kubernetes cluster that each name is bound to. One lock, so that two agents cannot bind the same.
+    /// The Kubernetes cluster that each name is bound to. One lock, so that two agents cannot bind one cluster.
     ids: Mutex<BTreeMap<Name, String>>,
     streams: AtomicU64,
     /// Addresses have changed since the last [`Self::addresses`].
@@ -127,7 +128,7 @@ impl Discovery {
         if id.is_empty() {
             return Ok(());
         }
-        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = lock(&self.ids);
         ids.retain(|name, _| self.agent(name).closed.is_none_or(|at| now.since(at) < ID_RETENTION));
         let cause = match ids.iter().find(|(name, bound)| (*name == cluster) != (*bound == id)) {
             Some((name, _)) if name == cluster => format!("`{name}` is the name of another Kubernetes cluster"),
@@ -174,9 +175,8 @@ impl Discovery {
             let pool = self.pools.get(&(cluster.clone(), deployment.clone()));
             known += usize::from(pool.is_none());
             let retained = pool.filter(|_| !change.reset).map_or(0, |pool| pool.addresses.reported());
-            if known > WORKLOADS_MAX
-                || (retained + change.added.len()).saturating_sub(change.removed.len()) > ADDRESSES_MAX
-            {
+            let addresses = (retained + change.added.len()).saturating_sub(change.removed.len());
+            if known > WORKLOADS_MAX || addresses > ADDRESSES_MAX {
                 return Err(ReportError::TooLarge { workloads: WORKLOADS_MAX, addresses: ADDRESSES_MAX });
             }
         }

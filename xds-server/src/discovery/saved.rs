@@ -22,7 +22,8 @@ pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<In
     let updates = store.range(keys::POOLS)?.1.into_iter().filter_map(|(key, row)| {
         let cluster = Name::new(key.strip_prefix(keys::POOLS)?.split('/').next()?).ok()?;
         let workload = wire::workload(WorkloadReport::decode(row.value.as_slice()).ok()?).ok()?;
-        // The agent may still reach the leader. After two saves, a row that differs is the newer one.
+        // An agent that has left this server may still report to the leader. Once it has been away for two save
+        // intervals, a stored row that differs from this server's copy is newer.
         let key = (cluster.clone(), workload.0.clone());
         if encode(discovery, &key).as_ref() != Some(&row.value) {
             discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), crate::clock::mono());

@@ -57,7 +57,7 @@ impl ClusterAgents for Agents {
         let stream = self.discovery.open(&cluster, &current);
         tracing::info!(%cluster, "cluster agent connected");
         let session = Session { agents: self.clone(), cluster, stream, reports, model, sent: None };
-        session.agents.apply_report(&session.cluster, stream, first, true).await?;
+        session.agents.forward(&session.cluster, stream, first, true).await?;
         let states = futures::stream::try_unfold(session, |mut session| async move {
             Ok(session.next().await?.map(|state| (state, session)))
         });
@@ -66,13 +66,7 @@ impl ClusterAgents for Agents {
 }
 
 impl Agents {
-    async fn apply_report(
-        &self,
-        cluster: &Name,
-        stream: u64,
-        report: ClusterReport,
-        first: bool,
-    ) -> Result<(), Status> {
+    async fn forward(&self, cluster: &Name, stream: u64, report: ClusterReport, first: bool) -> Result<(), Status> {
         let stopping = |_| Status::unavailable("the server is shutting down");
         let slot = self.inputs.reserve().await.map_err(stopping)?;
         let update = self.discovery.apply(cluster, stream, report).map_err(|error| {
@@ -93,7 +87,7 @@ impl Session {
         loop {
             tokio::select! {
                 report = self.reports.message() => match report? {
-                    Some(report) => self.agents.apply_report(&self.cluster, self.stream, report, false).await?,
+                    Some(report) => self.agents.forward(&self.cluster, self.stream, report, false).await?,
                     None => return Ok(None),
                 },
                 changed = self.model.changed() => {

@@ -85,13 +85,8 @@ fn one_name_is_one_kubernetes_cluster() {
     let (discovery, other, now) = (connected(), Name::new("two").unwrap(), clock::mono());
     discovery.identify(&cluster(), "a", now).unwrap();
     discovery.close(&cluster(), 2);
-    assert!(
-        discovery
-            .identify(&cluster(), "b", now)
-            .unwrap_err()
-            .to_string()
-            .contains("the name of another Kubernetes cluster")
-    );
+    let taken = discovery.identify(&cluster(), "b", now).unwrap_err();
+    assert!(taken.to_string().contains("the name of another Kubernetes cluster"));
     assert!(discovery.identify(&other, "a", now).unwrap_err().to_string().contains("already known as `one`"));
     for (name, id) in [(cluster(), "a"), (cluster(), ""), (other, "b")] {
         discovery.identify(&name, id, now).unwrap();

@@ -1,11 +1,9 @@
 //! Streams a backup of the store.
 
-use super::HttpError;
 use super::auth::Caller;
-use crate::app::App;
+use super::{HttpError, Shared};
 use crate::clock;
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::stream;
@@ -14,14 +12,14 @@ use tidegate_api::tokens::Role;
 use tidegate_store::record::BackupHeader;
 
 #[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "The full contents of the store, for `xds-server --restore`. Incomplete without its last frame.")))]
-pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Result<Response, HttpError> {
+pub(super) async fn backup(caller: Caller, app: Shared) -> Result<Response, HttpError> {
     caller.needs(Role::Operator, "a backup of the store")?;
     tracing::info!(by = caller.subject, "store backup requested");
     let at = clock::wall();
     let head = BackupHeader { at, version: env!("CARGO_PKG_VERSION").to_owned() };
     let chunks = crate::backup::stream_chunks(Arc::clone(&app.store), head);
     // Record the backup only after its last piece is read. After a failure, the stream is not polled again.
-    let chunks = stream::unfold((chunks, app), move |(mut chunks, app)| async move {
+    let chunks = stream::unfold((chunks, app.0), move |(mut chunks, app)| async move {
         let chunk = chunks.recv().await;
         if chunk.is_none() {
             app.metrics.last_backup.set(at.0 / 1000);

@@ -1,18 +1,16 @@
 //! `GET /v1/checks`: the results shown by `tidegate check`.
 
 use super::auth::Caller;
-use super::{JsonResult, render};
+use super::{JsonResult, Shared, render};
 use crate::app::App;
 use crate::start;
 use axum::Json;
-use axum::extract::State;
-use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Health, Subject};
 
 #[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
-pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Checks> {
+pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let model = app.model()?;
     let status = render::status(&app, &model);
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
@@ -35,7 +33,7 @@ pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> JsonResult
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have
 /// changed.
 async fn directory(app: &App, model: &Model) -> Option<String> {
-    let (dir, runs) = (app.flags.config.clone()?, (model.fleet.revision, model.mask.bundle));
-    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), runs);
+    let (dir, active) = (app.flags.config.clone()?, (model.fleet.revision, model.mask.bundle));
+    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), active);
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

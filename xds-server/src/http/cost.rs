@@ -1,23 +1,17 @@
 //! Cost, carbon and eviction notice endpoints. Each server answers from its own state, whether or not it is the leader.
 
 use super::extract::{JsonBody, PathParams, QueryParams};
-use super::{HttpError, JsonResult, auth::Caller, task_failed, writes::AuditedWrite};
+use super::{HttpError, JsonResult, Shared, auth::Caller, task_failed, writes::AuditedWrite};
+use crate::clock;
 use crate::cost::{self as market, Span};
-use crate::{app::App, clock};
+use axum::Json;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, extract::State};
 use tidegate_api as api;
 
-type Shared = State<std::sync::Arc<App>>;
-
 #[utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation)))]
-pub(super) async fn explain(
-    _: Caller,
-    app: Shared,
-    PathParams(service): PathParams<String>,
-) -> JsonResult<api::CostExplanation> {
+pub(super) async fn explain(_: Caller, app: Shared, service: PathParams<String>) -> JsonResult<api::CostExplanation> {
     let model = app.model()?;
-    let breakdowns = app.market.run_exclusive(move || market::explain(&model, &service, clock::now()));
+    let breakdowns = app.market.run_exclusive(move || market::explain(&model, &service.0, clock::now()));
     Ok(Json(breakdowns.await.map_err(|e| task_failed(&e))??))
 }
 
@@ -37,10 +31,10 @@ pub(super) async fn feeds(_: Caller, app: Shared) -> JsonResult<api::CostFeeds> 
 pub(super) async fn export(
     _: Caller,
     app: Shared,
-    of: PathParams<String>,
+    what: PathParams<String>,
     span: QueryParams<Span>,
 ) -> Result<Response, HttpError> {
-    Ok(([("content-type", "text/csv")], app.market.export(&of.0, span.0).await?).into_response())
+    Ok(([("content-type", "text/csv")], app.market.export(&what.0, span.0).await?).into_response())
 }
 
 #[utoipa::path(post, path = "/v1/notices", request_body = api::NoticeRequest, responses((status = 200, body = api::Done)))]
@@ -52,8 +46,5 @@ pub(super) async fn notice(
     let role = market::role_for(&request, &caller.subject, caller.role);
     let write =
         AuditedWrite::new(&app, &caller, role, format!("a notice for {}", request.endpoint), &request.reason).await?;
-    match app.market.notice(&*app.model()?, &caller.subject, &request).await {
-        Ok(done) => Ok(Json(done)),
-        Err(error) => Err(write.refused(*error).await),
-    }
+    Ok(Json(write.check(app.market.notice(&*app.model()?, &caller.subject, &request).await).await?))
 }

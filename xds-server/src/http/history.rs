@@ -2,14 +2,13 @@
 
 use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
-use super::{HttpError, JsonResult};
+use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
 use crate::clock;
 use crate::cluster::{decision_head, event_line};
 use anyhow::Result;
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -66,11 +65,8 @@ fn bytes(event: &EventLine) -> Bytes {
 }
 
 #[utoipa::path(get, path = "/v1/events", params(EventQuery), responses((status = 200, body = EventLine, content_type = "application/x-ndjson")))]
-pub(super) async fn events(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    QueryParams(query): QueryParams<EventQuery>,
-) -> Result<Response, HttpError> {
+pub(super) async fn events(_: Caller, app: Shared, query: QueryParams<EventQuery>) -> Result<Response, HttpError> {
+    let query = query.0;
     // Subscribe first, so that no event is lost between the history and the live stream.
     let (cached, follow) = app.events.all();
     let end = read(&app, |store| Ok(history::end(store)?.sequence)).await;
@@ -85,7 +81,7 @@ pub(super) async fn events(
     // Prefer events in memory, which have their monotonic timestamps. Older ones come from the journal.
     let until = if from.saturating_add(1) < first_cached { end?.min(first_cached - 1) } else { 0 };
     let cached: Vec<EventLine> = cached.into_iter().filter(|e| e.sequence > from).collect();
-    let past = past(app, from, until).chain(stream::iter(cached).map(Ok));
+    let past = past(app.0, from, until).chain(stream::iter(cached).map(Ok));
     let past = past.try_filter(move |e| ready(query.wants(e)));
     let past = past.take(query.limit.map_or(usize::MAX, |l| usize::try_from(l).unwrap_or(usize::MAX)));
     let body = if query.follow {
@@ -128,7 +124,7 @@ pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
     before.await.unwrap_or_default().iter().map(event_line).chain(cached).collect()
 }
 
-fn internal(error: impl std::fmt::Display) -> HttpError {
+fn store_unavailable(error: impl std::fmt::Display) -> HttpError {
     HttpError::from(ApiError::new(Code::StoreUnavailable, error.to_string(), "check the server log").retryable())
 }
 
@@ -138,7 +134,10 @@ pub(super) async fn read<T: Send + 'static>(
     f: impl FnOnce(&dyn Store) -> Result<T> + Send + 'static,
 ) -> Result<T, HttpError> {
     let store = Arc::clone(&app.store);
-    tokio::task::spawn_blocking(move || f(&*store)).await.map_err(internal)?.map_err(|e| internal(format!("{e:#}")))
+    tokio::task::spawn_blocking(move || f(&*store))
+        .await
+        .map_err(store_unavailable)?
+        .map_err(|e| store_unavailable(format!("{e:#}")))
 }
 
 /// Pagination parameters.
@@ -152,11 +151,7 @@ pub(super) struct Page {
 }
 
 #[utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit)))]
-pub(super) async fn audit(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    QueryParams(page): QueryParams<Page>,
-) -> JsonResult<api::Audit> {
+pub(super) async fn audit(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<api::Audit> {
     let (after, limit) = (page.after.unwrap_or(0), page.limit.unwrap_or(AUDIT_PAGE_SIZE));
     let slice = read(&app, move |store| Ok(history::verified_page(store, after, limit)?)).await?;
     let by_operator = |e: &&Entry| matches!(&e.body, EntryBody::Event(event) if !RESERVED_SUBJECTS.contains(&event.subject.0.as_str()));
@@ -171,11 +166,7 @@ pub(super) async fn audit(
 }
 
 fn decision_not_found(id: u64) -> HttpError {
-    HttpError::from(ApiError::new(
-        Code::NotFound,
-        format!("there is no decision {id}"),
-        "`tidegate decisions` lists them",
-    ))
+    HttpError::not_found(format!("there is no decision {id}"), "`tidegate decisions` lists them")
 }
 
 /// `GET /v1/decisions`.
@@ -186,11 +177,7 @@ pub(super) struct Decisions {
 }
 
 #[utoipa::path(get, path = "/v1/decisions", params(Page), responses((status = 200, body = Decisions)))]
-pub(super) async fn decisions(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    QueryParams(page): QueryParams<Page>,
-) -> JsonResult<Decisions> {
+pub(super) async fn decisions(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<Decisions> {
     let model = app.model()?;
     // A canary has its own decision.
     let canary = model.rollout.as_ref().map_or(0, |r| r.decision);
@@ -204,16 +191,15 @@ pub(super) async fn decisions(
 #[utoipa::path(get, path = "/v1/decisions/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DecisionDetail)))]
 pub(super) async fn decision(
     _: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     PathParams(id): PathParams<u64>,
 ) -> JsonResult<api::DecisionDetail> {
-    let (decision, input) = read(&app, move |store| {
+    let found = read(&app, move |store| {
         let Some(decision) = history::decision(store, id)? else { return Ok(None) };
         let input = read_input(decision.input, |hash| store.get_blob(hash).ok().flatten())?;
         Ok(Some((decision, input)))
-    })
-    .await?
-    .ok_or_else(|| decision_not_found(id))?;
+    });
+    let (decision, input) = found.await?.ok_or_else(|| decision_not_found(id))?;
     let output = tidegate_planner::cycle(&input);
     let mut detail = decision_head(&decision);
     detail.same_planner = tidegate_store::record::output_hash(&output) == decision.output_hash;
@@ -228,19 +214,14 @@ pub(super) async fn decision(
 }
 
 #[utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay)))]
-pub(super) async fn replay(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(id): PathParams<u64>,
-) -> JsonResult<api::Replay> {
+pub(super) async fn replay(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Replay> {
     let started = clock::mono();
-    let outcome = read(&app, move |store| {
+    let replayed = read(&app, move |store| {
         let Some(decision) = history::decision(store, id)? else { return Ok(None) };
         let get = |hash| store.get_blob(hash).ok().flatten();
         Ok(Some(tidegate_store::record::replay(&decision, get, tidegate_planner::VERSION, tidegate_planner::cycle)?))
-    })
-    .await?
-    .ok_or_else(|| decision_not_found(id))?;
+    });
+    let outcome = replayed.await?.ok_or_else(|| decision_not_found(id))?;
     tracing::info!(decision = id, same = outcome.same, took = %clock::mono().since(started), "replayed");
     Ok(Json(api::Replay {
         api_version: api::VERSION.to_owned(),

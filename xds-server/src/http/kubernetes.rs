@@ -1,17 +1,15 @@
 //! Clusters and workloads, as this server observes them.
 
-use super::JsonResult;
 use super::auth::Caller;
+use super::{JsonResult, Shared};
 use crate::app::App;
 use axum::Json;
-use axum::extract::State;
-use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Alarm, Placement, PoolIx, PoolStatus, ProblemKind, Reach, WorkloadRole};
 
 #[utoipa::path(get, path = "/v1/clusters", responses((status = 200, body = api::Clusters)))]
-pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Clusters> {
+pub(super) async fn clusters(_: Caller, app: Shared) -> JsonResult<api::Clusters> {
     let model = app.model()?;
     let fleet = &model.fleet;
     let lines = fleet.kubernetes.clusters.iter().enumerate().map(|(i, cluster)| {
@@ -51,7 +49,7 @@ pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> JsonResu
 }
 
 #[utoipa::path(get, path = "/v1/workloads", responses((status = 200, body = api::Workloads)))]
-pub(super) async fn workloads(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Workloads> {
+pub(super) async fn workloads(_: Caller, app: Shared) -> JsonResult<api::Workloads> {
     let model = app.model()?;
     let placements = model.fleet.kubernetes.placements.iter().enumerate();
     let workloads = placements.map(|(i, placement)| workload(&app, &model, i, placement)).collect();
@@ -60,7 +58,7 @@ pub(super) async fn workloads(_: Caller, State(app): State<Arc<App>>) -> JsonRes
 
 fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> api::WorkloadLine {
     let fleet = &model.fleet;
-    let (sizing, splits) = match placement.role {
+    let (sizing, classes) = match placement.role {
         WorkloadRole::Server { per_pod, standby, .. } => (
             format!("{per_pod} per pod, {standby} standby, at least {} per cluster", placement.min_replicas),
             &placement.classes[..],
@@ -70,18 +68,11 @@ fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> ap
             (format!("a worker with {replicas} replicas, {twice}"), &[][..])
         }
     };
-    let waits = model
-        .report
-        .splits
-        .iter()
-        .filter(|split| splits.contains(&split.class) && fleet.permits_group(split.class, split.group))
-        .flat_map(|split| {
-            let name = format!("{} at {}", fleet.class_name(split.class), fleet.groups[split.group.at()].name);
-            split
-                .waits
-                .iter()
-                .map(move |wait| format!("{name}: {}", tidegate_planner::why::reason_message(wait, fleet)))
-        });
+    let splits = model.report.splits.iter().filter(|split| classes.contains(&split.class));
+    let waits = splits.filter(|split| fleet.permits_group(split.class, split.group)).flat_map(|split| {
+        let name = format!("{} at {}", fleet.class_name(split.class), fleet.groups[split.group.at()].name);
+        split.waits.iter().map(move |wait| format!("{name}: {}", tidegate_planner::why::reason_message(wait, fleet)))
+    });
     api::WorkloadLine {
         name: placement.name.clone(),
         classes: placement.classes.iter().map(|class| fleet.class_name(*class)).collect(),
@@ -100,7 +91,7 @@ fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
     let report = model.report.pools.get(pool.at());
     let status = report.map_or(PoolStatus::Unreachable, |report| report.status);
     let alarms = model.alarms.iter().filter_map(|line| match &line.alarm {
-        Alarm::Workload { pool: of, problem } if *of == pool => Some(problem),
+        Alarm::Workload { pool: affected, problem } if *affected == pool => Some(problem),
         _ => None,
     });
     let observed = model.pods.pools.get(pool.at()).filter(|_| status != PoolStatus::Forbidden);

@@ -34,6 +34,12 @@ const BODY_MAX: usize = 32 << 20;
 #[derive(Debug)]
 pub(crate) struct HttpError(Box<ApiError>);
 
+impl HttpError {
+    fn not_found(message: String, remedy: &str) -> Self {
+        ApiError::new(Code::NotFound, message, remedy).into()
+    }
+}
+
 impl From<ApiError> for HttpError {
     fn from(error: ApiError) -> Self {
         Self(Box::new(error))
@@ -57,6 +63,9 @@ impl IntoResponse for HttpError {
 fn task_failed(error: &tokio::task::JoinError) -> ApiError {
     ApiError::new(Code::Internal, error.to_string(), "check the server log")
 }
+
+/// The state extractor of every handler.
+type Shared = State<Arc<App>>;
 
 /// Result type of JSON handlers.
 pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
@@ -165,11 +174,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
 }
 
 async fn unknown_path(uri: axum::http::Uri) -> HttpError {
-    HttpError::from(ApiError::new(
-        Code::NotFound,
-        format!("unknown path {uri}"),
-        "GET /v1/openapi.json lists the endpoints",
-    ))
+    HttpError::not_found(format!("unknown path {uri}"), "GET /v1/openapi.json lists the endpoints")
 }
 
 async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) -> HttpError {
@@ -177,7 +182,7 @@ async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) ->
     HttpError::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
 }
 
-async fn metrics(State(app): State<Arc<App>>) -> Result<String, HttpError> {
+async fn metrics(app: Shared) -> Result<String, HttpError> {
     let model = app.model.load_full();
     let (store, unresolved, gossip) = (app.store.health(), app.unresolved.load().len(), &app.gossip.load_full());
     let (model, engine, servers, components) =
@@ -189,13 +194,11 @@ async fn metrics(State(app): State<Arc<App>>) -> Result<String, HttpError> {
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 
-async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, HttpError> {
+async fn ready(app: Shared) -> Result<&'static str, HttpError> {
     app.model()?;
     if app.engine.tag().is_none() {
         let why = "no plan is committed yet";
-        return Err(HttpError::from(
-            ApiError::new(Code::NotReady, why, "retry after the first planning cycle").retryable(),
-        ));
+        return Err(ApiError::new(Code::NotReady, why, "retry after the first planning cycle").retryable().into());
     }
     Ok("ready\n")
 }

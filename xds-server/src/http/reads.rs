@@ -2,33 +2,31 @@
 
 use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
-use super::{JsonResult, render, task_failed};
+use super::{JsonResult, Shared, render, task_failed};
 use crate::app::App;
 use crate::clock;
 use crate::cost::WhatIfQuery;
 use axum::Json;
-use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render as api_render;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
-use tidegate_domain::{Endpoint, Subject, Verdict};
+use tidegate_domain::{Endpoint, Fleet, SplitReport, Subject, Verdict};
 
 #[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
-pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Status> {
-    let model = app.model()?;
-    Ok(Json(render::status(&app, &model)))
+pub(super) async fn status(_: Caller, app: Shared) -> JsonResult<api::Status> {
+    Ok(Json(render::status(&app, &*app.model()?)))
 }
 
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
-pub(super) async fn verdicts(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Verdicts> {
+pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
     Ok(Json(api_render::verdicts(&model.fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono())))
 }
 
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
-pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Members> {
+pub(super) async fn members(_: Caller, app: Shared) -> JsonResult<api::Members> {
     let model = app.model()?;
     let (gossip, now) = (app.gossip.load_full(), clock::mono());
     let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
@@ -39,30 +37,26 @@ pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> JsonResul
 }
 
 #[utoipa::path(get, path = "/v1/edges", responses((status = 200, body = api::Edges)))]
-pub(super) async fn edges(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Edges> {
+pub(super) async fn edges(_: Caller, app: Shared) -> JsonResult<api::Edges> {
     let model = app.model()?;
     let edges = app.peers.edge_lines(model.generation);
     Ok(Json(api::Edges { api_version: api::VERSION.to_owned(), generation: model.generation, edges }))
 }
 
 #[utoipa::path(get, path = "/v1/databases", responses((status = 200, body = api::Databases)))]
-pub(super) async fn databases(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Databases> {
+pub(super) async fn databases(_: Caller, app: Shared) -> JsonResult<api::Databases> {
     Ok(Json(app.databases.status(&*app.model()?, &app.events.all().0)?))
 }
 
 #[utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits)))]
-pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Splits> {
+pub(super) async fn splits(_: Caller, app: Shared) -> JsonResult<api::Splits> {
     let model = app.model()?;
     let splits = model.plan.as_ref().map_or_else(Vec::new, |p| api_render::splits(&model.fleet, p));
     Ok(Json(api::Splits { api_version: api::VERSION.to_owned(), generation: model.generation, splits }))
 }
 
 #[utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf)))]
-pub(super) async fn what_if(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    query: QueryParams<WhatIfQuery>,
-) -> JsonResult<api::WhatIf> {
+pub(super) async fn what_if(_: Caller, app: Shared, query: QueryParams<WhatIfQuery>) -> JsonResult<api::WhatIf> {
     let model = app.model()?;
     // Computing a full plan takes too long for an I/O thread.
     let planned = move || (query.0.answer(&model, clock::now()), model);
@@ -72,69 +66,45 @@ pub(super) async fn what_if(
 }
 
 fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
-    ApiError::new(
-        Code::NotFound,
-        format!("the fleet has no {what} `{name}`"),
-        format!("use one of: {}", known.join(", ")),
-    )
+    let remedy = format!("use one of: {}", known.join(", "));
+    ApiError::new(Code::NotFound, format!("the fleet has no {what} `{name}`"), remedy)
 }
 
 #[utoipa::path(get, path = "/v1/explain/service/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
-pub(super) async fn explain_service(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(name): PathParams<String>,
-) -> JsonResult<api::Explanation> {
-    let model = app.model()?;
+pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
+    let (model, name) = (app.model()?, name.0);
     let fleet = &model.fleet;
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == name) else {
         let known: Vec<String> = fleet.services.iter().map(|s| s.name.to_string()).collect();
         return Err(not_found("service", &name, &known).into());
     };
-    let service = tidegate_domain::ServiceIx::from(at);
-    let locations = api_render::locations(
-        fleet,
-        &model.report,
-        |s, f| f.classes[s.class.at()].service == service,
-        tidegate_planner::why::reason_message,
-    );
-    let mut messages = general(&model);
-    let out: Vec<&api::LocationLine> = locations.iter().filter(|p| p.disposition == "excluded").collect();
-    if !out.is_empty() {
-        messages.push(format!(
-            "{} of {} class and region pairs are excluded; see the reasons below",
-            out.len(),
-            locations.len()
-        ));
+    let in_service = |split: &SplitReport, fleet: &Fleet| fleet.classes[split.class.at()].service.at() == at;
+    let locations = api_render::locations(fleet, &model.report, in_service, tidegate_planner::why::reason_message);
+    let mut messages = fleet_messages(&model);
+    let (excluded, all) = (locations.iter().filter(|line| line.disposition == "excluded").count(), locations.len());
+    if excluded > 0 {
+        messages.push(format!("{excluded} of {all} class and region pairs are excluded; see the reasons below"));
     }
     Ok(Json(explanation(&model, format!("service {name}"), messages, locations, |_| true)))
 }
 
 #[utoipa::path(get, path = "/v1/explain/provider/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
-pub(super) async fn explain_provider(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(name): PathParams<String>,
-) -> JsonResult<api::Explanation> {
-    explain_subject(&app, "provider", &name).await
+pub(super) async fn explain_provider(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
+    explain_subject(&app, "provider", &name.0).await
 }
 
 #[utoipa::path(get, path = "/v1/explain/region/{provider}/{region}", params(("provider" = String, Path), ("region" = String, Path)), responses((status = 200, body = api::Explanation)))]
 pub(super) async fn explain_region(
     _: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     PathParams((provider, region)): PathParams<(String, String)>,
 ) -> JsonResult<api::Explanation> {
     explain_subject(&app, "region", &format!("{provider}/{region}")).await
 }
 
 #[utoipa::path(get, path = "/v1/explain/endpoint/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
-pub(super) async fn explain_endpoint(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(name): PathParams<String>,
-) -> JsonResult<api::Explanation> {
-    explain_subject(&app, "endpoint", &name).await
+pub(super) async fn explain_endpoint(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
+    explain_subject(&app, "endpoint", &name.0).await
 }
 
 /// Explains a provider, region or endpoint: the evidence for its verdict, what would change it, and recent events.
@@ -148,15 +118,15 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
         Subject::Provider(_) => p.region.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')),
         Subject::Region(_) => p.region == name,
         Subject::Endpoint(e) => {
-            let of = &fleet.endpoints[e.at()];
-            p.region == fleet.regions[of.region.at()].name.to_string() && p.class.starts_with(&service(of))
+            let endpoint = &fleet.endpoints[e.at()];
+            p.region == fleet.regions[endpoint.region.at()].name.to_string() && p.class.starts_with(&service(endpoint))
         }
     });
     // A location without endpoints has no verdict.
     let verdict = model.verdicts.iter().find(|v| v.subject == about);
     let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
-    messages.extend(general(&model));
+    messages.extend(fleet_messages(&model));
     let drains = model.intents.drains.iter().filter(|d| api_render::concerns(fleet, about, d.scope.into()));
     messages.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
     let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
@@ -167,7 +137,7 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     Ok(Json(api::Explanation { would_change, recent_events, ..explanation }))
 }
 
-fn general(model: &Model) -> Vec<String> {
+fn fleet_messages(model: &Model) -> Vec<String> {
     let mut messages: Vec<String> = model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect();
     messages.extend(api_render::finding_messages(&model.findings()));
     messages.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
@@ -183,11 +153,8 @@ fn explanation(
     concerns: impl Fn(Subject) -> bool,
 ) -> api::Explanation {
     let now = clock::mono();
-    let verdicts = model
-        .verdicts
-        .iter()
-        .filter(|v| concerns(v.subject))
-        .map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
+    let verdicts = model.verdicts.iter().filter(|v| concerns(v.subject));
+    let verdicts = verdicts.map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
     let (verdicts, would_change, recent_events) = (verdicts.collect(), Vec::new(), Vec::new());
     let api_version = api::VERSION.to_owned();
     api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }

@@ -6,7 +6,7 @@ use tidegate_api as api;
 use tidegate_api::render;
 use tidegate_api::tokens::hex;
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
-use tidegate_domain::{Drain, Health, Scope, Subject};
+use tidegate_domain::{Drain, Health, Subject};
 
 pub(super) fn store(state: &StoreState) -> String {
     match state {
@@ -18,9 +18,7 @@ pub(super) fn store(state: &StoreState) -> String {
 }
 
 pub(super) fn status(app: &App, model: &Model) -> api::Status {
-    let fleet = &model.fleet;
-    let now = clock::mono();
-    let wall = clock::wall();
+    let (fleet, now, wall) = (&model.fleet, clock::mono(), clock::wall());
     let unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     let progress = app.peers.progress(model.generation);
     let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
@@ -30,9 +28,9 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.databases.alarms(model));
     let leader_status = leader(app, model);
-    let decides =
+    let can_decide =
         model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
-    let summary = match (alarms.is_empty() && decides, down, unhealthy.is_empty()) {
+    let summary = match (alarms.is_empty() && can_decide, down, unhealthy.is_empty()) {
         (false, _, _) => "alarm",
         (true, true, _) => "outage",
         (true, false, false) => "degraded",
@@ -84,12 +82,8 @@ pub(super) fn servers(app: &App, model: &Model) -> Vec<api::ServerLine> {
 
 pub(super) fn decision_line(model: &Model) -> Option<api::DecisionLine> {
     let last = model.decision.as_ref()?;
-    Some(api::DecisionLine {
-        id: last.id,
-        at_ms: last.at.0,
-        generation: model.generation,
-        summary: last.summary.clone(),
-    })
+    let summary = last.summary.clone();
+    Some(api::DecisionLine { id: last.id, at_ms: last.at.0, generation: model.generation, summary })
 }
 
 pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState {
@@ -109,10 +103,7 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
     };
     api::DrainState {
         id: drain.id,
-        location: match drain.scope {
-            Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
-            Scope::Region(r) => fleet.regions[r.at()].name.to_string(),
-        },
+        location: fleet.subject_name(drain.scope.into()),
         service: drain.service.map(|s| fleet.services[s.at()].name.to_string()),
         by: drain.by.0.clone(),
         reason: drain.reason.clone(),

@@ -4,20 +4,19 @@ use super::auth::Caller;
 use super::extract::{JsonBody, PathParams};
 use super::history::read;
 use super::writes::{AuditedWrite, done, prepare};
-use super::{HttpError, JsonResult};
+use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
 use axum::Json;
-use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Model, OperatorCommand, RolloutMode, persist};
+use tidegate_controller::{Model, OperatorCommand, ReloadCommand, RolloutMode, persist};
 use tidegate_domain::Revision;
 use tidegate_store::record::Rollout;
 
-fn line(of: &Rollout, active: Option<u64>) -> api::RolloutLine {
-    let Rollout { id, at, by, reason, from, to, documents, changes, edge, stage, why, ended, .. } = of.clone();
+fn line(rollout: &Rollout, active: Option<u64>) -> api::RolloutLine {
+    let Rollout { id, at, by, reason, from, to, documents, changes, edge, stage, why, ended, .. } = rollout.clone();
     api::RolloutLine {
         id,
         at_ms: at.0,
@@ -48,50 +47,38 @@ async fn rows(app: &Arc<App>, model: &Model) -> Result<(Vec<Rollout>, Option<u64
     Ok((rows, active))
 }
 
-fn documents(of: Vec<(String, Vec<u8>)>) -> Vec<api::Document> {
-    let text =
-        |(name, text): (String, Vec<u8>)| api::Document { name, text: String::from_utf8_lossy(&text).into_owned() };
-    of.into_iter().map(text).collect()
+fn configuration(revision: Revision, files: Vec<(String, Vec<u8>)>) -> Json<api::Configuration> {
+    let document = |(name, text): (_, Vec<u8>)| api::Document { name, text: String::from_utf8_lossy(&text).into() };
+    let documents = files.into_iter().map(document).collect();
+    Json(api::Configuration { api_version: api::VERSION.to_owned(), revision: revision.to_string(), documents })
 }
 
 fn rollout_not_found(id: u64) -> HttpError {
-    ApiError::new(Code::NotFound, format!("there is no rollout {id}"), "`tidegate config history` lists them").into()
+    HttpError::not_found(format!("there is no rollout {id}"), "`tidegate config history` lists them")
 }
 
 #[utoipa::path(get, path = "/v1/config", responses((status = 200, body = api::Configuration)))]
-pub(super) async fn standing(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Configuration> {
-    let revision = app.model()?.fleet.revision.to_string();
-    let found = read(&app, |store| Ok(persist::documents(store)?)).await?.unwrap_or_default();
-    Ok(Json(api::Configuration { api_version: api::VERSION.to_owned(), revision, documents: documents(found) }))
+pub(super) async fn standing(_: Caller, app: Shared) -> JsonResult<api::Configuration> {
+    let revision = app.model()?.fleet.revision;
+    Ok(configuration(revision, read(&app, |store| Ok(persist::documents(store)?)).await?.unwrap_or_default()))
 }
 
 #[utoipa::path(get, path = "/v1/config/rollouts/{id}/documents", params(("id" = u64, Path)), responses((status = 200, body = api::Configuration)))]
-pub(super) async fn sent(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(id): PathParams<u64>,
-) -> JsonResult<api::Configuration> {
+pub(super) async fn sent(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Configuration> {
     let (rows, _) = rows(&app, &*app.model()?).await?;
-    let Rollout { to, documents: root, .. } =
-        rows.into_iter().find(|r| r.id == id).ok_or_else(|| rollout_not_found(id))?;
-    let found = read(&app, move |store| Ok(persist::documents_of(store, root)?)).await?;
-    let (api_version, revision) = (api::VERSION.to_owned(), to.to_string());
-    Ok(Json(api::Configuration { api_version, revision, documents: documents(found) }))
+    let row = rows.into_iter().find(|r| r.id == id).ok_or_else(|| rollout_not_found(id))?;
+    Ok(configuration(row.to, read(&app, move |store| Ok(persist::documents_of(store, row.documents)?)).await?))
 }
 
 #[utoipa::path(get, path = "/v1/config/rollouts", responses((status = 200, body = api::Rollouts)))]
-pub(super) async fn all(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Rollouts> {
+pub(super) async fn all(_: Caller, app: Shared) -> JsonResult<api::Rollouts> {
     let (rows, active) = rows(&app, &*app.model()?).await?;
     let rollouts = rows.iter().map(|r| line(r, active)).collect();
     Ok(Json(api::Rollouts { api_version: api::VERSION.to_owned(), rollouts }))
 }
 
 #[utoipa::path(get, path = "/v1/config/rollouts/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::RolloutLine)))]
-pub(super) async fn one(
-    _: Caller,
-    State(app): State<Arc<App>>,
-    PathParams(id): PathParams<u64>,
-) -> JsonResult<api::RolloutLine> {
+pub(super) async fn one(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::RolloutLine> {
     let (rows, active) = rows(&app, &*app.model()?).await?;
     let row = rows.iter().find(|r| r.id == id).ok_or_else(|| rollout_not_found(id))?;
     Ok(Json(line(row, active)))
@@ -100,7 +87,7 @@ pub(super) async fn one(
 #[utoipa::path(post, path = "/v1/config/rollouts", request_body = api::RolloutRequest, responses((status = 200, body = api::RolloutBegun)))]
 pub(super) async fn begin(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::RolloutRequest>,
 ) -> JsonResult<api::RolloutBegun> {
     let api::RolloutRequest { documents, from, edge, at_once, yes_remove, accept_gap, dry_run, reason } = request;
@@ -115,18 +102,12 @@ pub(super) async fn begin(
         return Err(write.refused(error).await);
     }
     if documents.is_empty() {
-        let error = ApiError::new(Code::BadRequest, "no document was sent", "send the configuration files");
-        return Err(write.refused(error).await);
+        return Err(write.bad_request("no document was sent", "send the configuration files").await);
     }
-    let first = if at_once {
-        RolloutMode::All
-    } else {
-        RolloutMode::Canary { named: edge, edges: app.peers.canary_candidates() }
-    };
-    let (command, notes) = match prepare(&app, documents, &model, (yes_remove, accept_gap, dry_run), first).await {
-        Ok(ready) => ready,
-        Err(error) => return Err(write.refused(*error).await),
-    };
+    let canary = || RolloutMode::Canary { named: edge, edges: app.peers.canary_candidates() };
+    let mode = if at_once { RolloutMode::All } else { canary() };
+    let options = ReloadCommand { yes_remove, accept_gap, dry_run, mode, ..ReloadCommand::default() };
+    let (command, notes) = write.check(prepare(&app, documents, &model, options).await).await?;
     let answer = write.submit(command).await?;
     let (id, changed) = (answer.id, answer.changed);
     let messages = answer.messages.into_iter().chain(notes).collect();
@@ -136,15 +117,11 @@ pub(super) async fn begin(
 #[utoipa::path(post, path = "/v1/config/withdraw", request_body = api::WithdrawRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn withdraw(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::WithdrawRequest>,
 ) -> JsonResult<api::Done> {
     let api::WithdrawRequest { id, reason } = request;
     let command = OperatorCommand::Withdraw { id };
-    done(
-        &AuditedWrite::new(&app, &caller, Role::Operator, command.description(), &reason)
-            .await?
-            .submit(command)
-            .await?,
-    )
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, command.description(), &reason).await?;
+    done(write.submit(command).await?)
 }

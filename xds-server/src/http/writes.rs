@@ -2,19 +2,18 @@
 
 use super::auth::Caller;
 use super::extract::{JsonBody, PathParams, bad_request};
-use super::{HttpError, JsonResult, render, task_failed};
+use super::{HttpError, JsonResult, Shared, render, task_failed};
 use crate::app::App;
 use crate::cluster::ServerContext;
 use crate::{clock, start, targets};
 use axum::Json;
-use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render as api_render;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{CommandReply, Input, Model, OperatorCommand, RampCommand, RolloutMode};
-use tidegate_domain::{Fleet, Millis, Plan};
+use tidegate_controller::{CommandReply, DrainCommand, Input, Model, OperatorCommand, RampCommand, ReloadCommand};
+use tidegate_domain::{Fleet, Millis};
 use tidegate_translate::hosts;
 
 /// Default grace period for open streams.
@@ -42,13 +41,24 @@ impl<'a> AuditedWrite<'a> {
         reason: &'a str,
     ) -> Result<Self, HttpError> {
         let write = Self { app, caller, description, reason: reason.trim() };
-        let no_reason = || bad_request("the reason is empty", "give a short reason; it is recorded in the audit log");
-        let good = caller.needs(role, &write.description);
-        let good = good.and_then(|()| if write.reason.is_empty() { Err(Box::new(no_reason())) } else { Ok(()) });
-        match good {
-            Ok(()) => Ok(write),
-            Err(error) => Err(write.refused(*error).await),
+        write.check(caller.needs(role, &write.description)).await?;
+        if write.reason.is_empty() {
+            let remedy = "give a short reason; it is recorded in the audit log";
+            return Err(write.bad_request("the reason is empty", remedy).await);
         }
+        Ok(write)
+    }
+
+    /// Passes a result on, and journals it as a denial if it is an error.
+    pub(super) async fn check<T>(&self, result: Result<T, Box<ApiError>>) -> Result<T, HttpError> {
+        match result {
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.refused(*error).await),
+        }
+    }
+
+    pub(super) async fn bad_request(&self, message: impl Into<String>, remedy: &str) -> HttpError {
+        self.refused(bad_request(message, remedy)).await
     }
 
     /// Journals a denial. The request is denied even if journaling fails.
@@ -65,72 +75,60 @@ impl<'a> AuditedWrite<'a> {
     }
 }
 
-fn drain_answer(model: &Model, answer: &CommandReply) -> api::DrainAnswer {
-    let changes = |(before, after): &(Arc<Plan>, Arc<Plan>)| api_render::changes(&model.fleet, before, after);
-    api::DrainAnswer {
-        api_version: api::VERSION.to_owned(),
-        id: answer.id,
-        steps: answer.messages.clone(),
-        splits: answer.plans.as_ref().map(changes).unwrap_or_default(),
-        changed: answer.changed,
-    }
+/// Submits a drain or a restore. A viewer may preview one.
+async fn submit_drain_or_restore(
+    app: &App,
+    caller: &Caller,
+    reason: &str,
+    dry_run: bool,
+    command: OperatorCommand,
+) -> JsonResult<api::DrainAnswer> {
+    let (role, model) = (if dry_run { Role::Viewer } else { Role::Operator }, app.model()?);
+    let write = AuditedWrite::new(app, caller, role, command.description(), reason).await?;
+    let CommandReply { id, messages, plans, changed } = write.submit(command).await?;
+    let splits = plans.map(|(before, after)| api_render::changes(&model.fleet, &before, &after)).unwrap_or_default();
+    Ok(Json(api::DrainAnswer { api_version: api::VERSION.to_owned(), id, steps: messages, splits, changed }))
 }
 
 #[utoipa::path(post, path = "/v1/drains", request_body = api::DrainRequest, responses((status = 200, body = api::DrainAnswer)))]
 pub(super) async fn drain(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::DrainRequest>,
 ) -> JsonResult<api::DrainAnswer> {
-    let api::DrainRequest { location, service, for_ms, grace_ms, reason: why, dry_run } = request;
-    let role = if dry_run { Role::Viewer } else { Role::Operator };
-    let model = app.model()?;
-    let command = OperatorCommand::Drain {
-        location,
-        service,
-        duration: for_ms.map(Millis),
-        grace: grace_ms.map_or(GRACE, Millis),
-        dry_run,
-    };
-    let answer = AuditedWrite::new(&app, &caller, role, command.description(), &why).await?.submit(command).await?;
-    Ok(Json(drain_answer(&model, &answer)))
+    let api::DrainRequest { location, service, for_ms, grace_ms, reason, dry_run } = request;
+    let (duration, grace) = (for_ms.map(Millis), grace_ms.map_or(GRACE, Millis));
+    let command = OperatorCommand::Drain(DrainCommand { location, service, duration, grace, dry_run });
+    submit_drain_or_restore(&app, &caller, &reason, dry_run, command).await
 }
 
 #[utoipa::path(post, path = "/v1/restores", request_body = api::RestoreRequest, responses((status = 200, body = api::DrainAnswer)))]
 pub(super) async fn restore(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::RestoreRequest>,
 ) -> JsonResult<api::DrainAnswer> {
-    let api::RestoreRequest { location, service, reason: why, dry_run } = request;
-    let role = if dry_run { Role::Viewer } else { Role::Operator };
-    let model = app.model()?;
+    let api::RestoreRequest { location, service, reason, dry_run } = request;
     let command = OperatorCommand::Restore { location, service, dry_run };
-    let answer = AuditedWrite::new(&app, &caller, role, command.description(), &why).await?.submit(command).await?;
-    Ok(Json(drain_answer(&model, &answer)))
+    submit_drain_or_restore(&app, &caller, &reason, dry_run, command).await
 }
 
 #[utoipa::path(post, path = "/v1/databases/{name}/orders", params(("name" = String, Path)), request_body = api::DatabaseRequest, responses((status = 200, body = api::DatabaseAnswer)))]
 pub(super) async fn database(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     PathParams(name): PathParams<String>,
     JsonBody(request): JsonBody<api::DatabaseRequest>,
 ) -> JsonResult<api::DatabaseAnswer> {
     let write = AuditedWrite::new(&app, &caller, request.role(), request.description(&name), &request.reason).await?;
-    let audit = app.submit(
-        &caller.subject,
-        write.reason,
-        OperatorCommand::Database { database: name.clone(), command: request.description(&name) },
-    );
-    match app.databases.named(&*app.model()?, &name)?.execute(&request, audit).await {
-        Ok(answer) => Ok(Json(answer)),
-        Err(error) => Err(write.refused(*error).await),
-    }
+    let command = OperatorCommand::Database { database: name.clone(), command: request.description(&name) };
+    let audit = app.submit(&caller.subject, write.reason, command);
+    let database = app.databases.named(&*app.model()?, &name)?;
+    Ok(Json(write.check(database.execute(&request, audit).await).await?))
 }
 
 #[utoipa::path(get, path = "/v1/drains", responses((status = 200, body = api::Drains)))]
-pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Drains> {
+pub(super) async fn drains(_: Caller, app: Shared) -> JsonResult<api::Drains> {
     let model = app.model()?;
     let drains = model.intents.drains.iter().map(|d| render::drain(&app, &model, d)).collect();
     Ok(Json(api::Drains { api_version: api::VERSION.to_owned(), drains }))
@@ -139,17 +137,15 @@ pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> JsonResult
 #[utoipa::path(get, path = "/v1/drains/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DrainState)))]
 pub(super) async fn drain_state(
     _: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     PathParams(id): PathParams<u64>,
 ) -> JsonResult<api::DrainState> {
     let model = app.model()?;
     let Some(drain) = model.intents.drains.iter().find(|d| d.id == id) else {
-        return Err(ApiError::new(
-            Code::NotFound,
+        return Err(HttpError::not_found(
             format!("drain #{id} is not active"),
             "`tidegate drains` lists active drains",
-        )
-        .into());
+        ));
     };
     Ok(Json(render::drain(&app, &model, drain)))
 }
@@ -157,143 +153,113 @@ pub(super) async fn drain_state(
 #[utoipa::path(post, path = "/v1/automation", request_body = api::AutomationRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn automation(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::AutomationRequest>,
 ) -> JsonResult<api::Done> {
-    let api::AutomationRequest { action, kind, for_ms, reason: why } = request;
+    let api::AutomationRequest { action, kind, for_ms, reason } = request;
     let description = format!("automation {action} of {kind} moves");
-    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &why).await?;
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &reason).await?;
     let pause = match action.as_str() {
         "pause" => true,
         "resume" => false,
-        other => {
-            return Err(write.refused(bad_request(format!("unknown action `{other}`"), "use pause or resume")).await);
-        }
+        other => return Err(write.bad_request(format!("unknown action `{other}`"), "use pause or resume").await),
     };
     let (safety, economic) = match kind.as_str() {
         "safety" => (true, false),
         "economic" => (false, true),
         "all" => (true, true),
-        other => {
-            return Err(write
-                .refused(bad_request(format!("unknown kind `{other}`"), "use safety, economic or all"))
-                .await);
-        }
+        other => return Err(write.bad_request(format!("unknown kind `{other}`"), "use safety, economic or all").await),
     };
-    done(&write.submit(OperatorCommand::Automation { pause, safety, economic, duration: for_ms.map(Millis) }).await?)
+    done(write.submit(OperatorCommand::Automation { pause, safety, economic, duration: for_ms.map(Millis) }).await?)
 }
 
 #[utoipa::path(post, path = "/v1/providers/{name}/api", params(("name" = String, Path)), request_body = api::ProviderApiRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn provider_api(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     PathParams(provider): PathParams<String>,
     JsonBody(request): JsonBody<api::ProviderApiRequest>,
 ) -> JsonResult<api::Done> {
-    let api::ProviderApiRequest { state, for_ms, reason: why } = request;
+    let api::ProviderApiRequest { state, for_ms, reason } = request;
     let description = format!("the override `{state}` for the API of {provider}");
-    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &why).await?;
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &reason).await?;
     let impaired = match state.as_str() {
         "trouble" => Some(true),
         "well" => Some(false),
         "forget" => None,
         other => {
-            return Err(write
-                .refused(bad_request(format!("unknown override `{other}`"), "use trouble, well or forget"))
-                .await);
+            return Err(write.bad_request(format!("unknown override `{other}`"), "use trouble, well or forget").await);
         }
     };
-    done(
-        &write
-            .submit(OperatorCommand::ProviderApi {
-                provider,
-                impaired,
-                duration: for_ms.map_or(API_OVERRIDE_TTL, Millis),
-            })
-            .await?,
-    )
+    let duration = for_ms.map_or(API_OVERRIDE_TTL, Millis);
+    done(write.submit(OperatorCommand::ProviderApi { provider, impaired, duration }).await?)
 }
 
 #[utoipa::path(post, path = "/v1/ramp", request_body = api::RampRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn ramp(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::RampRequest>,
 ) -> JsonResult<api::Done> {
-    let api::RampRequest { action, reason: why } = request;
-    let write = AuditedWrite::new(&app, &caller, Role::Operator, format!("ramp {action}"), &why).await?;
+    let api::RampRequest { action, reason } = request;
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, format!("ramp {action}"), &reason).await?;
     let command = match action.as_str() {
         "pause" => RampCommand::Pause,
         "resume" => RampCommand::Resume,
         "abort" => RampCommand::Abort,
         other => {
-            return Err(write
-                .refused(bad_request(format!("unknown action `{other}`"), "use pause, resume or abort"))
-                .await);
+            return Err(write.bad_request(format!("unknown action `{other}`"), "use pause, resume or abort").await);
         }
     };
-    done(&write.submit(OperatorCommand::Ramp(command)).await?)
+    done(write.submit(OperatorCommand::Ramp(command)).await?)
 }
 
 #[utoipa::path(post, path = "/v1/joins", request_body = api::JoinTokenRequest, responses((status = 200, body = api::JoinToken)))]
 pub(super) async fn join(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::JoinTokenRequest>,
 ) -> JsonResult<api::JoinToken> {
-    let api::JoinTokenRequest { vantage, for_ms, reason: why } = request;
-    let (command, duration) =
-        (OperatorCommand::Invite { vantage: vantage.clone(), ttl: Millis(for_ms) }, Millis(for_ms));
-    let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &why).await?;
-    let made = targets::issue_join_token(&app.join_tokens, &vantage, duration);
-    let token = match made {
-        Ok(token) => token,
-        Err(error) => {
-            return Err(write
-                .refused(bad_request(error.to_string(), "change `for_ms`, or wait for unused tokens to expire"))
-                .await);
-        }
-    };
+    let api::JoinTokenRequest { vantage, for_ms, reason } = request;
+    let ttl = Millis(for_ms);
+    let command = OperatorCommand::Invite { vantage: vantage.clone(), ttl };
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &reason).await?;
+    let remedy = "change `for_ms`, or wait for unused tokens to expire";
+    let token = targets::issue_join_token(&app.join_tokens, &vantage, ttl);
+    let token = write.check(token.map_err(|error| Box::new(bad_request(error.to_string(), remedy)))).await?;
     // If journaling fails, the token is never returned and expires unused.
     write.submit(command).await?;
-    let until_ms = (clock::wall() + duration).0;
+    let until_ms = (clock::wall() + ttl).0;
     Ok(Json(api::JoinToken { api_version: api::VERSION.to_owned(), vantage, token, until_ms }))
 }
 
-pub(super) fn done(answer: &CommandReply) -> JsonResult<api::Done> {
-    let CommandReply { id: _, messages, plans: _, changed } = answer;
-    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: *changed, messages: messages.clone() }))
+pub(super) fn done(CommandReply { messages, changed, .. }: CommandReply) -> JsonResult<api::Done> {
+    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed, messages }))
 }
 
 #[utoipa::path(post, path = "/v1/config/reload", request_body = api::ReloadRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn reload(
     caller: Caller,
-    State(app): State<Arc<App>>,
+    app: Shared,
     JsonBody(request): JsonBody<api::ReloadRequest>,
 ) -> JsonResult<api::Done> {
-    let api::ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: why } = request;
+    let api::ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason } = request;
     let description = if dry_run { "a preview of a configuration reload" } else { "a configuration reload" };
-    let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &why).await?;
-    let model = app.model()?;
-    let (command, notes) =
-        match prepare(&app, documents, &model, (yes_remove, accept_gap, dry_run), RolloutMode::All).await {
-            Ok(ready) => ready,
-            Err(error) => return Err(write.refused(*error).await),
-        };
-    let answer = write.submit(command).await?;
-    let mut messages = answer.messages.clone();
-    messages.extend(notes);
-    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: answer.changed, messages }))
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
+    let options = ReloadCommand { yes_remove, accept_gap, dry_run, ..ReloadCommand::default() };
+    let (command, notes) = write.check(prepare(&app, documents, &app.model()?, options).await).await?;
+    let mut answer = write.submit(command).await?;
+    answer.messages.extend(notes);
+    done(answer)
 }
 
-/// Builds a reload command from the submitted documents, or from the server's directory if there are none. Returns it
-/// with warnings, or all errors at once. Loading, compiling and comparing run on a blocking thread.
+/// Completes `options` into a reload command from the submitted documents, or from the server's directory if there are
+/// none. Returns it with warnings, or all errors at once. Loading, compiling and comparing run on a blocking thread.
 pub(super) async fn prepare(
     app: &App,
     documents: Vec<api::Document>,
     model: &Arc<Model>,
-    (yes_remove, accept_gap, dry_run): (bool, bool, bool),
-    first: RolloutMode,
+    options: ReloadCommand,
 ) -> Result<(OperatorCommand, Vec<String>), Box<ApiError>> {
     let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.fleet));
     let widenings_refused = app.metrics.widenings_refused.clone();
@@ -316,32 +282,17 @@ pub(super) async fn prepare(
         notes.extend(loaded.warnings.iter().map(ToString::to_string));
         let candidate = start::candidate(loaded, &widenings_refused).map_err(|errors| {
             let what = format!("{} in the policy; nothing was changed", api_render::counted(errors.len(), "error"));
-            Box::new(
-                ApiError::new(Code::PolicyFaults, what, "`tidegate policy check DIR` shows more").with_details(errors),
-            )
+            let next = "`tidegate policy check DIR` shows more";
+            Box::new(ApiError::new(Code::PolicyFaults, what, next).with_details(errors))
         })?;
-        let (candidate, from) = (Box::new(candidate), active.revision);
-        Ok((
-            OperatorCommand::Reload {
-                candidate,
-                from,
-                removals,
-                yes_remove,
-                accept_gap,
-                changes,
-                mode: first,
-                dry_run,
-            },
+        Ok::<_, Box<ApiError>>((
+            ReloadCommand { candidate, from: active.revision, removals, changes, ..options },
             notes,
         ))
     });
-    let ready: Result<(OperatorCommand, Vec<String>), Box<ApiError>> =
-        read.await.map_err(|e| Box::new(task_failed(&e)))?;
-    let (command, mut notes) = ready?;
-    if let OperatorCommand::Reload { candidate, .. } = &command {
-        notes.extend(resolve_hosts(app, &model.fleet, &candidate.fleet).await?);
-    }
-    Ok((command, notes))
+    let (reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
+    notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
+    Ok((OperatorCommand::Reload(Box::new(reload)), notes))
 }
 
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.

@@ -6,11 +6,8 @@ use tidegate_domain::Alarm;
 
 pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
-    let age = make.vec(
-        "cluster_api_age_milliseconds",
-        "Time since the cluster's API last answered its agent.",
-        &["cluster"],
-    )?;
+    let help = "Time since the cluster's API last answered its agent.";
+    let age = make.vec("cluster_api_age_milliseconds", help, &["cluster"])?;
     for (cluster, observed) in fleet.kubernetes.clusters.iter().zip(&model.pods.clusters) {
         age.with_label_values(&[cluster.name.as_str()]).set(int(observed.age.0));
     }

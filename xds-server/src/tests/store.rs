@@ -1,6 +1,6 @@
 //! Tests of the server with a store that is unavailable or was rolled back.
 
-use super::TestServer;
+use super::{TestServer, status_and_text};
 use crate::http;
 use anyhow::{Context, Result, bail};
 use axum::body::Body;
@@ -74,10 +74,7 @@ async fn api_reports_not_ready_during_startup() -> Result<()> {
     let server = TestServer::new()?;
     let listener = http::ApiListener::default();
     let get = async |path: &str| -> Result<(StatusCode, String)> {
-        let response = listener.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?;
-        let status = response.status();
-        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
-        Ok((status, String::from_utf8(body.to_vec())?))
+        status_and_text(listener.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?).await
     };
     for path in ["/healthz", "/v1/status", "/metrics"] {
         let (status, text) = get(path).await?;

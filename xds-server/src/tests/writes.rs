@@ -1,6 +1,6 @@
 //! Tests of write requests through the handler and controller, and of the resulting state and audit log.
 
-use super::TestServer;
+use super::{TestServer, status_and_text};
 use crate::{clock, http};
 use anyhow::{Context, Result};
 use axum::body::Body;
@@ -34,9 +34,7 @@ impl TestServer {
         }
         // The controller journals its own denials on the next step.
         self.process(Input::Tick)?;
-        let status = response.status();
-        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
-        Ok((status, String::from_utf8(body.to_vec())?))
+        status_and_text(response).await
     }
 
     async fn post_override(&mut self, provider: &str, body: &Value) -> Result<(StatusCode, String)> {
@@ -56,10 +54,10 @@ impl TestServer {
     }
 
     /// Remaining duration of the override for a provider's API.
-    fn left(&self, provider: &str) -> Option<Millis> {
+    fn remaining(&self, provider: &str) -> Option<Millis> {
         let model = self.app.model.load_full()?;
-        let of = |p: ProviderIx| model.fleet.providers[p.at()].name.as_str() == provider;
-        model.intents.api_overrides.iter().find(|w| of(w.provider)).map(|w| w.until - clock::wall())
+        let is_named = |p: ProviderIx| model.fleet.providers[p.at()].name.as_str() == provider;
+        model.intents.api_overrides.iter().find(|w| is_named(w.provider)).map(|w| w.until - clock::wall())
     }
 }
 
@@ -68,21 +66,21 @@ async fn provider_api_override_is_applied_shown_and_cleared() -> Result<()> {
     let mut server = TestServer::new()?;
     let impaired = json!({"word": "trouble", "for_ms": 3_600_000, "reason": "  their page says so "});
     let done = server.done("aws", &impaired).await?;
-    assert_eq!(done.messages, ["aws keeps its traffic; nothing but safety moves changes what it carries"]);
+    assert_eq!(done.messages, ["aws keeps its current traffic; only safety moves can change its share"]);
     assert!(done.changed && done.api_version == "tidegate/v1", "{done:?}");
     assert_eq!(server.impaired_apis().await?, ["aws"]);
-    let left = server.left("aws").context("no active override")?;
-    assert!(left <= Millis(3_600_000) && left > Millis(3_500_000), "{left}");
+    let remaining = server.remaining("aws").context("no active override")?;
+    assert!(remaining <= Millis(3_600_000) && remaining > Millis(3_500_000), "{remaining}");
     // A new override replaces the previous one and defaults to four hours.
     server.done("gcp", &json!({"word": "trouble", "reason": "a test"})).await?;
-    let left = server.left("gcp").context("no active override")?;
-    assert!(left <= Millis(14_400_000) && left > Millis(14_300_000), "{left}");
+    let remaining = server.remaining("gcp").context("no active override")?;
+    assert!(remaining <= Millis(14_400_000) && remaining > Millis(14_300_000), "{remaining}");
     let done = server.done("aws", &json!({"word": "well", "reason": "we asked them"})).await?;
     assert_eq!(done.messages, ["the API of aws counts as healthy, whatever the probes see"]);
     assert_eq!(server.impaired_apis().await?, ["gcp"]);
     let forget = json!({"word": "forget", "reason": "it is over"});
     assert!(server.done("gcp", &forget).await?.changed && server.impaired_apis().await?.is_empty());
-    assert_eq!(server.left("gcp"), None);
+    assert_eq!(server.remaining("gcp"), None);
     assert!(!server.done("gcp", &forget).await?.changed, "there is no override to clear");
     // The audit log has each operator and reason, in order.
     let audit: Audit = server.get("/v1/audit").await?;
@@ -97,13 +95,13 @@ async fn provider_api_override_is_applied_shown_and_cleared() -> Result<()> {
 async fn invalid_provider_api_override_is_rejected_and_audited() -> Result<()> {
     let (viewer, line) = new_token("vera", Role::Viewer, None)?;
     let mut server = TestServer::with_tokens(&line)?;
-    let word = |word: &str, reason: &str| json!({"word": word, "reason": reason});
+    let request = |state: &str, reason: &str| json!({"word": state, "reason": reason});
     let with_duration = |ms: u64| json!({"word": "trouble", "for_ms": ms, "reason": "a test"});
     let (bad, unknown) = ((StatusCode::BAD_REQUEST, "TG-1003"), (StatusCode::NOT_FOUND, "TG-1004"));
     for (provider, body, (status, code), remedy, recorded) in [
-        ("aws", word("broken", "a test"), bad, "trouble, well or forget", true),
-        ("aws", word("trouble", "  "), bad, "give a short reason", true),
-        ("awz", word("trouble", "a test"), unknown, "name one of: aws, azure, gcp", true),
+        ("aws", request("broken", "a test"), bad, "trouble, well or forget", true),
+        ("aws", request("trouble", "  "), bad, "give a short reason", true),
+        ("awz", request("trouble", "a test"), unknown, "name one of: aws, azure, gcp", true),
         ("aws", with_duration(999), bad, "1s to 7d", true),
         ("aws", with_duration(7 * 86_400_000 + 1), bad, "1s to 7d", true),
         ("aws", json!({"word": "trouble", "reason": "a test", "for": "2h"}), bad, "openapi.json", false),
@@ -116,11 +114,11 @@ async fn invalid_provider_api_override_is_rejected_and_audited() -> Result<()> {
         assert_eq!(server.end()? > records, recorded, "{body}");
     }
     let path = "/v1/providers/aws/api";
-    let (status, text) = server.post(path, Some(&viewer), &word("trouble", "a test")).await?;
+    let (status, text) = server.post(path, Some(&viewer), &request("trouble", "a test")).await?;
     assert!(status == StatusCode::FORBIDDEN && text.contains("needs the role operator"), "{status}: {text}");
-    let (status, _) = server.post(path, None, &word("trouble", "a test")).await?;
+    let (status, _) = server.post(path, None, &request("trouble", "a test")).await?;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
-    assert!(server.impaired_apis().await?.is_empty() && server.left("aws").is_none(), "no override is active");
+    assert!(server.impaired_apis().await?.is_empty() && server.remaining("aws").is_none(), "no override is active");
     let denied = server.events("from=0&denied=true").await?;
     let by: Vec<&str> = denied.iter().filter_map(|e| e.by.as_deref()).collect();
     assert_eq!(by, ["anna", "anna", "anna", "anna", "anna", "vera"], "{denied:?}");

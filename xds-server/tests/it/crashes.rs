@@ -6,6 +6,7 @@ use crate::world::store::{SimulatedStore, StoreFault};
 use crate::world::*;
 use std::sync::Arc;
 use tidegate_store::conformance::ManualClock;
+use tidegate_store::record::BackupHeader;
 use tidegate_store::{Embedded, Options};
 
 /// Runs a drain, an outage, a restore and a reload, unless the store is cut off first.
@@ -19,9 +20,7 @@ fn run_scenario(w: &mut World) {
     w.dead.clear();
     w.send_command(restore("azure/westeurope"));
     w.run(3_000);
-    let new = payroll(&[("settle: 10s", "settle: 5s")]);
-    let command = reload(&new, w.model().fleet.revision);
-    w.send_command(command);
+    w.send_command(reload(&payroll(&[("settle: 10s", "settle: 5s")]), w.model().fleet.revision));
     w.run(2_000);
 }
 
@@ -46,14 +45,12 @@ fn crash_at_any_write_leaves_old_or_new_state() {
                 assert_eq!(then.fleet, w.candidate.fleet.revision);
             }
             // Nothing published is missing from the store, and the store is ahead by at most the interrupted write.
-            let (has, saw) = (found.map_or(0, |f| f.generation), shown.map_or(0, |s| s.generation));
-            assert!(
-                has == saw || (persisted && has == saw + 1),
-                "cut {at} (kept: {persisted}): {has} stored, {saw} shown"
-            );
+            let (stored, published) = (found.map_or(0, |f| f.generation), shown.map_or(0, |s| s.generation));
+            let consistent = stored == published || (persisted && stored == published + 1);
+            assert!(consistent, "cut {at} (persisted: {persisted}): {stored} stored, {published} published");
             w.restart();
             w.run(3_000);
-            assert!(!w.stopped && w.published.last().unwrap().generation >= has.max(1), "cut {at}");
+            assert!(!w.stopped && w.generation() >= stored.max(1), "cut {at}");
             checks::all_invariants(&w).unwrap();
             wire::check_residency(&w.fleet(), &w.plan()).unwrap();
         }
@@ -65,19 +62,18 @@ fn embedded_store_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let open = || {
         let options = Options { reserve_bytes: 256 * 1024, ..Options::default() };
-        SimulatedStore::on(Arc::new(
-            Embedded::open(&dir.path().join("store"), options, ManualClock::default().clock()).unwrap(),
-        ))
+        let store = Embedded::open(&dir.path().join("store"), options, ManualClock::default().clock());
+        SimulatedStore::on(Arc::new(store.unwrap()))
     };
     let mut w = World::new(payroll(&[]));
     w.sim_store = open();
     run_scenario(&mut w);
     w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
-    let (generation, plan_before) = (w.published.last().unwrap().generation, w.plan());
+    let (generation, plan_before) = (w.generation(), w.plan());
     let decisions = checks::all_invariants(&w).unwrap();
     assert!(decisions >= 4, "{decisions} decisions replay");
     // Close the file and reopen it.
-    w.sim_store = SimulatedStore::memory();
+    w.sim_store = SimulatedStore::default();
     w.sim_store = open();
     w.restart();
     let last = w.published.last().unwrap();
@@ -92,18 +88,15 @@ fn restored_backup_continues_above_published_generation() {
     let mut w = World::new(payroll(&[]));
     run_scenario(&mut w);
     w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
-    let head = tidegate_store::record::BackupHeader {
-        at: tidegate_domain::Wall(1_700_000_000_000),
-        version: "0.1.0".to_owned(),
-    };
+    let head = BackupHeader { at: tidegate_domain::Wall(1_700_000_000_000), version: "0.1.0".to_owned() };
     let (mut backup, plan_before) = (Vec::new(), w.plan());
     xds_server::backup::write(&*w.sim_store.store.snapshot().unwrap(), &head, &mut backup).unwrap();
     w.kill("aws");
     w.run(4_000);
-    let seen = w.published.last().unwrap().generation;
+    let seen = w.generation();
     w.dead.clear();
 
-    w.sim_store = SimulatedStore::memory();
+    w.sim_store = SimulatedStore::default();
     xds_server::backup::restore(std::io::Cursor::new(backup), &*w.sim_store.store, head.at).unwrap();
     w.restart();
     let last = w.published.last().unwrap();

@@ -52,10 +52,7 @@ fn final_checks(w: &World) {
     for p in &w.published {
         wire::check_residency(&p.fleet, &p.plan).unwrap();
     }
-    assert!(
-        w.published.windows(2).all(|p| p[0].generation < p[1].generation),
-        "without a restart, every generation is new"
-    );
+    assert!(w.published.is_sorted_by(|a, b| a.generation < b.generation), "without a restart, every generation is new");
     assert_eq!((w.model().store, w.model().refused), (StoreState::Healthy, 0));
 }
 
@@ -69,7 +66,7 @@ fn provider_down() {
             w.fail_ms = fail_ms;
             w.run(1_000 + offset);
             w.kill("aws");
-            let took = w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+            let took = w.until_empty(4_000, "aws");
             println!("provider down, fails after {fail_ms} ms, offset {offset} ms: moved after {took} ms");
             assert!(took <= limit, "{took} ms after the fault (fails after {fail_ms} ms, offset {offset} ms)");
             assert_eq!(w.share("payroll/eu", "edge-de", "gcp/europe-west1"), 0);
@@ -90,7 +87,7 @@ fn two_providers() {
     // Reports from the dead clouds' probers count until they go stale after 3 s.
     assert!(took <= 3_200, "{took} ms");
     for split in w.plan().splits.iter().filter(|s| w.fleet().classes[s.class.at()].priority == 0) {
-        assert!(!matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO), "high class shed: {split:?}");
+        assert!(!sheds(split), "high class shed: {split:?}");
     }
     final_checks(&w);
 }
@@ -107,8 +104,8 @@ fn service_down_in_one_region_is_reported() {
         unhealthy.into_iter().map(|u| (u.what, u.health, u.evidence)).collect::<Vec<_>>()
     };
     assert_eq!(reported(&w, &[]), []);
-    let of = |e: &Endpoint| e.region == target && e.service == payroll;
-    w.gone = (0..fleet.endpoints.len()).map(EndpointIx::from).filter(|e| of(&fleet.endpoints[e.at()])).collect();
+    let dies = |e: &Endpoint| e.region == target && e.service == payroll;
+    w.gone = (0..fleet.endpoints.len()).map(EndpointIx::from).filter(|e| dies(&fleet.endpoints[e.at()])).collect();
     w.until(4_000, "payroll has left", |w| w.share("payroll/eu", "edge-de", "aws/eu-central-1") == 0);
     assert_eq!(w.model().state.regions[target.at()].0, Health::Healthy);
     let lost = reported(&w, &w.model().findings());
@@ -149,13 +146,17 @@ fn all_down_by_a_wrong_health_check_keeps_the_weights() {
     w.run(20_000);
     assert_same_weights(&w.plan(), &plan_before);
     assert!(w.model().alarms.is_empty(), "{:?}", w.model().alarms);
-    assert!(
-        w.published.iter().all(|p| weights(&p.plan) == weights(&plan_before)),
-        "the weights never changed in between"
-    );
+    assert!(w.published.iter().all(|p| weights(&p.plan) == weights(&plan_before)), "the weights never changed");
     final_checks(&w);
 }
 
+fn sheds(split: &ClassSplit) -> bool {
+    matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO)
+}
+/// The texts of the findings that were announced after the first `skip` notifications.
+fn findings(w: &World, skip: usize) -> Vec<&str> {
+    w.notifications[skip..].iter().filter(|t| t.1.kind == "finding").map(|t| t.1.text.as_str()).collect()
+}
 fn weights(plan: &Plan) -> Vec<Vec<Weight>> {
     plan.splits.iter().map(|s| s.weights.clone()).collect()
 }
@@ -165,7 +166,7 @@ fn assert_same_weights(now: &Plan, then: &Plan) {
 }
 
 #[test]
-fn machine_stall_moves_nothing() {
+fn host_stall_moves_nothing() {
     for stall in [500, 2_000, 3_500, 10_000] {
         let mut w = World::settled(quick());
         let published = w.published.len();
@@ -184,7 +185,7 @@ fn recovery_ramps_slowly_after_dwell_time() {
     let mut w = World::settled(quick());
     let before = weights(&w.plan());
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     let left = w.clock;
     w.run(5_000);
     w.dead.clear();
@@ -236,10 +237,10 @@ fn cheapest_forbidden_region_gets_no_traffic() {
     let belgium = w.region("gcp/europe-west1");
     let seen = |w: &World, class: &str| {
         let fleet = w.fleet();
-        let of = |p: &&Published| {
+        let uses_belgium = |p: &&Published| {
             p.plan.splits.iter().any(|s| fleet.class_name(s.class) == class && s.share(belgium) > Bps::ZERO)
         };
-        w.published.iter().filter(of).count()
+        w.published.iter().filter(uses_belgium).count()
     };
     for class in ["payroll/eu", "payroll/us", "payroll/us-ca", "payroll/apac"] {
         assert_eq!(seen(&w, class), 0, "{class}");
@@ -261,18 +262,11 @@ fn capacity_cascade_sheds_only_the_low_class() {
     assert!(w.model().alarms.is_empty(), "everything fits while all regions are up: {:?}", w.model().alarms);
     assert!(!w.model().gaps.is_empty(), "the shedding was predicted");
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     w.run(10_000);
-    let shed: Vec<(String, u16)> = w
-        .plan()
-        .splits
-        .iter()
-        .filter_map(|s| match s.serving {
-            Serving::Routed { shed } if shed > Bps::ZERO => Some((w.fleet().class_name(s.class), shed.get())),
-            Serving::Routed { .. } | Serving::WrongJurisdiction | Serving::NoRegion => None,
-        })
-        .collect();
-    assert!(!shed.is_empty() && shed.iter().all(|s| s.0 == "payroll/open"), "{shed:?}");
+    let shed: Vec<String> =
+        w.plan().splits.iter().filter(|s| sheds(s)).map(|s| w.fleet().class_name(s.class)).collect();
+    assert!(!shed.is_empty() && shed.iter().all(|class| class == "payroll/open"), "{shed:?}");
     for p in &w.published {
         wire::within_limits(&p.fleet, &p.plan).unwrap();
     }
@@ -283,13 +277,11 @@ fn capacity_cascade_sheds_only_the_low_class() {
 fn one_lying_vantage_and_one_blind_group_move_nothing() {
     let mut w = World::settled(quick());
     let published = w.published.len();
-    let aws: std::collections::BTreeSet<RegionIx> = (0..w.fleet().regions.len())
-        .map(RegionIx::from)
-        .filter(|r| w.fleet().provider_of(*r) == w.provider("aws"))
-        .collect();
+    let regions = (0..w.fleet().regions.len()).map(RegionIx::from);
+    let aws: BTreeSet<RegionIx> = regions.filter(|r| w.fleet().provider_of(*r) == w.provider("aws")).collect();
     w.blind.insert(2, aws.clone());
     w.run(20_000);
-    assert_eq!(w.published.len(), published, "one liar");
+    assert_eq!(w.published.len(), published, "one vantage is wrong");
     // Both Azure probers lose sight of the cloud that serves 60 %.
     w.blind.insert(3, aws);
     w.run(20_000);
@@ -304,17 +296,13 @@ fn class_is_served_only_to_groups_in_permitted_jurisdictions() {
     w.run(10_000);
     for p in &w.published {
         let fleet = &p.fleet;
-        let of = |class: &str, group: &str| {
-            let c = p
-                .plan
-                .splits
-                .iter()
-                .find(|s| fleet.class_name(s.class) == class && fleet.groups[s.group.at()].name.as_str() == group);
-            c.unwrap().serving
+        let serving = |class: &str, group: &str| {
+            let mut splits = p.plan.splits.iter().filter(|s| fleet.class_name(s.class) == class);
+            splits.find(|s| fleet.groups[s.group.at()].name.as_str() == group).unwrap().serving
         };
-        assert_eq!(of("payroll/us-ca", "edge-de"), Serving::WrongJurisdiction);
-        assert_eq!(of("payroll/eu", "edge-us"), Serving::WrongJurisdiction);
-        assert!(matches!(of("payroll/us-ca", "edge-us"), Serving::Routed { .. }));
+        assert_eq!(serving("payroll/us-ca", "edge-de"), Serving::WrongJurisdiction);
+        assert_eq!(serving("payroll/eu", "edge-us"), Serving::WrongJurisdiction);
+        assert!(matches!(serving("payroll/us-ca", "edge-us"), Serving::Routed { .. }));
     }
     final_checks(&w);
 }
@@ -323,7 +311,7 @@ fn class_is_served_only_to_groups_in_permitted_jurisdictions() {
 fn probers_die_while_a_provider_is_dead() {
     let mut w = World::settled(quick());
     w.kill("aws");
-    w.until(4_000, "aws empty", |w| w.carried("aws") == 0);
+    w.until_empty(4_000, "aws");
     let plan_before = w.plan();
     w.silent.insert(2);
     w.silent.insert(4);
@@ -336,14 +324,14 @@ fn probers_die_while_a_provider_is_dead() {
 #[test]
 fn the_control_plane_dies_then_a_provider_then_it_returns() {
     let mut w = World::settled(quick());
-    let (plan_before, last) = (w.plan(), w.published.last().unwrap().generation);
+    let (plan_before, last) = (w.plan(), w.generation());
     // While no server is running, edges keep the last published plan.
     w.kill("aws");
     let published = w.published.len();
     w.restart();
     assert_eq!((w.published.len(), w.published[published].generation), (published + 1, last));
     assert_same_weights(&w.plan(), &plan_before);
-    let took = w.until(5_000, "aws empty", |w| w.carried("aws") == 0);
+    let took = w.until_empty(5_000, "aws");
     println!("restarted into an outage: moved after {took} ms");
     assert!(took <= 3_000, "{took} ms after the start");
     assert!(w.published.iter().all(|p| !p.plan.splits.is_empty()), "no empty snapshot");
@@ -365,28 +353,23 @@ fn region_with_failing_requests_loses_traffic() {
         w.run(30_000);
         assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
         let target = w.region("aws/eu-central-1");
-        let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
-        let (before, reported) = (on(&w), w.notifications.len());
+        let share = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
+        let (before, reported) = (share(&w), w.notifications.len());
         assert_eq!(before, 6000, "more than one voluntary step");
         w.error_rates.insert(target, per_mille);
-        let first = w.until(first_ms, "first step", |w| on(w) < before);
+        let first = w.until(first_ms, "first step", |w| share(w) < before);
         let rest = w.until(empty_ms, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
         println!("{per_mille} per mille fail: first step after {first} ms, nothing left after {} ms", first + rest);
         let status = if per_mille == 1_000 { "failing" } else { "erring" };
         let text = format!("place payroll in aws/eu-central-1 is {status} (");
-        assert!(
-            w.notifications[reported..].iter().any(|t| t.1.kind == "finding" && t.1.text.contains(&text)),
-            "{text}"
-        );
+        assert!(findings(&w, reported).iter().any(|found| found.contains(&text)), "{text}");
         // `status` shows the edges' evidence, not the votes of probers that see the region as healthy.
         let (model, fleet) = (w.model(), w.fleet());
         let unhealthy = tidegate_api::render::unhealthy(&fleet, &model.verdicts, &model.findings(), Mono(0));
         let region = unhealthy.iter().find(|u| u.what == "region aws/eu-central-1");
         let evidence = region.map(|u| u.evidence.clone()).unwrap_or_default();
-        assert!(
-            evidence.starts_with(&format!("payroll is {status}: ")) && !evidence.contains("agree"),
-            "{unhealthy:?}"
-        );
+        let from_edges = evidence.starts_with(&format!("payroll is {status}: ")) && !evidence.contains("agree");
+        assert!(from_edges, "{unhealthy:?}");
         assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down), "only probers can declare a region down");
         // Traffic stays away until the hold expires and the ramp retries the region.
         w.run(30_000);
@@ -405,14 +388,13 @@ fn region_with_slow_requests_loses_traffic() {
     w.run(60_000);
     assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
     let target = w.region("aws/eu-central-1");
-    let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
-    let (before, reported) = (on(&w), w.notifications.len());
+    let share = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
+    let (before, reported) = (share(&w), w.notifications.len());
     w.latency_ms.insert(target, 400);
-    let first = w.until(5_000, "first step", |w| on(w) < before);
+    let first = w.until(5_000, "first step", |w| share(w) < before);
     let rest = w.until(16_000, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
     println!("twenty times as slow: first step after {first} ms, nothing left after {} ms", first + rest);
-    let found: Vec<&str> =
-        w.notifications[reported..].iter().filter(|t| t.1.kind == "finding").map(|t| t.1.text.as_str()).collect();
+    let found = findings(&w, reported);
     let text = "place payroll in aws/eu-central-1 is slow (";
     assert!(found.iter().any(|t| t.contains(text) && t.contains(" ms instead of 20 ms")), "{found:?}");
     assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down));
@@ -438,8 +420,7 @@ fn a_path_failure_moves_the_clients_of_one_side() {
     let took = w.until(4_000, "left", |w| w.share("payroll/eu", "edge-de", "aws/eu-central-1") == 0);
     println!("path failure: left after {took} ms");
     assert_eq!(shares(&w, "edge-us"), others);
-    let reported =
-        |w: &World, text: &str| w.notifications.iter().any(|t| t.1.kind == "finding" && t.1.text.contains(text));
+    let reported = |w: &World, text: &str| findings(w, 0).iter().any(|found| found.contains(text));
     assert!(reported(&w, "path from edge-de to aws/eu-central-1 is failing (2 of 2 probers near these clients"));
     w.blind.clear();
     w.until(10_000, "over", |w| reported(w, "path from edge-de to aws/eu-central-1 is no longer failing"));

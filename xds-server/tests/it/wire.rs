@@ -29,10 +29,8 @@ fn check_residency_with(fleet: &Fleet, translated_fleet: &Fleet, plan: &Plan) ->
                 if text.contains(&needle) && text.contains(&format!("PortValue({port})")) {
                     addresses += 1;
                     if !fleet.permits(class, *region) {
-                        return Err(format!(
-                            "{name} at {group} names {address} in {}",
-                            fleet.regions[region.at()].name
-                        ));
+                        let region = &fleet.regions[region.at()].name;
+                        return Err(format!("{name} at {group} names {address} in {region}"));
                     }
                 }
             }

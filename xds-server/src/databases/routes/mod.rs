@@ -8,15 +8,17 @@ mod target;
 pub(crate) mod tests;
 
 use crate::databases::inputs::coordinator_input;
-use crate::databases::{DatabaseDependencies, boot_time};
+use crate::databases::{DatabaseDependencies, boot_time, finding_input};
+use crate::lock;
 use acks::{Acks, LATE_NAMES_MAX};
 use anyhow::{Context, Result};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use target::Target;
 use tidegate_config::Database;
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{FailoverPhase, Fleet, MemberSet, Millis, Mono};
+use tidegate_domain::FailoverPhase::{Fencing, Promoting, Routing};
+use tidegate_domain::{Fleet, MemberSet, Millis, Mono};
 use tidegate_failover::core::ProxyConfirmations;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
 use tidegate_proto::v1::PeerRoute;
@@ -40,8 +42,7 @@ struct Routed {
     /// The latest known target. `read` is the time of the last successful store read.
     target: Target,
     read: Mono,
-    /// A failover is under way.
-    moving: bool,
+    failing_over: bool,
     /// The target last passed to the publisher.
     offered: Target,
     /// The published target, and the first publication that contained its writer route.
@@ -55,7 +56,7 @@ pub(crate) struct Routes(Mutex<Vec<Routed>>);
 
 impl Routes {
     fn all(&self) -> MutexGuard<'_, Vec<Routed>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns the routes to publish. Call [`Self::published`] after publishing them.
@@ -116,8 +117,8 @@ impl Routes {
 
     /// The proxies that the coordinator waits for in ROUTING; none if `database` has no writer route.
     pub(crate) fn proxies(&self, database: &Database) -> ProxyConfirmations {
-        let is_it = |routed: &&Routed| routed.database.name == database.name && database.routes.writer.is_some();
-        self.all().iter().find(is_it).map(|routed| routed.acks.proxies()).unwrap_or_default()
+        let has_writer = |routed: &&Routed| routed.database.name == database.name && database.routes.writer.is_some();
+        self.all().iter().find(has_writer).map(|routed| routed.acks.proxies()).unwrap_or_default()
     }
 
     /// Adds a database and returns the task that follows its record. The first read blocks here, because publishing
@@ -127,28 +128,25 @@ impl Routes {
         database: &Arc<Database>,
         deps: &DatabaseDependencies,
     ) -> Result<impl Future<Output = ()> + Send + use<>> {
-        let ledger = DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str());
-        let target = stored_target(&ledger).with_context(|| format!("the routes of database {}", database.name))?;
+        let records = DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str());
+        let target = stored_target(&records).with_context(|| format!("the routes of database {}", database.name))?;
         let mut all = self.all();
         let (routes, at, inputs) = (Arc::clone(self), all.len(), deps.inputs.clone());
         all.push(Routed::new(Arc::clone(database), target, boot_time()));
         Ok(async move {
             loop {
-                let (started, mut moving) = (boot_time(), false);
-                if let Ok(persisted) = ledger.with(DatabaseRecordStore::read).await {
+                let (started, mut failing_over) = (boot_time(), false);
+                if let Ok(persisted) = records.with(DatabaseRecordStore::read).await {
                     let target = Target::of(&persisted.record, persisted.store);
-                    moving = matches!(
-                        persisted.record.phase,
-                        FailoverPhase::Fencing | FailoverPhase::Promoting(_) | FailoverPhase::Routing
-                    );
+                    failing_over = matches!(persisted.record.phase, Fencing | Promoting(_) | Routing);
                     let routed = &mut routes.all()[at];
-                    (routed.read, routed.moving) = (started, moving);
+                    (routed.read, routed.failing_over) = (started, failing_over);
                     if std::mem::replace(&mut routed.target, target) != target {
                         // Wakes the main loop. If its queue is full, it is already awake.
                         let _ = inputs.try_send(Input::Tick);
                     }
                 }
-                sleep(if moving { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
+                sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
             }
         })
     }
@@ -156,7 +154,7 @@ impl Routes {
     /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
     pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies, is_leader: impl Fn() -> bool) {
         while !self.all().is_empty() {
-            let (elsewhere, mut own, mut moving) = (deps.peers.routes_elsewhere(), Vec::new(), false);
+            let (elsewhere, mut own, mut failing_over) = (deps.peers.routes_elsewhere(), Vec::new(), false);
             for routed in self.all().iter_mut() {
                 let name = routed.database.name.clone();
                 let others = elsewhere.iter().filter(|(_, report)| report.database == name.as_str());
@@ -165,7 +163,7 @@ impl Routes {
                     tracing::warn!(database = %name, "store unavailable: using newer routes from another server");
                     let _ = deps.inputs.try_send(Input::Tick);
                 }
-                moving |= routed.moving;
+                failing_over |= routed.failing_over;
                 let Some(here) = routed.local_report(&deps.engine) else { continue };
                 if routed.acks.writer != routed.target.writer {
                     routed.acks = Acks::new(routed.target.writer, boot_time());
@@ -173,7 +171,7 @@ impl Routes {
                 let mut servers: Vec<_> = others.collect();
                 servers.push(("this server", &here));
                 let ended = routed.acks.count(servers.into_iter(), boot_time());
-                if ended && routed.moving && routed.database.routes.writer.is_some() && is_leader() {
+                if ended && routed.failing_over && routed.database.routes.writer.is_some() && is_leader() {
                     // Send under the lock, so that the entry precedes the failover step it enables.
                     if deps.inputs.try_send(routed.finding()).is_err() {
                         tracing::warn!(database = %name, "journal entry dropped: {}", routed.acks.summary());
@@ -182,14 +180,14 @@ impl Routes {
                 own.push(here);
             }
             deps.peers.set_routes(own);
-            sleep(if moving { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
+            sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
         }
     }
 }
 
 /// Reads the route target from the store. Blocks.
-fn stored_target(ledger: &DatabaseRecordStore) -> Result<Target, DatabaseRecordError> {
-    match ledger.read() {
+fn stored_target(records: &DatabaseRecordStore) -> Result<Target, DatabaseRecordError> {
+    match records.read() {
         Ok(persisted) => Ok(Target::of(&persisted.record, persisted.store)),
         // The record is missing or damaged, which the coordinator reports.
         Err(DatabaseRecordError::Unknown(_) | DatabaseRecordError::Record { .. }) => Ok(Target::default()),
@@ -200,7 +198,7 @@ fn stored_target(ledger: &DatabaseRecordStore) -> Result<Target, DatabaseRecordE
 impl Routed {
     fn new(database: Arc<Database>, target: Target, now: Mono) -> Self {
         let acks = Acks::new(target.writer, now);
-        Self { database, target, read: now, moving: false, offered: target, published: None, acks }
+        Self { database, target, read: now, failing_over: false, offered: target, published: None, acks }
     }
 
     fn routes(&self, model: &Model) -> Vec<DatabaseRoute> {
@@ -234,10 +232,7 @@ impl Routed {
             Some(primary) => ("routed", format!("leads to {}", primary.name)),
             None => ("unrouted", "is closed".to_owned()),
         };
-        Input::Finding {
-            about: format!("database {}", self.database.name),
-            finding: finding.to_owned(),
-            evidence: format!("epoch {}: the writer route {route}; {}", writer.stamp.epoch, self.acks.summary()),
-        }
+        let evidence = format!("epoch {}: the writer route {route}; {}", writer.stamp.epoch, self.acks.summary());
+        finding_input(&self.database, finding, evidence)
     }
 }

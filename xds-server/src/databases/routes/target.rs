@@ -26,11 +26,8 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn of(record: &DatabaseRecord, store: Incarnation) -> Self {
         let primary = RecordSummary::of(record, store).and_then(|current| current.primary);
-        let standbys = record
-            .membership
-            .acknowledged
-            .difference(record.membership.leaving)
-            .difference(record.primary.into_iter().collect());
+        let staying = record.membership.acknowledged.difference(record.membership.leaving);
+        let standbys = staying.difference(record.primary.into_iter().collect());
         Self { writer: WriterTarget { stamp: record.stamp, primary }, standbys }
     }
 

@@ -24,6 +24,10 @@ pub(crate) fn database() -> Database {
              replication: \"a:2\", reader: \"r{i}:3\" }}\n"
         );
     }
+    load(&text)
+}
+
+pub(crate) fn load(text: &str) -> Database {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     load_database(file.path()).unwrap()
@@ -61,21 +65,15 @@ fn hosts(target: Target, permitted: &[MemberId]) -> Vec<String> {
 #[test]
 fn i5_writer_route_is_closed_until_primary_has_lease() {
     let all = [A, B, C];
-    for phase in [
-        FailoverPhase::Fencing,
-        FailoverPhase::Promoting(B),
-        FailoverPhase::Blocked(FailoverBlocker::NoCandidate(Vec::new())),
-    ] {
+    let blocked = FailoverPhase::Blocked(FailoverBlocker::NoCandidate(Vec::new()));
+    for phase in [FailoverPhase::Fencing, FailoverPhase::Promoting(B), blocked] {
         assert_eq!(hosts(target(phase), &all), ["", "r1 r2"]);
     }
     for phase in [FailoverPhase::Routing, FailoverPhase::Rebuilding, FailoverPhase::Steady] {
         assert_eq!(hosts(target(phase), &all), ["w0", "r1 r2"]);
     }
-    assert_eq!(
-        hosts(Target::of(&record(FailoverPhase::Steady), Incarnation(2)), &all)[0],
-        "",
-        "the store was restored"
-    );
+    let after_restore = Target::of(&record(FailoverPhase::Steady), Incarnation(2));
+    assert_eq!(hosts(after_restore, &all)[0], "", "the store was restored");
 }
 
 #[test]
@@ -118,14 +116,10 @@ fn server_without_store_adopts_only_newer_routes() {
 #[test]
 fn routes_are_current_once_the_writer_of_the_store_is_published() {
     let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
-    let ledger = tidegate_failover::DatabaseRecordStore::new(Arc::clone(&store), "payroll");
-    ledger
-        .create(|incarnation| DatabaseRecord {
-            stamp: EpochStamp { incarnation, epoch: Epoch(2) },
-            ..record(FailoverPhase::Steady)
-        })
-        .unwrap();
-    let stored = super::stored_target(&ledger).unwrap();
+    let records = tidegate_failover::DatabaseRecordStore::new(Arc::clone(&store), "payroll");
+    let stamp = |incarnation| EpochStamp { incarnation, epoch: Epoch(2) };
+    records.create(|current| DatabaseRecord { stamp: stamp(current), ..record(FailoverPhase::Steady) }).unwrap();
+    let stored = super::stored_target(&records).unwrap();
     let mut closed = stored;
     closed.writer.primary = None;
     let current = |published: Target| {
