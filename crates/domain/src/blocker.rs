@@ -7,7 +7,7 @@ use crate::units::MilliRps;
 use crate::verdict::Health;
 use std::fmt;
 
-/// One reason to reject a promotion candidate.
+/// One reason to reject a promotion candidate. In the comments below, "it" is the candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CandidateRejection {
     /// This data is not permitted in the candidate's jurisdiction. Only changing the permitted set clears this.
@@ -22,29 +22,14 @@ pub enum CandidateRejection {
     Promised,
     /// Its PostgreSQL is not running as a standby, or cannot report its received WAL position.
     NoPosition,
-    /// It is a copy of another database.
-    OtherSystem {
-        /// Its system identifier.
-        actual: u64,
-        /// The primary's system identifier.
-        expected: u64,
-    },
-    /// Its WAL diverged from the primary's.
-    OtherTimeline {
-        /// Its timeline.
-        actual: u32,
-        /// The primary's timeline.
-        expected: u32,
-    },
+    /// It is a copy of another database: its system identifier is `actual`, and the primary's is `expected`.
+    OtherSystem { actual: u64, expected: u64 },
+    /// Its WAL diverged: it is on timeline `actual`, and the primary was on `expected`.
+    OtherTimeline { actual: u32, expected: u32 },
     /// The primary never recorded its WAL position in the store.
     NothingRecorded,
-    /// The primary stayed alive too long after it last recorded its WAL position.
-    RecordTooOld {
-        /// Time between the recorded position and when the primary was last seen alive.
-        age: Millis,
-        /// The maximum accepted age.
-        limit: Millis,
-    },
+    /// The primary was seen alive for `age` after it last recorded its WAL position, which exceeds `limit`.
+    RecordTooOld { age: Millis, limit: Millis },
     /// It has no heartbeat row from the primary.
     LagUnknown,
     /// Its replication lag is too high.
@@ -56,22 +41,12 @@ pub enum CandidateRejection {
         /// Bytes of recorded WAL that it is missing.
         bytes: u64,
     },
-    /// A synchronous standby is ahead of it.
-    Behind {
-        /// The standby that is ahead.
-        of: MemberId,
-        /// The gap in WAL bytes. 0 if that standby is on a later timeline.
-        bytes: u64,
-    },
+    /// The synchronous standby `of` is ahead of it by `bytes` of WAL. `bytes` is 0 if `of` is on a later timeline.
+    Behind { of: MemberId, bytes: u64 },
     /// Its capacity or the required load is unknown.
     CapacityUnknown,
-    /// It cannot carry the load.
-    TooSmall {
-        /// Its capacity.
-        capacity: MilliRps,
-        /// The required capacity.
-        needs: MilliRps,
-    },
+    /// Its `capacity` is less than the load that the database `needs` to carry.
+    TooSmall { capacity: MilliRps, needs: MilliRps },
 }
 impl CandidateRejection {
     /// Whether an operator can override this by accepting data loss. Residency and fencing can never be overridden.
@@ -98,7 +73,7 @@ impl CandidateRejection {
     #[must_use]
     pub fn remedy(&self) -> String {
         match self {
-            Self::Forbidden(place) => format!("this data is permitted in {place}"),
+            Self::Forbidden(country) => format!("this data is permitted in {country}"),
             Self::Unhealthy(_) => "the probers report it healthy".to_owned(),
             Self::Unacknowledged => "it replicates from a serving primary".to_owned(),
             Self::Unresponsive => "its agent answers".to_owned(),
@@ -118,7 +93,7 @@ impl fmt::Display for CandidateRejection {
     /// Formats the reason as a sentence without a subject or full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Forbidden(place) => write!(f, "is in {place}, where this data is not permitted"),
+            Self::Forbidden(country) => write!(f, "is in {country}, where this data is not permitted"),
             Self::Unhealthy(Health::Unknown) => f.write_str("has unknown health"),
             Self::Unhealthy(health) => write!(f, "is {}", health.as_str()),
             Self::Unacknowledged => f.write_str("has not been acknowledged by the primary"),
@@ -143,7 +118,7 @@ impl fmt::Display for CandidateRejection {
             Self::Behind { of, bytes: 0 } => write!(f, "is a timeline behind {of}, which may hold acknowledged writes"),
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),
             Self::CapacityUnknown => f.write_str("cannot be evaluated: its capacity or the load is unknown"),
-            Self::TooSmall { capacity: actual, needs } => write!(f, "can carry {actual}, but {needs} are needed"),
+            Self::TooSmall { capacity, needs } => write!(f, "can carry {capacity}, but {needs} are needed"),
         }
     }
 }
@@ -155,15 +130,9 @@ pub enum FailoverBlocker {
     MembersUnreachable(MemberSet),
     /// There is no gate, and this many proxies have not confirmed closing the old primary's sessions.
     ProxiesUnconfirmed(u32),
-    /// Too few of the synchronous standbys that may have acknowledged writes have reported their position.
-    TooFewPositions {
-        /// Number of standbys that have reported.
-        read: u32,
-        /// Number required.
-        needed: u32,
-        /// The standbys that have not reported.
-        silent: MemberSet,
-    },
+    /// Of the synchronous standbys that may have acknowledged writes, only `read` have reported their position, and
+    /// `needed` must. The `silent` ones have not reported.
+    TooFewPositions { read: u32, needed: u32, silent: MemberSet },
     /// Every candidate was rejected. Lists all reasons for each.
     NoCandidate(Vec<(MemberId, Vec<CandidateRejection>)>),
 }
@@ -202,12 +171,10 @@ impl fmt::Display for FailoverBlocker {
             Self::ProxiesUnconfirmed(proxies) => {
                 write!(f, "{proxies} proxies have not confirmed that they cut the old primary's clients")
             }
-            Self::TooFewPositions { read, needed, .. } => {
-                write!(
-                    f,
-                    "{read} standbys have reported their WAL position, but {needed} are needed to find every acknowledged write"
-                )
-            }
+            Self::TooFewPositions { read, needed, .. } => write!(
+                f,
+                "{read} standbys have reported their WAL position, but {needed} are needed to find every acknowledged write"
+            ),
             Self::NoCandidate(all) if all.is_empty() => f.write_str("there is no other member"),
             Self::NoCandidate(all) => {
                 let each = all.iter().map(|(m, rejections)| {

@@ -17,7 +17,6 @@ pub enum CostTerm {
     Egress,
     /// NAT gateways, their traffic, and public addresses.
     Nat,
-    /// DNS queries.
     Dns,
     /// Bytes to replicas, and the CPU that sends them.
     Replication,
@@ -33,7 +32,6 @@ pub enum CostTerm {
     Latency,
 }
 impl CostTerm {
-    /// All terms, in order.
     pub const ALL: [Self; 10] = [
         Self::Compute,
         Self::Egress,
@@ -73,13 +71,11 @@ impl CostTerm {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CostTerms([PicoDollars; CostTerm::ALL.len()]);
 impl CostTerms {
-    /// The sum of all terms.
     #[must_use]
     #[inline]
     pub fn total(&self) -> PicoDollars {
         self.0.iter().copied().sum()
     }
-    /// The sum of the billed terms.
     #[must_use]
     pub fn billed(&self) -> PicoDollars {
         CostTerm::ALL.into_iter().filter(|t| t.is_billed()).map(|t| self[t]).sum()
@@ -104,7 +100,7 @@ pub enum MoveBasis {
     Forecast,
     /// The cost of staying, beyond the regret that the work function records.
     Overflow,
-    /// The excess cost of following forecasts over the plain work function algorithm, which is now followed instead.
+    /// Following forecasts has cost too much more than the plain work function algorithm, which now decides instead.
     RegretLimit,
     /// The move is free, and the hourly cost is lower by at least the margin.
     Free,
@@ -123,7 +119,7 @@ pub struct MoveEvidence {
     pub required: PicoDollars,
     /// How much cheaper the best history ending in the goal layout is than the best one ending in the current layout.
     pub regret: PicoDollars,
-    /// The cost of the move, M.
+    /// The one-off cost of the move, before padding.
     pub cost: PicoDollars,
     /// Forecast saving over `horizon`, before the cost of the move. May be negative.
     pub saving: PicoDollars,
@@ -140,8 +136,8 @@ pub enum StayReason {
     Evidence,
     /// Past regret is below this amount.
     Regret(PicoDollars),
-    /// The move would return to a recently left region, and the best sequence in hindsight has not done so more often.
-    /// It is allowed after this time.
+    /// The move would return to a recently left region, and the account has already made as many such returns as the
+    /// best sequence in hindsight. The move is allowed after this much more time.
     ReturnBudget(Millis),
     /// The current layout has been active for only this long.
     DwellTime(Millis),
@@ -179,7 +175,6 @@ pub struct CostEvaluation {
     pub evicted: Vec<EndpointIx>,
 }
 impl CostEvaluation {
-    /// The decision for one split.
     #[must_use]
     pub fn decision(&self, class: ClassIx, group: GroupIx) -> Option<&CostDecision> {
         self.decisions.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &self.decisions[at])
@@ -223,7 +218,6 @@ pub struct CostBreakdown {
     pub demand: MilliRps,
     /// Every region with an endpoint of the service.
     pub lines: Vec<CostLine>,
-    /// The latest cost decision.
     pub decision: Option<CostDecision>,
     /// Totals since the cost state was created.
     pub totals: CostTotals,

@@ -1,5 +1,5 @@
-//! State that cost evaluation carries from tick to tick. All times are in price time, counted from the creation of the
-//! state, so they do not depend on any clock.
+//! State that cost evaluation carries from tick to tick. All times are in price time (real time, or faster in a
+//! simulation: see `Economics::hour`), counted from the creation of the state, so they do not depend on any clock.
 
 use crate::ids::{ClassIx, GroupIx, RegionIx};
 use crate::plan::Weight;

@@ -29,7 +29,6 @@ impl fmt::Display for Epoch {
 /// The incarnation and epoch carried by every effect and message about a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct EpochStamp {
-    /// The store's incarnation.
     pub incarnation: Incarnation,
     /// The database's epoch within that incarnation.
     pub epoch: Epoch,
@@ -52,6 +51,7 @@ impl fmt::Display for MemberId {
     }
 }
 
+/// A set of the members of one database.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MemberSet(u64);
 impl MemberSet {
@@ -230,20 +230,16 @@ pub enum FailoverPhase {
 /// The store's record of one database. Every change is a compare-and-set on its revision.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DatabaseRecord {
-    /// The current incarnation and epoch.
     pub stamp: EpochStamp,
-    /// The progress of the failover, if any.
     pub phase: FailoverPhase,
     /// The last lease holder. `None` after a store restore, because the restored record may name the wrong member.
     pub primary: Option<MemberId>,
-    /// Members instructed to become primary since then that never held the lease.
+    /// Members that were instructed to succeed `primary` but never held the lease.
     pub tried: MemberSet,
     pub membership: DatabaseMembership,
     /// The primary's last reported status.
     pub sample: Option<PrimarySample>,
-    /// The current synchronous replication mode.
     pub sync: SyncMode,
-    /// How the old primary is fenced.
     pub fenced_by: FencedBy,
     /// The data loss that an operator accepted for this epoch's promotion.
     pub accepted_loss: Option<LossBound>,
@@ -269,8 +265,8 @@ mod tests {
 
     #[test]
     fn read_quorum_intersects_every_write_quorum() {
-        let of = |n: u8, quorum| SyncMode { quorum, standbys: (0..n).map(MemberId).collect() }.read_quorum();
-        assert_eq!([of(1, 1), of(2, 1), of(3, 1), of(3, 2), of(5, 3)], [1, 2, 3, 2, 3]);
+        let reads = |n: u8, quorum| SyncMode { quorum, standbys: (0..n).map(MemberId).collect() }.read_quorum();
+        assert_eq!([reads(1, 1), reads(2, 1), reads(3, 1), reads(3, 2), reads(5, 3)], [1, 2, 3, 2, 3]);
     }
 
     #[test]

@@ -50,7 +50,6 @@ impl Economics {
     pub fn pool(&self, region: RegionIx) -> Option<&InstancePool> {
         self.pools.binary_search_by_key(&region, |p| p.region).ok().map(|at| &self.pools[at])
     }
-    /// A provider's charges other than for instances.
     #[must_use]
     pub fn tariff(&self, provider: ProviderIx) -> Option<&Tariff> {
         self.tariffs.iter().find(|t| t.provider == provider)
@@ -132,7 +131,7 @@ pub struct Tariff {
     pub provider: ProviderIx,
     /// Egress to clients and other providers. Sorted by volume; the first tier starts at 0.
     pub internet: Vec<PriceTier>,
-    /// GB per month that the account sends regardless. Tier lookup starts from this volume.
+    /// GB per month that the cloud account sends apart from this fleet. Tier lookup starts from this volume.
     pub base_gb: u64,
     /// Price per GB to the provider's own regions in the same area.
     pub same_area: PicoDollars,
@@ -166,7 +165,7 @@ pub struct Workload {
     pub behind_nat: bool,
     /// Share of requests that make a DNS query.
     pub dns_share: Bps,
-    /// Public IPv4 addresses.
+    /// Number of public IPv4 addresses.
     pub addresses: u32,
     /// Bytes of state, stored as a snapshot and copied on each move.
     pub volume: u64,

@@ -37,7 +37,6 @@ pub struct Fleet {
     pub rules: SafetyRules,
     /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
-    /// Clusters and the workloads placed on them.
     pub kubernetes: Kubernetes,
 }
 
@@ -69,7 +68,6 @@ impl Fleet {
         let c = &self.classes[class.at()];
         format!("{}/{}", self.services[c.service.at()].name, c.name)
     }
-    /// The display name of a verdict's subject.
     #[must_use]
     pub fn subject_name(&self, subject: Subject) -> String {
         match subject {
@@ -103,14 +101,18 @@ impl Fleet {
     #[must_use]
     pub fn ring(&self, group: GroupIx, region: RegionIx) -> usize {
         let area = &self.areas[self.groups[group.at()].area.at()];
-        let subject = self.regions[region.at()].area;
-        area.rings.iter().position(|ring| ring.contains(&subject)).unwrap_or(area.rings.len())
+        area.rings.iter().position(|ring| ring.contains(&self.regions[region.at()].area)).unwrap_or(area.rings.len())
     }
     /// Whether the configuration allows serving `class` from `region`, before policy is applied.
     #[must_use]
     #[inline]
     pub fn permits(&self, class: ClassIx, region: RegionIx) -> bool {
         self.classes[class.at()].permitted.contains(self.regions[region.at()].jurisdiction)
+    }
+    /// Whether any endpoint is in `region`.
+    #[must_use]
+    pub fn has_endpoints(&self, region: RegionIx) -> bool {
+        self.endpoints.iter().any(|e| e.region == region)
     }
     /// Whether `class` may be served in the jurisdiction of `group`.
     #[must_use]
@@ -128,7 +130,7 @@ impl Fleet {
 /// A cloud provider, or a non-cloud location that only hosts vantages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
-    /// `aws`.
+    /// For example `aws`.
     pub name: Name,
 }
 
@@ -146,16 +148,15 @@ pub struct ProviderApi {
 /// A geographic area. `rings[0]` is the nearest ring and contains the area itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Area {
-    /// `europe`.
+    /// For example `europe`.
     pub name: Name,
     /// Areas in order of increasing distance.
     pub rings: Vec<Vec<AreaIx>>,
 }
 
-/// A region of a provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Region {
-    /// `aws/us-east-1`.
+    /// For example `aws/us-east-1`.
     pub name: RegionName,
     pub provider: ProviderIx,
     /// The country whose law applies.
@@ -176,7 +177,7 @@ pub struct Region {
 /// A service: one listener, its domains and routes, its classes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
-    /// `payroll`.
+    /// For example `payroll`.
     pub name: Name,
     pub listener: Listener,
     /// Host names, lower case; `*` alone or a leading `*.` as in Envoy.
@@ -188,7 +189,6 @@ pub struct Service {
     /// The class for requests that match no other. If `None`, they may be served only from the intersection of all
     /// permitted sets.
     pub unmatched: Option<ClassIx>,
-    /// How its endpoints are probed.
     pub check: HealthCheck,
 }
 
@@ -206,7 +206,7 @@ pub struct Listener {
 /// One route of a service: a path prefix and its time-outs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// Path prefix, `/` at least.
+    /// Path prefix; starts with `/`.
     pub prefix: String,
     /// Timeout for the whole request. 0 disables it, for long streams.
     pub timeout: Millis,
@@ -219,7 +219,7 @@ pub struct Route {
 /// The rule that assigns a request to a class.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassMatch {
-    /// The header has exactly this value. Name in lower case.
+    /// The header has exactly this value. `name` is in lower case.
     Header { name: String, value: String },
     /// The request's host is this domain.
     Host(String),
@@ -228,9 +228,8 @@ pub enum ClassMatch {
 /// The countries in which a class may be served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Permitted {
-    /// No limit.
     Anywhere,
-    /// Only these. Never empty.
+    /// Never empty.
     Only(BTreeSet<Jurisdiction>),
 }
 impl Permitted {
@@ -247,16 +246,14 @@ impl Permitted {
 /// A residency class: the part of a service's traffic that shares one set of permitted countries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Class {
-    /// `eu`.
+    /// For example `eu`.
     pub name: Name,
     pub service: ServiceIx,
-    /// Countries in which it may be served.
     pub permitted: Permitted,
-    /// The rule that selects its requests.
     pub matched_by: ClassMatch,
     /// Whether a client can choose the class itself, through a header that nothing in front of the edge sets or strips.
     pub client_can_set: bool,
-    /// 0 is the highest; the highest number is shed first.
+    /// 0 is the most important. The class with the largest number is shed first.
     pub priority: u8,
     /// Load per client group.
     pub demand: Vec<Demand>,
@@ -276,7 +273,7 @@ pub struct Demand {
 /// An address that serves a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Unique name, `payroll-aws-us-east-1-0`.
+    /// Unique name, such as `payroll-aws-us-east-1-0`.
     pub name: Name,
     pub service: ServiceIx,
     pub region: RegionIx,
@@ -349,7 +346,6 @@ impl HealthCheck {
 pub struct UserPath {
     /// Path with leading `/`.
     pub path: String,
-    /// Over TLS.
     pub tls: bool,
     /// `Host` header to send. Defaults to the endpoint's host.
     pub host: Option<String>,
@@ -389,7 +385,6 @@ pub enum CheckKind {
     Http {
         /// Path with leading `/`.
         path: String,
-        /// Over TLS.
         tls: bool,
         /// `Host` header to send. Defaults to the endpoint's host.
         host: Option<String>,
@@ -399,7 +394,6 @@ pub enum CheckKind {
     Grpc {
         /// The gRPC service to check. Empty means the whole server.
         service: String,
-        /// Over TLS.
         tls: bool,
         /// `:authority` to send. Defaults to the endpoint's host.
         host: Option<String>,
@@ -409,9 +403,8 @@ pub enum CheckKind {
 /// A prober and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vantage {
-    /// Unique name, `aws-1`.
+    /// Unique name, such as `aws-1`.
     pub name: Name,
-    /// The region in which it runs.
     pub region: RegionIx,
     /// UDP `ip:port` of its gossip.
     pub gossip: String,
@@ -432,7 +425,6 @@ pub struct ReferenceHost {
 pub struct ClientGroup {
     /// Also the xDS node's `locality.region`.
     pub name: Name,
-    /// The area in which the edges run.
     pub area: AreaIx,
     /// The jurisdiction in which they terminate TLS.
     pub jurisdiction: Jurisdiction,

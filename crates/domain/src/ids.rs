@@ -3,20 +3,14 @@
 use std::fmt;
 
 /// An invalid name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not {expected}")]
 pub struct NameError {
     /// The rejected text.
     pub text: String,
     /// A description of the valid format.
     pub expected: &'static str,
 }
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is not {}", self.text, self.expected)
-    }
-}
-impl std::error::Error for NameError {}
 
 /// A single-segment name: 1 to 63 lower-case letters, digits, `-`, `_` and `.`, starting with a letter or digit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,14 +22,8 @@ impl Name {
         let valid = text.len() <= 63
             && (first.is_ascii_lowercase() || first.is_ascii_digit())
             && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.'));
-        if valid {
-            Ok(Self(text.to_owned()))
-        } else {
-            Err(NameError {
-                text: text.to_owned(),
-                expected: "a name (a-z, 0-9, `-`, `_`, `.`; 1 to 63 characters; a letter or digit first)",
-            })
-        }
+        let expected = "a name (a-z, 0-9, `-`, `_`, `.`; 1 to 63 characters; a letter or digit first)";
+        if valid { Ok(Self(text.to_owned())) } else { Err(NameError { text: text.to_owned(), expected }) }
     }
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -75,12 +63,10 @@ impl fmt::Display for RegionName {
 pub struct Jurisdiction([u8; 2]);
 impl Jurisdiction {
     pub fn new(text: &str) -> Result<Self, NameError> {
+        let expected = "a country (two upper-case letters of ISO 3166-1, as in `DE`)";
         match text.as_bytes() {
             [a, b] if a.is_ascii_uppercase() && b.is_ascii_uppercase() => Ok(Self([*a, *b])),
-            _ => Err(NameError {
-                text: text.to_owned(),
-                expected: "a country (two upper-case letters of ISO 3166-1, as in `DE`)",
-            }),
+            _ => Err(NameError { text: text.to_owned(), expected }),
         }
     }
     #[must_use]
@@ -101,17 +87,12 @@ impl Revision {
     /// The first eight bytes, big-endian. Gossip uses this to identify a revision.
     #[must_use]
     pub fn short(&self) -> u64 {
-        let mut first = [0_u8; 8];
-        first.copy_from_slice(&self.0[..8]);
-        u64::from_be_bytes(first)
+        u64::from_be_bytes(std::array::from_fn(|i| self.0[i]))
     }
 }
 impl fmt::Display for Revision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for b in &self.0[..6] {
-            write!(f, "{b:02x}")?;
-        }
-        Ok(())
+        self.0[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 impl fmt::Debug for Revision {

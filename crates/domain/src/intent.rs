@@ -1,5 +1,6 @@
 //! Operator intents. An intent is only an input: the planning cycle decides whether and how to satisfy it.
 
+use crate::fleet::Fleet;
 use crate::ids::{ProviderIx, RegionIx, ServiceIx};
 use crate::time::{Millis, Wall};
 use crate::verdict::Subject;
@@ -15,6 +16,14 @@ pub enum Scope {
     Provider(ProviderIx),
     /// One region.
     Region(RegionIx),
+}
+
+impl Scope {
+    /// Whether `region` is, or belongs to, the target.
+    #[must_use]
+    pub fn covers(self, fleet: &Fleet, region: RegionIx) -> bool {
+        self == Self::Region(region) || self == Self::Provider(fleet.provider_of(region))
+    }
 }
 
 impl From<Scope> for Subject {
@@ -58,7 +67,6 @@ impl Restore {
     /// How long a restore stays in effect.
     pub const DURATION: Millis = Millis(3_600_000);
 
-    /// The expiry time.
     #[must_use]
     pub fn expires_at(&self) -> Wall {
         self.at + Self::DURATION
@@ -94,7 +102,6 @@ pub enum AutomationSwitch {
     },
 }
 impl AutomationSwitch {
-    /// Whether it is on at `wall`.
     #[must_use]
     pub fn is_on(&self, wall: Wall) -> bool {
         match self {

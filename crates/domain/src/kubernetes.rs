@@ -28,7 +28,6 @@ pub struct Cluster {
     pub pods_max: u32,
     /// Pods that it can start per second. Must be positive.
     pub start_rate: u32,
-    /// How proxies reach its pods.
     pub reach: Reach,
     /// Pods may be requested beyond the capacity of the current nodes.
     pub node_autoscaling: bool,
@@ -37,7 +36,7 @@ pub struct Cluster {
 /// How proxies reach the pods of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reach {
-    /// Through the load balancer of this Service, or else of each workload's own.
+    /// Through the load balancer of this Service or, if `None`, through that of each workload's own Service.
     Gateway(Option<ServicePort>),
     /// At the pods' own addresses.
     Pods,
@@ -48,7 +47,7 @@ pub enum Reach {
 pub struct ServicePort {
     pub namespace: String,
     pub name: String,
-    /// Name or number of the port. Empty: its only port.
+    /// Name or number of the port. Empty means the Service's only port.
     pub port: String,
 }
 
@@ -72,9 +71,7 @@ pub struct Placement {
     /// The classes whose residency rules apply to it, all of one service. Sorted, never empty.
     pub classes: Vec<ClassIx>,
     pub deployment: DeploymentName,
-    /// Whether it serves traffic.
     pub role: WorkloadRole,
-    /// The owner of the replica count.
     pub scaled_by: Scaler,
     /// Minimum replicas in each permitted cluster.
     pub min_replicas: u32,
@@ -175,18 +172,15 @@ impl Fleet {
     pub fn pools(&self) -> impl Iterator<Item = (PoolIx, &PodPool)> {
         self.kubernetes.pools.iter().enumerate().map(|(i, pool)| (i.into(), pool))
     }
-    /// The pools of one workload.
     pub fn pools_of(&self, placement: PlacementIx) -> impl Iterator<Item = PoolIx> + Clone + use<> {
         let pools = &self.kubernetes.pools;
         (pools.partition_point(|p| p.placement < placement)..pools.partition_point(|p| p.placement <= placement))
             .map(PoolIx::from)
     }
-    /// The workload of a pool.
     #[must_use]
     pub fn placement_of(&self, pool: PoolIx) -> &Placement {
         &self.kubernetes.placements[self.kubernetes.pools[pool.at()].placement.at()]
     }
-    /// The cluster of a pool.
     #[must_use]
     pub fn cluster_of(&self, pool: PoolIx) -> &Cluster {
         &self.kubernetes.clusters[self.kubernetes.pools[pool.at()].cluster.at()]
@@ -196,7 +190,7 @@ impl Fleet {
     pub fn pool_key(&self, pool: PoolIx) -> PoolKey {
         (self.cluster_of(pool).name.clone(), self.placement_of(pool).deployment.clone())
     }
-    /// `payroll/eu in gcp-nl-1`.
+    /// The display name of a pool, such as `payroll/eu in gcp-nl-1`.
     #[must_use]
     pub fn pool_name(&self, pool: PoolIx) -> String {
         format!("{} in {}", self.placement_of(pool).name, self.cluster_of(pool).name)
@@ -210,8 +204,9 @@ impl Fleet {
 
 /// Groups endpoints by the classes that they serve.
 ///
-/// Backend `i` below the number of services is the listed endpoints of service `i`. One backend per placement follows:
-/// its pools, and the listed endpoints of its service. A class uses its placement's backend, or else its service's.
+/// Backends are numbered. First comes one per service, holding the endpoints that the configuration lists for it. Then
+/// comes one per placement, holding its pools and the listed endpoints of its service. A class uses its placement's
+/// backend if it has a placement, and otherwise its service's.
 #[derive(Debug, Clone)]
 pub struct Backends {
     services: usize,
@@ -253,7 +248,6 @@ impl Backends {
     pub fn of_class(&self, class: ClassIx) -> usize {
         self.of_class[class.at()]
     }
-    /// The backend of a placement.
     #[must_use]
     pub fn of_placement(&self, placement: PlacementIx) -> usize {
         self.services + placement.at()
@@ -264,7 +258,6 @@ impl Backends {
     pub fn placement(&self, backend: usize) -> Option<PlacementIx> {
         backend.checked_sub(self.services).map(PlacementIx::from)
     }
-    /// The service of a backend.
     #[must_use]
     pub fn service(&self, backend: usize) -> ServiceIx {
         self.placement(backend).map_or(backend.into(), |p| self.service_of[p.at()])

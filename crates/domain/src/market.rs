@@ -21,7 +21,6 @@ pub enum FeedValue {
 /// The content of a reading. It refers to objects by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FeedFact {
-    /// A value for a region.
     Region(RegionName, FeedValue),
     /// An endpoint's instance is being evicted. The endpoint gets no traffic while the reading is fresh.
     Eviction {
@@ -30,7 +29,7 @@ pub enum FeedFact {
     },
     /// Expected load. The planner uses the largest of declared, measured and feed demand.
     Demand {
-        /// `payroll/eu`.
+        /// For example `payroll/eu`.
         class: String,
         group: Name,
         load: MilliRps,
@@ -107,15 +106,11 @@ pub struct AcceptedValue<T> {
     pub fresh_until: Wall,
 }
 
-/// The latest accepted values for one region. A field is `None` until a feed reports it.
+/// The latest accepted [`FeedValue`] of each kind for one region. A field is `None` until a feed reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quote {
-    /// [`FeedValue::OnDemand`].
     pub on_demand: Option<AcceptedValue<PicoDollars>>,
-    /// [`FeedValue::Spot`].
     pub spot: Option<AcceptedValue<PicoDollars>>,
-    /// [`FeedValue::Available`].
     pub available: Option<AcceptedValue<bool>>,
-    /// [`FeedValue::Carbon`].
     pub carbon: Option<AcceptedValue<u64>>,
 }

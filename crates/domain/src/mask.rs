@@ -14,7 +14,6 @@ pub enum MoveKind {
     Economic,
 }
 impl MoveKind {
-    /// Every kind, in order.
     pub const ALL: [Self; 3] = [Self::Safety, Self::Voluntary, Self::Economic];
     /// The label used in policy input, logs and tables.
     #[must_use]
@@ -27,7 +26,6 @@ impl MoveKind {
     }
 }
 
-/// One policy answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyAnswer {
     pub allow: bool,

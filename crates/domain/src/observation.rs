@@ -24,7 +24,6 @@ pub enum TargetState {
 /// The cause of a target's last failed probe. For display only; no rule depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeFailure {
-    /// The connection was refused.
     Refused,
     /// The connection failed for another reason: no route, or a reset.
     Unreachable,
@@ -32,7 +31,6 @@ pub enum ProbeFailure {
     NoConnection,
     /// Connected, but no complete response within the time-out.
     NoAnswer,
-    /// The TLS handshake failed.
     Tls,
     /// The response used another protocol, or the connection closed without one.
     Protocol,
@@ -146,9 +144,7 @@ pub struct TrafficStats {
     pub service: ServiceIx,
     /// The destination region.
     pub region: RegionIx,
-    /// The client group of the edges.
     pub group: GroupIx,
-    /// Number of edges included.
     pub edges: u32,
     /// Edges with an error rate of at least [`TrafficStats::DEGRADED_RATE`] but below [`TrafficStats::FAILING_RATE`].
     pub degraded: u32,
@@ -170,7 +166,6 @@ pub struct TrafficStats {
     pub slow_baseline: Millis,
 }
 impl TrafficStats {
-    /// The aggregation window.
     pub const WINDOW: Millis = Millis(5_000);
     /// Minimum requests for an edge to be counted.
     pub const SAMPLES_MIN: u64 = 20;
@@ -264,7 +259,6 @@ pub struct Observations {
     pub held_receivers: Vec<RegionIx>,
     /// The result of the last cost evaluation, including evicted endpoints.
     pub cost: crate::cost::CostEvaluation,
-    /// The reports of cluster agents.
     pub pods: crate::pods::PodView,
     pub intents: crate::intent::Intents,
     /// Wall-clock time, used for freeze windows and expiry.

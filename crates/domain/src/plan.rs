@@ -69,7 +69,6 @@ impl Plan {
     pub fn replicas_of(&self, pool: PoolIx) -> Option<u32> {
         self.replicas.binary_search_by_key(&pool, |r| r.pool).ok().map(|at| self.replicas[at].count)
     }
-    /// The split of `class` for `group`.
     #[must_use]
     #[inline]
     pub fn split(&self, class: ClassIx, group: GroupIx) -> Option<&ClassSplit> {

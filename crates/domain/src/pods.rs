@@ -16,7 +16,7 @@ pub struct PoolAddresses {
     pub all: Vec<SocketAddr>,
     /// The addresses that are probed.
     pub sample: Vec<SocketAddr>,
-    /// The ready pods behind them.
+    /// The number of ready pods behind these addresses.
     pub ready: u32,
 }
 
@@ -95,14 +95,12 @@ impl PoolObservation {
     pub fn reachable(&self) -> u32 {
         if self.has_address { self.ready } else { 0 }
     }
-    /// Whether the agent reports a problem of this kind.
     #[must_use]
     pub fn has(&self, kind: ProblemKind) -> bool {
         self.problems.iter().any(|p| p.kind == kind)
     }
 }
 
-/// A problem with a pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolProblem {
     pub kind: ProblemKind,
@@ -191,11 +189,12 @@ pub struct PoolState {
     pub changed: Option<Mono>,
     /// When it began to have more replicas than it needs.
     pub surplus_since: Option<Mono>,
+    /// During a scale-up: when the number of ready pods last rose, and that number.
     pub progress: Option<(Mono, u32)>,
     /// After an abandoned scale-up: when it may be retried, and the replicas that were desired.
     pub stalled: Option<(Mono, u32)>,
-    /// The highest number of the desired replicas that have been ready. They may be serving regardless of what
-    /// Kubernetes reports now.
+    /// The most replicas that have been ready at once, up to the desired count. They may be serving regardless of
+    /// what Kubernetes reports now.
     pub established: u32,
 }
 
@@ -294,7 +293,6 @@ pub struct PodStart {
     pub pool: PoolIx,
     /// Its ready pods before the loss.
     pub ready: u32,
-    /// The pods that must start.
     pub pods: u32,
     /// Time from the loss until the last pod receives traffic, based on the declared start rate and start time.
     pub duration: Millis,

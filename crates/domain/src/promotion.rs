@@ -57,9 +57,7 @@ pub struct PromotionDecision {
     pub to: MemberId,
     /// An operator requested a switchover, and the old primary handed over all of its WAL.
     pub planned: bool,
-    /// Proof that the old primary was fenced.
     pub proof: FenceProof,
-    /// Writes that may be missing.
     pub loss: DataLoss,
     /// Every other member, with the reasons it was rejected. The list is empty for a member that only ranked lower.
     pub passed_over: Vec<(MemberId, Vec<CandidateRejection>)>,

@@ -14,99 +14,41 @@ use crate::verdict::{Health, Slowness, Subject};
 pub enum Reason {
     /// Receives load as the nearest and cheapest region with headroom.
     Chosen,
-    /// Outside the class's permitted set.
-    NotPermitted {
-        /// The region's jurisdiction.
-        jurisdiction: Jurisdiction,
-    },
-    /// Policy denied the move.
-    DeniedByPolicy {
-        kind: MoveKind,
-        /// The reason that policy gave.
-        reason: String,
-    },
-    /// A verdict marks it as not healthy.
-    Unfit {
-        /// The subject of the verdict: the region or its provider.
-        subject: Subject,
-        health: Health,
-    },
-    /// The failures followed the traffic when it moved away, so the original region may receive traffic again.
-    FailureFollowed {
-        /// The region that the traffic left.
-        from: RegionIx,
-        /// The region where the failures reappeared.
-        to: RegionIx,
-    },
-    /// The region is up, but unreachable from near these clients.
-    Unreachable {
-        /// Probers near these clients that see it failing.
-        failing: u16,
-        /// Total probers near these clients.
-        near: u16,
-        /// Probers elsewhere that see it healthy.
-        healthy: u16,
-        /// Total probers elsewhere.
-        elsewhere: u16,
-    },
-    /// Edges see errors on real requests to the region.
-    RequestErrors {
-        /// Edges that see errors.
-        affected: u32,
-        /// Total edges that sent it enough requests.
-        edges: u32,
-        /// The error rate of their requests.
-        rate: Bps,
-    },
-    /// Edges see high latency on real requests to the region.
-    Slow {
-        /// Edges that see high latency.
-        affected: u32,
-        /// Total edges that sent it enough requests.
-        edges: u32,
-        slowness: Slowness,
-    },
-    /// The health check passes, but the user path fails or is slow.
-    UserPath {
-        /// Probers that report this.
-        affected: u16,
-        /// Total eligible probers.
-        eligible: u16,
-    },
-    /// The region has recovered, but has not been healthy for long enough yet.
-    Recovering {
-        /// Time remaining.
-        left: Millis,
-    },
+    /// The region's `jurisdiction` is outside the class's permitted set.
+    NotPermitted { jurisdiction: Jurisdiction },
+    /// Policy denied the move and gave this `reason`.
+    DeniedByPolicy { kind: MoveKind, reason: String },
+    /// The verdict on `subject`, which is the region, its provider or one of its endpoints.
+    Unfit { subject: Subject, health: Health },
+    /// The failures reappeared in `to` when the traffic left `from`, so `from` may receive traffic again.
+    FailureFollowed { from: RegionIx, to: RegionIx },
+    /// The region is up, but unreachable from near these clients: `failing` of the `near` probers see it failing,
+    /// while `healthy` of the probers `elsewhere` see it healthy.
+    Unreachable { failing: u16, near: u16, healthy: u16, elsewhere: u16 },
+    /// Of the `edges` that sent the region enough real requests, `affected` see errors. `rate` is the error rate.
+    RequestErrors { affected: u32, edges: u32, rate: Bps },
+    /// Of the `edges` that sent the region enough real requests, `affected` see high latency.
+    Slow { affected: u32, edges: u32, slowness: Slowness },
+    /// For `affected` of the `eligible` probers, the health check passes but the user path fails or is slow.
+    UserPath { affected: u16, eligible: u16 },
+    /// The region has recovered, but must stay healthy for the time `left`.
+    Recovering { left: Millis },
     /// Drained by an operator.
     Drained { id: u64 },
     /// The service has no endpoint there.
     NoEndpoint,
-    /// Filled to its safe utilisation.
-    Full {
-        /// The maximum load it may carry.
-        limit: MilliRps,
-    },
-    /// Nearer rings had enough headroom.
-    FartherRing {
-        /// Its ring; 0 is the nearest.
-        ring: u16,
-    },
+    /// Filled to its safe utilisation, which allows a load of `limit`.
+    Full { limit: MilliRps },
+    /// Nearer rings had enough headroom. Ring 0 is the nearest.
+    FartherRing { ring: u16 },
     /// Cheaper regions in the same ring had enough headroom.
     MoreExpensive,
     /// Its provider already carries the maximum share.
     ProviderShare { max: Bps },
-    /// A voluntary step moves at most this much at a time.
-    ShareCap {
-        cap: Bps,
-        /// Time until the next step.
-        left: Millis,
-    },
-    /// An economic move is waiting for the dwell time to pass.
-    DwellTime {
-        /// Time remaining.
-        left: Millis,
-    },
+    /// A voluntary step moves at most `cap`. `left` is the time until the next step.
+    ShareCap { cap: Bps, left: Millis },
+    /// An economic move is waiting for the dwell time to pass, of which `left` remains.
+    DwellTime { left: Millis },
     /// A freeze window is open.
     Frozen { reason: String },
     /// The provider's API is impaired, so only safety moves may change anything there.
@@ -119,33 +61,22 @@ pub enum Reason {
     BelowMargin { margin: Bps },
     /// The cost decision: either the move pays off, or by how much it falls short.
     Cost(Box<CostDecision>),
-    /// Instances in the region have an eviction notice.
-    Evicted {
-        /// Affected endpoints of the service.
-        endpoints: u32,
-        /// Total endpoints of the service in the region.
-        total: u32,
-    },
+    /// Of the service's `total` endpoints in the region, this many `endpoints` have an eviction notice.
+    Evicted { endpoints: u32, total: u32 },
     /// A mass-failure hold is active: too much went Down at once, with too little agreement among probers.
     MassFailureHold,
     /// Every permitted region is down, so the earlier weights stay (fail open within residency).
     AllDownHeld,
     /// Economic moves wait for a safety move or ramp to end.
     SafetyFirst,
-    /// A drain or failback waits until other moves into its destination have settled.
-    Unsettled {
-        /// Maximum time remaining.
-        left: Millis,
-    },
+    /// A drain or failback waits until other moves into its destination have settled, for at most the time `left`.
+    Unsettled { left: Millis },
     /// The region's ready pods can take no more load.
     ReadyPods { region: RegionIx, ready: u32 },
     /// The state of the region's pods is unknown, or they are pinned: only safety moves go there.
     PodsHeld,
-    /// The move would violate a safety rule.
-    Assertion {
-        /// A description of the rule.
-        rule: String,
-    },
+    /// The move would violate the safety rule that `rule` describes.
+    Assertion { rule: String },
 }
 
 /// The outcome for one region, for one class and group.
@@ -231,13 +162,8 @@ pub enum Alarm {
     NoRegion { class: ClassIx },
     /// Mass-failure hold: more than half of a service's capacity would be removed on weak evidence.
     MassFailureHold { service: ServiceIx },
-    /// The remaining regions cannot carry all the load.
-    Shedding {
-        class: ClassIx,
-        group: GroupIx,
-        /// The share of demand that is shed.
-        shed: Bps,
-    },
+    /// The remaining regions cannot carry all the load, so the share `shed` of the demand is refused.
+    Shedding { class: ClassIx, group: GroupIx, shed: Bps },
     /// A region has been Unknown for longer than `SafetyRules::unknown_alarm`.
     LongUnknown { region: RegionIx },
     /// A prober has been cut off for longer than `SafetyRules::unknown_alarm`.
@@ -248,19 +174,12 @@ pub enum Alarm {
     Partition,
     /// A service's failures followed its traffic to another region, so the traffic is not moved again.
     FailureFollowed { service: ServiceIx },
-    /// A cluster's agent or API has been unreachable for too long.
-    ClusterUnreachable {
-        cluster: ClusterIx,
-        /// The agent's explanation. Empty if the agent itself is unreachable.
-        api_error: String,
-    },
+    /// A cluster's agent or API has been unreachable for too long. `api_error` is empty if the agent itself is.
+    ClusterUnreachable { cluster: ClusterIx, api_error: String },
     /// A workload has a problem in a cluster.
     Workload { pool: PoolIx, problem: PoolProblem },
     /// The plan linter found a violation, so the previous plan stays active.
-    PlanRefused {
-        /// The linter's message.
-        violation: String,
-    },
+    PlanRefused { violation: String },
 }
 
 /// The explanation of one cycle.

@@ -12,7 +12,6 @@ pub enum RolloutStage {
     RolledBack,
 }
 impl RolloutStage {
-    /// All stages, in order.
     pub const ALL: [Self; 4] = [Self::CanarySent, Self::CanaryRunning, Self::Complete, Self::RolledBack];
     /// The name shown to operators and in the API.
     #[must_use]

@@ -71,7 +71,6 @@ pub struct DisplacedShare {
 /// The plan from before the first Down verdict of a mass-failure window. It is the fallback when every region is down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WeightSnapshot {
-    /// When it was taken.
     pub at: Mono,
     pub plan: Plan,
 }
@@ -112,7 +111,6 @@ pub struct PlannerState {
     pub outliers: Vec<Outlier>,
     /// Providers whose API is impaired, sorted by provider.
     pub apis: Vec<ApiImpairment>,
-    /// The current gossip partition, if any.
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,

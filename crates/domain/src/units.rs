@@ -9,14 +9,9 @@ use std::ops::{Add, AddAssign, Sub};
 pub struct Bps(u16);
 
 /// A share above 10,000 basis points.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0} basis points are more than 10000")]
 pub struct BpsError(pub u64);
-impl fmt::Display for BpsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} basis points are more than 10000", self.0)
-    }
-}
-impl std::error::Error for BpsError {}
 
 impl Bps {
     pub const ZERO: Self = Self(0);
@@ -27,7 +22,6 @@ impl Bps {
     pub fn new(value: u16) -> Result<Self, BpsError> {
         if value <= 10_000 { Ok(Self(value)) } else { Err(BpsError(u64::from(value))) }
     }
-    /// Clamps `value` to 10,000.
     #[must_use]
     pub const fn clamped(value: u64) -> Self {
         if value < 10_000 { Self(value as u16) } else { Self(10_000) }
@@ -42,7 +36,6 @@ impl Bps {
     pub fn of(self, whole: u64) -> u64 {
         u64::try_from(u128::from(whole) * u128::from(self.0) / 10_000).unwrap_or(u64::MAX)
     }
-    /// The difference, not below zero.
     #[must_use]
     pub fn saturating_sub(self, other: Self) -> Self {
         Self(self.0.saturating_sub(other.0))
@@ -69,13 +62,8 @@ pub fn apportion(amounts: &[u64]) -> Vec<Bps> {
     if total == 0 {
         return vec![Bps::ZERO; amounts.len()];
     }
-    let mut shares: Vec<(u16, u128)> = amounts
-        .iter()
-        .map(|a| {
-            let scaled = u128::from(*a) * 10_000;
-            (u16::try_from(scaled / total).unwrap_or(10_000), scaled % total)
-        })
-        .collect();
+    let scaled = amounts.iter().map(|amount| u128::from(*amount) * 10_000);
+    let mut shares: Vec<_> = scaled.map(|n| (u16::try_from(n / total).unwrap_or(10_000), n % total)).collect();
     let given: u32 = shares.iter().map(|s| u32::from(s.0)).sum();
     let mut order: Vec<usize> = (0..shares.len()).collect();
     order.sort_by(|a, b| shares[*b].1.cmp(&shares[*a].1).then(a.cmp(b)));
@@ -102,17 +90,16 @@ impl PicoDollars {
     pub const ZERO: Self = Self(0);
     pub const DOLLAR: Self = Self(1_000_000_000_000);
 
-    /// Computes `self` × `of` ÷ `whole`, rounded towards zero. Saturates, and returns zero if `whole` is zero.
+    /// Computes `self` × `factor` ÷ `divisor`, rounded towards zero. Saturates, and returns zero if `divisor` is zero.
     #[must_use]
     #[inline]
-    pub fn mul_div(self, of: u64, whole: u64) -> Self {
-        match (self.0, of, whole) {
+    pub fn mul_div(self, factor: u64, divisor: u64) -> Self {
+        match (self.0, factor, divisor) {
             (0, _, _) | (_, 0, _) | (_, _, 0) => Self::ZERO,
-            _ if of == whole => self,
-            _ => Self(self.0.saturating_mul(i128::from(of)) / i128::from(whole)),
+            _ if factor == divisor => self,
+            _ => Self(self.0.saturating_mul(i128::from(factor)) / i128::from(divisor)),
         }
     }
-    /// The given share of this amount.
     #[must_use]
     #[inline]
     pub fn share(self, share: Bps) -> Self {

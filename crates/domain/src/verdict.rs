@@ -31,7 +31,6 @@ impl Health {
     }
 }
 
-/// The subject of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
     Endpoint(EndpointIx),
@@ -114,7 +113,6 @@ pub struct CutOffProber {
     pub vantage: VantageIx,
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
-    /// The latest evidence.
     pub cause: CutOffCause,
     /// During recovery: when the evidence against it ended.
     pub healthy_since: Option<Mono>,
@@ -265,12 +263,8 @@ pub enum ApiCause {
         /// Probers outside the provider that probe it.
         voters: u16,
     },
-    /// An operator declared it impaired ([`crate::ApiOverride`]).
-    Override {
-        /// The operator.
-        by: String,
-        reason: String,
-    },
+    /// The operator `by` declared it impaired ([`crate::ApiOverride`]).
+    Override { by: String, reason: String },
 }
 
 /// A gossip partition: this server has lost contact with probers whose regions are healthy, so the problem is
@@ -316,14 +310,13 @@ pub struct Verdict {
 /// An observed problem that is not a global verdict on a location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// `prober`, `path`, `place`, `endpoint`, `service`, `api`, `gossip`.
+    /// One of `prober`, `path`, `place` (a service in a region), `endpoint`, `service`, `api` and `gossip`.
     pub kind: &'static str,
-    /// `aws-1`.
+    /// The affected object, such as the prober `aws-1`.
     pub name: String,
-    /// `cut off`.
+    /// A label such as `cut off`. The labels are values in the API, and must not change.
     pub status: &'static str,
     pub since: Mono,
-    /// A human-readable description.
     pub evidence: String,
 }
 
@@ -345,36 +338,37 @@ impl Verdict {
     /// `why::findings`.
     #[must_use]
     pub fn evidence(&self, fleet: &Fleet, found: &[Finding]) -> String {
-        let (eligible, agreeing, from) = (self.eligible, self.agreeing, self.agreeing_providers);
+        let (eligible, agreeing, providers) = (self.eligible, self.agreeing, self.agreeing_providers);
         let mut votes =
-            format!("{eligible} of {} vantages eligible, {agreeing} agree, from {from} providers", self.voters);
+            format!("{eligible} of {} vantages eligible, {agreeing} agree, from {providers} providers", self.voters);
         let by_user_path = self.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
         if self.health == Health::Degraded && by_user_path > 0 {
             votes += &format!("; {}", user_path_message(by_user_path, usize::from(eligible)));
         }
-        let of = match self.subject {
+        let enclosing = match self.subject {
             Subject::Endpoint(e) => Subject::Region(fleet.endpoints[e.at()].region),
             location => location,
         };
-        let name = fleet.subject_name(of);
-        let here = |location: &str| match of {
+        let name = fleet.subject_name(enclosing);
+        let is_here = |location: &str| match enclosing {
             Subject::Provider(_) => location.split_once('/').is_some_and(|(provider, _)| provider == name),
             Subject::Region(_) | Subject::Endpoint(_) => location == name,
         };
         // Failures of another service in the same region are not evidence about this endpoint.
-        let own = |service: &str| match self.subject {
+        let is_own_service = |service: &str| match self.subject {
             Subject::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
             Subject::Region(_) | Subject::Provider(_) => true,
         };
         let edges = found.iter().filter(|f| f.kind == "place").filter_map(|f| {
             let (service, location) = f.name.split_once(" in ")?;
-            (here(location) && own(service)).then(|| format!("{service} is {}: {}", f.status, f.evidence))
+            (is_here(location) && is_own_service(service)).then(|| format!("{service} is {}: {}", f.status, f.evidence))
         });
-        let alone = |f: &&Finding| match self.subject {
+        let is_own_ejection = |f: &&Finding| match self.subject {
             Subject::Endpoint(e) => f.kind == "endpoint" && f.name == fleet.endpoints[e.at()].name.as_str(),
             Subject::Region(_) | Subject::Provider(_) => false,
         };
-        let edges = edges.chain(found.iter().filter(alone).map(|f| format!("it is {}: {}", f.status, f.evidence)));
+        let edges =
+            edges.chain(found.iter().filter(is_own_ejection).map(|f| format!("it is {}: {}", f.status, f.evidence)));
         let probers = self.is_by_probers().then_some(votes.clone());
         let unhealthy = !matches!(self.health, Health::Healthy | Health::Unknown);
         let parts: Vec<String> = probers.into_iter().chain(edges.filter(|_| unhealthy)).collect();

@@ -12,7 +12,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     in_units(text, 1).map(Duration::from_nanos)
 }
 
-/// Parses a duration that is a whole number of milliseconds: `0.5min` is one, `0.5ms` is not.
+/// Parses a duration that is a whole number of milliseconds: `0.5min` is accepted, and `0.5ms` is not.
 pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
     in_units(text, 1_000_000)
 }
