@@ -41,17 +41,18 @@ impl RequestStats {
     }
 }
 
-/// Describes a regression in `now` compared with `before`, as a sentence without a full stop. `now` covers the time
-/// `since` for which the edge has had the configuration.
+/// Describes a regression in `now` compared with `before`, as a sentence without a full stop. `since` is how long the
+/// edge has had the configuration.
 #[must_use]
 pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> Option<String> {
-    let (was, is) = (before.error_rate(), now.error_rate());
-    if now.failed >= FAILED_MIN && is.get() > (was.get() + RATE_INCREASE_MIN).max(was.get().saturating_mul(2)) {
+    let (old_rate, rate) = (before.error_rate(), now.error_rate());
+    let rate_max = (old_rate.get() + RATE_INCREASE_MIN).max(old_rate.get().saturating_mul(2));
+    if now.failed >= FAILED_MIN && rate.get() > rate_max {
         let (failed, issued) = (now.failed, now.issued);
-        return Some(format!("{failed} of {issued} requests failed ({is}), compared with {was} before"));
+        return Some(format!("{failed} of {issued} requests failed ({rate}), compared with {old_rate} before"));
     }
-    let passed = since.0.saturating_sub(REPORT_DELAY.0);
-    let expected = before.issued.saturating_mul(passed) / before.period.0.max(1);
+    let reported_ms = since.0.saturating_sub(REPORT_DELAY.0);
+    let expected = before.issued.saturating_mul(reported_ms) / before.period.0.max(1);
     (before.is_significant() && expected >= REQUESTS_MIN && now.issued.saturating_mul(4) < expected)
         .then(|| format!("{} requests were passed on, but {expected} were expected", now.issued))
 }

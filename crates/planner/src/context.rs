@@ -9,10 +9,10 @@ use crate::health::HealthAssessment;
 use crate::pods::{Assume, Load, Pods};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use tables::{demand, limit_of, permission_bits};
+use tables::{demand, permission_bits};
 use tidegate_domain::{
-    Backends, ClassIx, CostDecision, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, MoveKind, Observations,
-    PlannerState, PolicyMask, RegionIx, ServiceIx, Wall,
+    Backends, ClassIx, ClassSplit, CostDecision, CycleInput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono,
+    MoveKind, Observations, PlannerState, PolicyMask, Region, RegionIx, ServiceIx, Wall,
 };
 
 /// The status of a service in a region.
@@ -37,6 +37,7 @@ pub(crate) enum LocationStatus {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Location {
     pub(crate) status: LocationStatus,
+    /// The number of its endpoints, and of those that are not Down.
     pub(crate) total: u32,
     pub(crate) living: u32,
     /// The id of the drain that covers it, if any.
@@ -93,7 +94,9 @@ pub(crate) enum SplitMode {
     NoRegion,
 }
 
+/// Permission bit: the configuration permits the region.
 const CONFIG: u8 = 8;
+/// Permission bits: policy allows a safety, voluntary or economic move there.
 const ANY: u8 = 7;
 
 fn bit(kind: MoveKind) -> u8 {
@@ -114,6 +117,13 @@ pub(crate) struct PlanQuery<'a> {
     pub(crate) health: &'a HealthAssessment,
     pub(crate) now: Mono,
     pub(crate) assume: Assume,
+}
+
+impl<'a> PlanQuery<'a> {
+    pub(crate) fn new(input: &'a CycleInput, health: &'a HealthAssessment, assume: Assume) -> Self {
+        let CycleInput { fleet, mask, state, view, now } = input;
+        Self { fleet, mask, state, view, health, now: *now, assume }
+    }
 }
 
 /// Dense tables over one fleet revision; splits are numbered class × groups + group.
@@ -185,15 +195,17 @@ pub(crate) struct PlanningContext<'a> {
 
 impl<'a> PlanningContext<'a> {
     pub(crate) fn build(q: PlanQuery<'a>) -> Self {
-        let f = q.fleet;
-        let (regions, groups) = (f.regions.len(), f.groups.len());
+        let fleet = q.fleet;
+        let (regions, groups) = (fleet.regions.len(), fleet.groups.len());
         let mut returning = vec![false; regions];
         for r in &q.state.returning {
             returning[r.at()] = true;
         }
-        let backends = Backends::of(f);
-        let owner =
-            |c: usize, group: usize| (c.into(), group.into(), f.classes[c].service, backends.of_class(c.into()) as u32);
+        let backends = Backends::of(fleet);
+        let owner = |c: usize, group: usize| {
+            (c.into(), group.into(), fleet.classes[c].service, backends.of_class(c.into()) as u32)
+        };
+        let safe_limit = |r: &Region| Load::from(r.capacity.0) * Load::from(r.safe_utilisation.get()) * 10_000;
         let mut context = Self {
             q,
             regions,
@@ -201,18 +213,18 @@ impl<'a> PlanningContext<'a> {
             locations: Vec::new(),
             restored: Vec::new(),
             serves_since: OnceCell::new(),
-            split_keys: (0..f.classes.len()).flat_map(|c| (0..groups).map(move |group| owner(c, group))).collect(),
+            split_keys: (0..fleet.classes.len()).flat_map(|c| (0..groups).map(move |group| owner(c, group))).collect(),
             backends,
             pods: Pods::default(),
-            permissions: permission_bits(f, q.mask),
+            permissions: permission_bits(fleet, q.mask),
             cut: Vec::new(),
             cut_locations: Vec::new(),
-            demand: demand(f, q.view),
+            demand: demand(fleet, q.view),
             order: Vec::new(),
             priced: Vec::new(),
             evicting: vec![false; regions],
             rings: Vec::new(),
-            limit: f.regions.iter().map(|r| limit_of(r.capacity.0, r.safe_utilisation.get())).collect(),
+            limit: fleet.regions.iter().map(safe_limit).collect(),
             sequence: Vec::new(),
             width: Vec::new(),
             mode: Vec::new(),
@@ -242,6 +254,17 @@ impl<'a> PlanningContext<'a> {
         context
     }
 
+    pub(crate) fn all_regions(&self) -> impl Iterator<Item = RegionIx> + Clone + use<> {
+        (0..self.regions).map(RegionIx::from)
+    }
+    /// The split as it is in the active plan.
+    pub(crate) fn active_split(&self, split: usize) -> Option<&'a ClassSplit> {
+        self.q.state.plan.as_ref()?.split(self.class_of(split), self.group_of(split))
+    }
+    /// The regions with weight in the active plan, including those with zero load.
+    pub(crate) fn weighted_regions(&self, split: usize) -> impl Iterator<Item = RegionIx> {
+        self.active_split(split).into_iter().flat_map(|s| &s.weights).map(|w| w.region)
+    }
     pub(crate) fn splits(&self) -> usize {
         self.mode.len()
     }
@@ -295,9 +318,8 @@ impl<'a> PlanningContext<'a> {
     /// cheapest ones.
     pub(crate) fn fill_order(&self, split: usize, kind: MoveKind) -> &[RegionIx] {
         let priced = self.priced.get(self.group_of(split).at());
-        priced
-            .filter(|_| kind != MoveKind::Economic && self.is_cost_managed(split))
-            .map_or(self.ranked(split), |order| order)
+        let priced = priced.filter(|_| kind != MoveKind::Economic && self.is_cost_managed(split));
+        priced.map_or(self.ranked(split), |order| order)
     }
     pub(crate) fn is_cost_managed(&self, split: usize) -> bool {
         self.q.fleet.is_cost_managed(self.class_of(split))
@@ -338,12 +360,8 @@ impl<'a> PlanningContext<'a> {
     pub(crate) fn keeping_limit(&self, backend: usize, region: RegionIx) -> Load {
         let location = self.location_of(backend, region);
         let living = (location.living + location.recovering).min(location.total);
-        let all = self.limit[region.at()];
-        if living > 0 && living == location.total {
-            all
-        } else {
-            all * Load::from(living) / Load::from(location.total.max(1))
-        }
+        let (all, total) = (self.limit[region.at()], location.total);
+        if living > 0 && living == total { all } else { all * Load::from(living) / Load::from(total.max(1)) }
     }
     /// Whether the service's verdicts are currently not acted on.
     pub(crate) fn is_held(&self, service: ServiceIx) -> bool {
@@ -364,12 +382,12 @@ impl<'a> PlanningContext<'a> {
     }
 
     fn build_carries(&mut self) {
-        let f = self.q.fleet;
+        let fleet = self.q.fleet;
         if !self.returning.contains(&true) {
             return;
         }
         self.carries = vec![false; self.backends.count() * self.regions];
-        for s in self.q.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class.at() < f.classes.len()) {
+        for s in self.q.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class.at() < fleet.classes.len()) {
             for w in s.weights.iter().filter(|w| w.region.at() < self.regions) {
                 self.carries[self.backends.of_class(s.class) * self.regions + w.region.at()] = true;
             }
@@ -385,43 +403,40 @@ impl<'a> PlanningContext<'a> {
     /// Applies this cycle's progress: a region no longer in `returning` needs no ramp, and neither does a service that
     /// has returned to one. Returns whether anything changed.
     pub(crate) fn update_returning<'r>(&mut self, returning: &[RegionIx], row: impl Fn(usize) -> &'r [u16]) -> bool {
-        let mut any = false;
+        let mut changed = false;
         for split in 0..self.splits() {
             let backend = self.backend_of(split);
             for (r, _) in row(split).iter().enumerate().filter(|(r, b)| **b > 0 && self.returning[*r]) {
-                any |= !std::mem::replace(&mut self.carries[backend * self.regions + r], true);
+                changed |= !std::mem::replace(&mut self.carries[backend * self.regions + r], true);
             }
         }
         for (r, mark) in self.returning.iter_mut().enumerate().filter(|(_, mark)| **mark) {
             *mark = returning.binary_search(&RegionIx::from(r)).is_ok();
-            any |= !*mark;
+            changed |= !*mark;
         }
-        any
+        changed
     }
 
     /// The latest time until which a split recovering from all-down keeps its earlier weights, or `None` if it is not
     /// recovering.
     ///
     /// Recovery is inferred from the active plan: only all-down leaves weight on a region that is Down and already was.
-    /// A pause or a mass-failure hold can do so too, but then the live regions have been up for long and the time has
-    /// passed.
+    /// A pause or a mass-failure hold can do so too, but by then the live regions have been up for longer than the
+    /// hold lasts.
     fn resuming_until(&self, split: usize) -> Option<Mono> {
         if !self.any_still_down {
             return None;
         }
-        let active = self.q.state.plan.as_ref()?.split(self.class_of(split), self.group_of(split))?;
-        let mut on = active.weights.iter().map(|w| w.region).filter(|r| r.at() < self.regions);
+        let mut weighted = self.weighted_regions(split).filter(|r| r.at() < self.regions);
         let still_down = |r: RegionIx| {
             let location = self.location(split, r);
             location.status == LocationStatus::Down && location.was_down
         };
-        if self.is_held(self.service_of(split)) || !on.any(still_down) {
+        if self.is_held(self.service_of(split)) || !weighted.any(still_down) {
             return None;
         }
-        let regions = self
-            .ranked(split)
-            .iter()
-            .filter(|r| self.is_candidate(split, **r) && self.location(split, **r).drain.is_none());
+        let usable = |r: &&RegionIx| self.is_candidate(split, **r) && self.location(split, **r).drain.is_none();
+        let regions = self.ranked(split).iter().filter(usable);
         let first = regions.filter_map(|r| self.serves_since(self.backend_of(split), *r)).min()?;
         let until = first + Millis(self.q.fleet.rules.up_after.0 * RESUME_HOLD_FACTOR);
         Some(until).filter(|u| *u > self.q.now)
@@ -442,9 +457,8 @@ impl<'a> PlanningContext<'a> {
     }
     /// The next time at which a region's wait to join the spill order expires.
     pub(crate) fn next_spill_join(&self) -> Option<Mono> {
-        let regions = || (0..self.regions).map(RegionIx::from);
         let recovering = (0..self.backends.count()).filter(|b| self.has_recovering_endpoint(self.backends.service(*b)));
-        let each = recovering.flat_map(|b| regions().filter_map(move |r| self.joins_spill_at(b, r)));
+        let each = recovering.flat_map(|b| self.all_regions().filter_map(move |r| self.joins_spill_at(b, r)));
         each.filter(|at| *at > self.q.now).min()
     }
     /// Whether any endpoint of the service is recovering.
@@ -467,16 +481,12 @@ impl<'a> PlanningContext<'a> {
     }
     /// Whether a recovering split has weight on a region that does not even respond, and so will not be back soon.
     pub(crate) fn awaits_dead_region(&self) -> bool {
-        let weighted_regions = |split: usize| {
-            let plan = self.q.state.plan.as_ref();
-            let active = plan.and_then(|p| p.split(self.class_of(split), self.group_of(split)));
-            active.into_iter().flat_map(|s| &s.weights).map(|w| w.region).filter(|r| r.at() < self.regions)
-        };
         let dead = |split: usize, r: RegionIx| {
             let location = self.location(split, r);
             location.status == LocationStatus::Down && location.recovering == 0
         };
-        self.resuming.iter().any(|(split, _)| weighted_regions(*split).any(|r| dead(*split, r)))
+        let awaits = |split: usize| self.weighted_regions(split).any(|r| r.at() < self.regions && dead(split, r));
+        self.resuming.iter().any(|(split, _)| awaits(*split))
     }
     /// Makes the recovering splits keep their earlier weights.
     pub(crate) fn hold(&mut self) {

@@ -21,7 +21,6 @@ pub struct Contingency {
     pub lost: Vec<Subject>,
     /// The resulting plan, or `None` if the linter rejected it.
     pub plan: Option<Plan>,
-    /// The plan's explanation.
     pub report: CycleReport,
     /// Describes what would not be served, or why there is no plan. Empty if the outage is covered.
     pub gaps: Vec<String>,
@@ -32,8 +31,7 @@ pub struct Contingency {
 /// The loss of each provider and of each region that has endpoints.
 #[must_use]
 pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
-    let has_endpoints = |r: usize| fleet.endpoints.iter().any(|e| e.region.at() == r);
-    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| has_endpoints(*r)).collect();
+    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| fleet.has_endpoints((*r).into())).collect();
     let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
     let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
     providers.chain(used.iter().map(|r| vec![Subject::Region((*r).into())])).collect()
@@ -59,11 +57,11 @@ pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) 
 #[must_use]
 pub fn gaps(fleet: &Fleet, mask: &PolicyMask) -> Vec<String> {
     let found = contingencies(fleet, mask, &single_losses(fleet));
-    let one = |c: &Contingency| {
-        let lost: Vec<String> = c.lost.iter().map(|a| fleet.subject_name(*a)).collect();
-        format!("losing {}: {}", lost.join(" and "), c.gaps.join("; "))
+    let describe = |outage: &Contingency| {
+        let lost: Vec<String> = outage.lost.iter().map(|subject| fleet.subject_name(*subject)).collect();
+        format!("losing {}: {}", lost.join(" and "), outage.gaps.join("; "))
     };
-    found.iter().filter(|c| !c.gaps.is_empty()).map(one).collect()
+    found.iter().filter(|outage| !outage.gaps.is_empty()).map(describe).collect()
 }
 
 /// The plan that would follow immediately if all of `lost` failed now with certainty. It starts from the current
@@ -79,16 +77,15 @@ pub fn what_if(input: &CycleInput, lost: &[Subject]) -> Contingency {
 /// never be acted on.
 #[must_use]
 pub fn simulate_cycle(input: &CycleInput, lost: &[Subject]) -> CycleOutput {
-    let CycleInput { fleet, mask, state, view, now } = input;
+    let CycleInput { fleet, state, now, .. } = input;
     let mut assessment = HealthAssessment::from_state(state);
     assessment.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     assessment.regions.resize(fleet.regions.len(), Default::default());
-    let assessment = assessment.with_down(fleet, lost, *now);
-    plan_weights(PlanQuery { fleet, mask, state, view, health: &assessment, now: *now, assume: Assume::PodsStarted })
+    plan_weights(PlanQuery::new(input, &assessment.with_down(fleet, lost, *now), Assume::PodsStarted))
 }
 
-fn plan(CycleInput { fleet, mask, state, view, now }: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
-    decide(PlanQuery { fleet, mask, state, view, health: assessment, now: *now, assume: Assume::ReadyPods })
+fn plan(input: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
+    decide(PlanQuery::new(input, assessment, Assume::ReadyPods))
 }
 
 /// Plans the loss. Where pods must start, plans it again with those pods ready.
@@ -133,34 +130,22 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
 /// The verdicts of a fleet in which `lost` are down and all else is healthy.
 fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
     let CycleInput { fleet, mask, now, .. } = input;
-    verdicts_from(fleet, mask, *now, |e| {
-        if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy }
-    })
-}
-
-/// Builds verdicts from the given endpoint health instead of from probe reports.
-pub(crate) fn verdicts_from(
-    fleet: &Fleet,
-    mask: &PolicyMask,
-    now: Mono,
-    health: impl Fn(usize) -> Health,
-) -> HealthAssessment {
-    let each: Vec<Health> = (0..fleet.endpoints.len()).map(health).collect();
+    let now = *now;
+    let assumed = |e: usize| if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy };
+    let each: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
     let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, healthy_since: None };
     let backends = Backends::of(fleet);
     let alive = |c: ClassIx, r: RegionIx| {
-        let known = |h: Health| matches!(h, Health::Healthy | Health::Degraded);
-        backends
-            .members(fleet)
-            .any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && known(each[i]))
+        let mut members = backends.members(fleet);
+        members.any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && each[i] == Health::Healthy)
     };
     let allowed = |c: ClassIx, r: RegionIx| {
         let jurisdiction = fleet.regions[r.at()].jurisdiction;
         fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, jurisdiction, *k))
     };
     let lost = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).all(|r| !allowed(c, r) || !alive(c, r));
-    let worst = |of: &dyn Fn(RegionIx) -> bool| {
-        let mut all = fleet.endpoints.iter().zip(&each).filter(|(e, _)| of(e.region)).peekable();
+    let worst = |includes: &dyn Fn(RegionIx) -> bool| {
+        let mut all = fleet.endpoints.iter().zip(&each).filter(|(e, _)| includes(e.region)).peekable();
         let health = if all.peek().is_none() {
             Health::Unknown
         } else if all.all(|(_, h)| *h == Health::Down) {
@@ -174,21 +159,7 @@ pub(crate) fn verdicts_from(
         endpoints: each.iter().map(endpoint).collect(),
         regions: (0..fleet.regions.len()).map(|i| worst(&|r| r.at() == i)).collect(),
         providers: (0..fleet.providers.len()).map(|i| worst(&|r| fleet.provider_of(r).at() == i)).collect(),
-        recent_downs: Vec::new(),
-        cut_off: Vec::new(),
-        paths: Vec::new(),
-        passive_failures: Vec::new(),
-        outliers: Vec::new(),
-        apis: Vec::new(),
-        partition: None,
-        suspected_paths: Vec::new(),
-        low_visibility: Vec::new(),
-        followed_failures: Vec::new(),
-        verdicts: Vec::new(),
-        held_services: Vec::new(),
-        all_unknown: Vec::new(),
-        idle: Vec::new(),
         all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| lost(*c)).collect(),
-        wake: None,
+        ..HealthAssessment::default()
     }
 }

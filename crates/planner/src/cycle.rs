@@ -23,8 +23,7 @@ use tidegate_domain::{
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
     let assessment = health::evaluate(fleet, mask, view, state, *now);
-    let output =
-        decide(PlanQuery { fleet, mask, state, view, health: &assessment, now: *now, assume: Assume::ReadyPods });
+    let output = decide(PlanQuery::new(input, &assessment, Assume::ReadyPods));
     let idle = assessment.idle_endpoints(fleet);
     let mut verdicts = assessment.verdicts;
     if !idle.is_empty() {

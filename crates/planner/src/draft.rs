@@ -98,12 +98,9 @@ impl Draft {
         // The ramp may have been recorded as waiting earlier in this cycle.
         self.ramps.remove(&split);
         if let Some(pid) = more {
-            let running = ramp(cx, split, kind);
-            let started = running.map_or(cx.q.now, |r| r.started);
-            self.ramps.insert(
-                split,
-                Ramp { class, group, kind, started, stepped: cx.q.now, phase: RampPhase::Settling, pid },
-            );
+            let started = ramp(cx, split, kind).map_or(cx.q.now, |running| running.started);
+            let phase = RampPhase::Settling;
+            self.ramps.insert(split, Ramp { class, group, kind, started, stepped: cx.q.now, phase, pid });
         }
     }
     /// Keeps a running ramp of this kind while it waits. It remains one move however long it is held.

@@ -6,10 +6,9 @@ use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::cycle::plan_weights;
 use crate::health::HealthAssessment;
 use crate::pods::Assume;
-use std::fmt;
 use tidegate_domain::{
     ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Millis, Mono, Move, MoveKind, Observations, Plan,
-    PlannerState, PolicyMask, Reason, RegionIx, Scope,
+    PlannerState, PolicyMask, Reason, RegionIx,
 };
 
 /// One step of a drain.
@@ -27,83 +26,41 @@ pub struct DrainPreview {
     pub steps: Vec<DrainStep>,
     /// The plan after the last step.
     pub plan: Plan,
-    /// The explanation of that plan.
     pub report: CycleReport,
 }
 
-/// The reason a drain is refused. Nothing was changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The reason a drain is refused. Nothing was changed. `class` is `service/class`, and `group` names a client group.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DrainError {
-    /// There is no plan yet. Retry later.
+    #[error("there is no plan yet; retry after the first health verdicts")]
     NoPlan,
-    /// A class would have no region left.
-    NoRegionLeft {
-        /// `service/class`.
-        class: String,
-        /// The client group.
-        group: String,
-    },
-    /// No other region of a class is known to be healthy, because there are no verdicts. Retry once there are.
-    HealthUnknown {
-        /// `service/class`.
-        class: String,
-        /// The client group.
-        group: String,
-    },
-    /// Fewer regions would serve than `minRegionsOn` requires.
-    TooFewRegions {
-        /// `service/class`.
-        class: String,
-        /// The required number of regions.
-        required: usize,
-        /// The number that would remain.
-        left: usize,
-    },
-    /// The other regions cannot take the load without shedding.
-    DoesNotFit {
-        /// `service/class`.
-        class: String,
-        /// The client group.
-        group: String,
-        /// Basis points of its weights that would stay behind.
-        left_bps: u32,
-    },
+    #[error(
+        "{class} for {group} would have no healthy, permitted region left; restore a drained region, or wait until \
+         another one is healthy"
+    )]
+    NoRegionLeft { class: String, group: String },
+    #[error(
+        "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when \
+         probers report from two providers"
+    )]
+    HealthUnknown { class: String, group: String },
+    #[error(
+        "{class} must keep {required} serving regions and would keep {left}; restore another region or lower \
+         `minRegionsOn`"
+    )]
+    TooFewRegions { class: String, required: usize, left: usize },
+    /// `left_bps` basis points of the split's weights could not move without shedding.
+    #[error(
+        "the other regions cannot hold {class} for {group}: {}.{:02} % would stay behind; add capacity, lower the \
+         demand or drain less",
+        .left_bps / 100,
+        .left_bps % 100
+    )]
+    DoesNotFit { class: String, group: String, left_bps: u32 },
     /// A rule or an operator is blocking all paced moves.
-    Held {
-        /// A message that describes the blocker.
-        reason: String,
-    },
+    #[error("voluntary moves are blocked: {reason}; retry when that has ended")]
+    Held { reason: String },
 }
-impl fmt::Display for DrainError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoPlan => f.write_str("there is no plan yet; retry after the first health verdicts"),
-            Self::NoRegionLeft { class, group } => {
-                write!(
-                    f,
-                    "{class} for {group} would have no healthy, permitted region left; restore a drained region, or wait until another one is healthy"
-                )
-            }
-            Self::HealthUnknown { class, group } => write!(
-                f,
-                "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when probers report from two providers"
-            ),
-            Self::TooFewRegions { class, required, left } => write!(
-                f,
-                "{class} must keep {required} serving regions and would keep {left}; restore another region or lower \
-                 `minRegionsOn`"
-            ),
-            Self::DoesNotFit { class, group, left_bps } => write!(
-                f,
-                "the other regions cannot hold {class} for {group}: {}.{:02} % would stay behind; add capacity, lower the demand or drain less",
-                left_bps / 100,
-                left_bps % 100
-            ),
-            Self::Held { reason } => write!(f, "voluntary moves are blocked: {reason}; retry when that has ended"),
-        }
-    }
-}
-impl std::error::Error for DrainError {}
 
 /// More steps than any drain needs at the smallest sensible cap.
 const STEPS_MAX: usize = 128;
@@ -119,36 +76,19 @@ pub fn drain_check(
 ) -> Result<DrainPreview, DrainError> {
     let mut view = view.clone();
     view.intents.drains.retain(|d| d.id != drain.id);
-    let mut indefinite = drain.clone();
-    indefinite.until = None;
-    view.intents.drains.push(indefinite);
+    view.intents.drains.push(Drain { until: None, ..drain.clone() });
     let mut state = state.clone();
     let Some(first) = state.plan.clone() else { return Err(DrainError::NoPlan) };
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
-    let (assessment, assume) = (HealthAssessment::from_state(&state), Assume::PodsStarted);
-    check_remaining_regions(&PlanningContext::build(PlanQuery {
-        fleet,
-        mask,
-        state: &state,
-        view: &view,
-        health: &assessment,
-        now,
-        assume,
-    }))?;
+    let (health, assume) = (&HealthAssessment::from_state(&state), Assume::PodsStarted);
+    let query = PlanQuery { fleet, mask, state: &state, view: &view, health, now, assume };
+    check_remaining_regions(&PlanningContext::build(query))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
     let mut steps: Vec<DrainStep> = Vec::new();
     let mut last = (first, CycleReport::default());
     let mut clock = now;
     for _ in 0..STEPS_MAX {
-        let out = plan_weights(PlanQuery {
-            fleet,
-            mask,
-            state: &state,
-            view: &view,
-            health: &assessment,
-            now: clock,
-            assume,
-        });
+        let out = plan_weights(PlanQuery { fleet, mask, state: &state, view: &view, health, now: clock, assume });
         let moves: Vec<Move> = out.report.moves.iter().filter(|m| is_caused_by(m, drain)).cloned().collect();
         if !moves.is_empty() {
             steps.push(DrainStep { after: clock.since(now), moves });
@@ -180,11 +120,7 @@ fn is_caused_by(m: &Move, drain: &Drain) -> bool {
 }
 
 fn covers(fleet: &Fleet, drain: &Drain, class: ClassIx, region: RegionIx) -> bool {
-    let inside = match drain.scope {
-        Scope::Provider(p) => fleet.provider_of(region) == p,
-        Scope::Region(r) => r == region,
-    };
-    inside && drain.service.is_none_or(|s| s == fleet.classes[class.at()].service)
+    drain.scope.covers(fleet, region) && drain.service.is_none_or(|s| s == fleet.classes[class.at()].service)
 }
 
 /// The split with the largest share still in the drained location, and that share.
@@ -193,7 +129,7 @@ fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool
         s.weights.iter().filter(|w| inside(s, w.region)).map(|w| u32::from(w.share.get())).sum()
     };
     let each = plan.splits.iter().map(|s| (s.class, s.group, left(s))).filter(|s| s.2 > 0);
-    each.max_by_key(|(c, g, left)| (*left, std::cmp::Reverse((*c, *g))))
+    each.max_by_key(|(class, group, left)| (*left, std::cmp::Reverse((*class, *group))))
 }
 
 /// Describes a rule or operator action that blocks the split. Normal pacing does not count.
@@ -204,29 +140,29 @@ fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) 
 }
 
 /// Checks that every class keeps at least one region, and as many as `minRegionsOn` requires.
-fn check_remaining_regions(g: &PlanningContext) -> Result<(), DrainError> {
-    for split in &g.sequence {
-        let permitted = || (0..g.regions).map(RegionIx::from).filter(|r| g.may(*split, *r, MoveKind::Voluntary));
+fn check_remaining_regions(cx: &PlanningContext) -> Result<(), DrainError> {
+    for split in &cx.sequence {
+        let permitted = || cx.all_regions().filter(|r| cx.may(*split, *r, MoveKind::Voluntary));
         let stays = |r: &RegionIx| {
-            let location = g.location(*split, *r);
+            let location = cx.location(*split, *r);
             location.drain.is_none() && matches!(location.status, LocationStatus::Healthy)
         };
-        let drained = (0..g.regions).map(RegionIx::from).any(|r| {
-            let location = g.location(*split, r);
-            location.drain.is_some() && location.status != LocationStatus::Empty && g.is_candidate(*split, r)
+        let drained = cx.all_regions().any(|r| {
+            let location = cx.location(*split, r);
+            location.drain.is_some() && location.status != LocationStatus::Empty && cx.is_candidate(*split, r)
         });
         let left = permitted().filter(stays).count();
-        let class = || g.q.fleet.class_name(g.class_of(*split));
-        if drained && (left == 0 || g.mode[*split] == SplitMode::AllDown) {
-            let group = g.q.fleet.groups[g.group_of(*split).at()].name.to_string();
-            let mut others = permitted().map(|r| g.location(*split, r)).filter(|p| p.drain.is_none());
+        let class = || cx.q.fleet.class_name(cx.class_of(*split));
+        if drained && (left == 0 || cx.mode[*split] == SplitMode::AllDown) {
+            let group = cx.q.fleet.groups[cx.group_of(*split).at()].name.to_string();
+            let mut others = permitted().map(|r| cx.location(*split, r)).filter(|p| p.drain.is_none());
             return Err(match others.any(|p| p.status == LocationStatus::Unknown) {
                 true => DrainError::HealthUnknown { class: class(), group },
                 false => DrainError::NoRegionLeft { class: class(), group },
             });
         }
-        if drained && left < g.min_regions(*split) {
-            return Err(DrainError::TooFewRegions { class: class(), required: g.min_regions(*split), left });
+        if drained && left < cx.min_regions(*split) {
+            return Err(DrainError::TooFewRegions { class: class(), required: cx.min_regions(*split), left });
         }
     }
     Ok(())

@@ -3,11 +3,11 @@
 use crate::context::{LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
 use crate::ledger::quantum;
+use crate::pods::LOAD_PER_MILLI_RPS;
 use crate::previous::is_displaced;
 use tidegate_domain::{
-    Alarm, Bps, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
-    PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict,
-    VoteKind,
+    Alarm, Bps, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure, PathFrom,
+    Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict, VoteKind,
 };
 
 pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
@@ -15,17 +15,15 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
-        let carrying = (0..cx.regions).map(RegionIx::from).filter(|r| draft.now.get(split, *r) > 0);
+        let carrying = cx.all_regions().filter(|r| draft.now.get(split, *r) > 0);
         let near = carrying.map(|r| cx.ring(after.group, r)).min().unwrap_or(u16::MAX);
         let far = after.weights.iter().map(|w| cx.ring(after.group, w.region)).max().unwrap_or(0);
         let mut regions = entries(cx, split, after);
         for entry in &mut regions {
             fill_reasons(cx, draft, split, (near, far), entry);
         }
-        for entry in regions
-            .iter_mut()
-            .filter(|entry| !cx.all_up && cx.location(split, entry.region).status == LocationStatus::Down)
-        {
+        let is_down = |region: RegionIx| !cx.all_up && cx.location(split, region).status == LocationStatus::Down;
+        for entry in regions.iter_mut().filter(|entry| is_down(entry.region)) {
             let up = recovery[cx.service_of(split).at() * cx.regions + entry.region.at()];
             if let Some(up) = up.filter(|up| *up > cx.q.now) {
                 entry.reasons = [&*entry.reasons, &[Reason::Recovering { left: up.since(cx.q.now) }]].concat().into();
@@ -39,9 +37,9 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
 
 fn waits(cx: &PlanningContext, draft: &Draft, split: usize) -> Vec<Reason> {
     let mut waits = draft.waits[split].clone();
-    let out =
+    let is_held =
         |r: usize| cx.location(split, RegionIx::from(r)).status == LocationStatus::Held && draft.now.row(split)[r] > 0;
-    if !cx.all_up && (0..cx.regions).any(out) {
+    if !cx.all_up && (0..cx.regions).any(is_held) {
         waits.insert(0, held_by(cx, split));
     }
     if cx.mode[split] == SplitMode::WrongJurisdiction {
@@ -61,13 +59,13 @@ fn held_by(cx: &PlanningContext, split: usize) -> Reason {
 
 /// Per service × region: when recovery will complete, if it has begun.
 fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
-    let f = cx.q.fleet;
-    let mut up = vec![None; f.services.len() * cx.regions];
-    for (i, e) in f.endpoints.iter().enumerate() {
+    let fleet = cx.q.fleet;
+    let mut up = vec![None; fleet.services.len() * cx.regions];
+    for (i, e) in fleet.endpoints.iter().enumerate() {
         let healthy_since = cx.q.health.endpoints.get(i).and_then(|h| h.healthy_since);
         if let Some(since) = healthy_since {
             let at = &mut up[e.service.at() * cx.regions + e.region.at()];
-            *at = Some(at.map_or(since + f.rules.up_after, |a: Mono| a.min(since + f.rules.up_after)));
+            *at = Some(at.map_or(since + fleet.rules.up_after, |a: Mono| a.min(since + fleet.rules.up_after)));
         }
     }
     up
@@ -113,11 +111,11 @@ fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: (u16, 
 /// The reason that configuration or policy excludes the class from the region, if any.
 #[inline]
 fn excluded_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
-    let f = cx.q.fleet;
+    let fleet = cx.q.fleet;
     if cx.mode[split] == SplitMode::WrongJurisdiction {
-        return Some(Reason::NotPermitted { jurisdiction: f.groups[cx.group_of(split).at()].jurisdiction });
+        return Some(Reason::NotPermitted { jurisdiction: fleet.groups[cx.group_of(split).at()].jurisdiction });
     }
-    let jurisdiction = f.regions[region.at()].jurisdiction;
+    let jurisdiction = fleet.regions[region.at()].jurisdiction;
     if !cx.configured(split, region) {
         return Some(Reason::NotPermitted { jurisdiction });
     }
@@ -183,18 +181,15 @@ pub(crate) fn economic_block_reason(cx: &PlanningContext, split: usize, region: 
 
 /// The reason no more load fits in a region.
 pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
-    match cx.location(split, region) {
-        location if location.evicted > 0 => Reason::Evicted { endpoints: location.evicted, total: location.total },
-        _ => {
-            let (backend, limit) = (cx.backend_of(split), limit(cx, split, region));
-            let by_pods = cx.pod_limit(backend, region, false) == cx.backend_limit(split, region, false);
-            let ready = cx
-                .backends
-                .placement(backend)
-                .filter(|_| by_pods)
-                .and_then(|p| cx.pods.ready_in(cx.q.fleet, p, region));
-            ready.map_or(Reason::Full { limit: MilliRps(limit) }, |ready| Reason::ReadyPods { region, ready })
-        }
+    let location = cx.location(split, region);
+    if location.evicted > 0 {
+        return Reason::Evicted { endpoints: location.evicted, total: location.total };
+    }
+    let (backend, limit) = (cx.backend_of(split), cx.backend_limit(split, region, false));
+    let limited_by_pods = cx.backends.placement(backend).filter(|_| cx.pod_limit(backend, region, false) == limit);
+    match limited_by_pods.and_then(|placement| cx.pods.ready_in(cx.q.fleet, placement, region)) {
+        Some(ready) => Reason::ReadyPods { region, ready },
+        None => Reason::Full { limit: MilliRps(u64::try_from(limit / LOAD_PER_MILLI_RPS).unwrap_or(u64::MAX)) },
     }
 }
 
@@ -236,32 +231,26 @@ fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, (ne
     Reason::MoreExpensive
 }
 
-/// Usable capacity of the split's service there, in milli-rps.
-fn limit(cx: &PlanningContext, split: usize, region: RegionIx) -> u64 {
-    u64::try_from(cx.backend_limit(split, region, false) / 100_000_000).unwrap_or(u64::MAX)
-}
-
 /// Names the broadest verdict against the region.
 fn unfit(cx: &PlanningContext, split: usize, region: RegionIx, health: Health) -> Reason {
-    let f = cx.q.fleet;
     let service = cx.service_of(split);
     if health == Health::Down && cx.location(split, region).evicted > 0 && !cx.region_is_down(region) {
         return full(cx, split, region);
     }
-    let failure = cx.q.health.passive_failures.iter().find(|b| (b.service, b.region) == (service, region));
+    let failure = cx.q.health.passive_failures.iter().find(|f| (f.service, f.region) == (service, region));
     // A region that fails passive checks but is too large to evacuate at once is Degraded on the same evidence.
-    let explains = |b: &PassiveFailure| b.health == health || (b.health == Health::Down && health == Health::Degraded);
-    if let Some(b) = failure.filter(|b| explains(b) && !cx.region_is_down(region)) {
-        let (affected, edges) = (b.affected, b.edges);
-        return match b.slowness {
+    let explains = |f: &PassiveFailure| f.health == health || (f.health == Health::Down && health == Health::Degraded);
+    let failure = failure.filter(|f| explains(f) && !cx.region_is_down(region));
+    if let Some(&PassiveFailure { affected, edges, rate, slowness, .. }) = failure {
+        return match slowness {
             Some(slowness) => Reason::Slow { affected, edges, slowness },
-            None => Reason::RequestErrors { affected, edges, rate: b.rate },
+            None => Reason::RequestErrors { affected, edges, rate },
         };
     }
     if let Some(reason) = by_user_path(cx, service, region).filter(|_| health == Health::Degraded) {
         return reason;
     }
-    let provider = f.provider_of(region);
+    let provider = cx.q.fleet.provider_of(region);
     let provider_down = cx.q.health.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
     let subject = if health == Health::Down && provider_down {
         Subject::Provider(provider)
@@ -295,13 +284,9 @@ fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> O
 fn unreachable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
     let from = PathFrom::Group(cx.group_of(split));
     let path = cx.q.health.paths.iter().find(|p| p.from == from && p.to == region);
-    let of = |f: fn(&PathFailure) -> u16| path.map_or(0, f);
-    Reason::Unreachable {
-        failing: of(|p| p.failing),
-        near: of(|p| p.near),
-        healthy: of(|p| p.healthy),
-        elsewhere: of(|p| p.elsewhere),
-    }
+    let (failing, near, healthy, elsewhere) =
+        path.map_or((0, 0, 0, 0), |p| (p.failing, p.near, p.healthy, p.elsewhere));
+    Reason::Unreachable { failing, near, healthy, elsewhere }
 }
 
 /// The change of one split, with the reason of the region that loses most.
@@ -314,12 +299,8 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     let (old, new) = (draft.before.row(split), draft.now.row(split));
     let gained: u16 = new.iter().zip(old).map(|(n, o)| n.saturating_sub(*o)).sum();
     let lost: u16 = old.iter().zip(new).map(|(o, n)| o.saturating_sub(*n)).sum();
-    let loser = before
-        .weights
-        .iter()
-        .map(|w| w.region)
-        .filter(|r| r.at() < cx.regions)
-        .max_by_key(|r| (old[r.at()].saturating_sub(new[r.at()]), std::cmp::Reverse(r.at())))?;
+    let weighted = before.weights.iter().map(|w| w.region).filter(|r| r.at() < cx.regions);
+    let loser = weighted.max_by_key(|r| (old[r.at()].saturating_sub(new[r.at()]), std::cmp::Reverse(r.at())))?;
     // Newly shed load also counts as moved. A paced step sheds only through rounding.
     let share = if kind == MoveKind::Safety { gained.max(lost) } else { gained };
     let winner = (0..cx.regions).max_by_key(|r| (new[*r].saturating_sub(old[*r]), std::cmp::Reverse(*r)));
@@ -340,14 +321,14 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }
 
-/// `back` is the region that gains the most, if it was previously Down or drained.
+/// `recovered` is the region that gains the most, if it was previously Down or drained.
 fn move_cause(
     cx: &PlanningContext,
     split: usize,
     loser: RegionIx,
     kind: MoveKind,
     lost: u16,
-    back: Option<RegionIx>,
+    recovered: Option<RegionIx>,
 ) -> Reason {
     let location = cx.location(split, loser);
     if cx.mode[split] == SplitMode::AllDown {
@@ -359,9 +340,9 @@ fn move_cause(
     if let Some(decision) = cx.cost_decision(split).filter(|_| kind == MoveKind::Economic) {
         return Reason::Cost(Box::new(decision.clone()));
     }
-    let away =
+    let unavailable =
         matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable) || location.drain.is_some();
-    if let Some(to) = back.filter(|_| !away) {
+    if let Some(to) = recovered.filter(|_| !unavailable) {
         return Reason::Unfit { subject: Subject::Region(to), health: Health::Healthy };
     }
     match (kind, location.status, location.drain) {

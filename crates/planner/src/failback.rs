@@ -57,42 +57,40 @@ pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
     // A split that is still shedding keeps filling its returning regions step by step.
     let mut filling = vec![false; cx.regions];
     for split in &cx.sequence {
-        for (r, b) in draft.now.row(*split).iter().enumerate() {
-            carried[r] |= *b > 0;
-            filling[r] |= *b > 0 && draft.now.unplaced[*split] > 0;
+        for (r, share) in draft.now.row(*split).iter().enumerate() {
+            carried[r] |= *share > 0;
+            filling[r] |= *share > 0 && draft.now.unplaced[*split] > 0;
         }
     }
-    let mut used = vec![(0_usize, 0_usize); cx.regions];
+    // By region: the number of backends with endpoints there, and how many of those are Down or drained.
+    let mut counts = vec![(0_usize, 0_usize); cx.regions];
     // It is not yet known how much a frozen or Unknown region will take. After a restart, every region is Unknown.
     let mut undetermined = vec![true; cx.regions];
     let mut emptied = vec![false; cx.regions];
     let mut carries = vec![false; cx.backends.count() * cx.regions];
     for split in cx.sequence.iter().filter(|_| !cx.q.view.intents.drains.is_empty()) {
-        for (r, b) in draft.now.row(*split).iter().enumerate() {
-            carries[cx.backend_of(*split) * cx.regions + r] |= *b > 0;
+        for (r, share) in draft.now.row(*split).iter().enumerate() {
+            carries[cx.backend_of(*split) * cx.regions + r] |= *share > 0;
         }
     }
     for backend in 0..cx.backends.count() {
-        for (r, count) in used.iter_mut().enumerate() {
+        for (r, (present, unavailable)) in counts.iter_mut().enumerate() {
             let location = cx.location_of(backend, RegionIx::from(r));
             if location.status != LocationStatus::Empty {
-                count.0 += 1;
+                *present += 1;
                 emptied[r] |= location.drain.is_some() && !carries[backend * cx.regions + r];
                 undetermined[r] &= location.status == LocationStatus::Unknown || location.frozen;
-                count.1 += usize::from(
-                    location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held),
-                );
+                let down = matches!(location.status, LocationStatus::Down | LocationStatus::Held);
+                *unavailable += usize::from(down || location.drain.is_some());
             }
         }
     }
-    (0..cx.regions)
-        .map(RegionIx::from)
-        .filter(|r| {
-            let (locations, away) = used[r.at()];
-            let gone = locations > 0 && away == locations;
-            let was = cx.returning[r.at()] && !gone;
-            let open = draft.pending[r.at()] || filling[r.at()] || undetermined[r.at()];
-            (gone && !carried[r.at()]) || emptied[r.at()] || (was && open)
-        })
-        .collect()
+    let needs_ramp = |r: &RegionIx| {
+        let (present, unavailable) = counts[r.at()];
+        let gone = present > 0 && unavailable == present;
+        let was_returning = cx.returning[r.at()] && !gone;
+        let unfinished = draft.pending[r.at()] || filling[r.at()] || undetermined[r.at()];
+        (gone && !carried[r.at()]) || emptied[r.at()] || (was_returning && unfinished)
+    };
+    cx.all_regions().filter(needs_ramp).collect()
 }

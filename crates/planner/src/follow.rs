@@ -19,13 +19,13 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
     let service = cx.service_of(split);
     // A failure that has ended still counts while it is stored, because its endpoints recover later than that. A Down
     // region is evacuated at once, unless it is too large for that.
-    let by_steps = |b: &PassiveFailure| {
-        b.health != Health::Down || cx.location_of(cx.backend_of(split), b.region).status == LocationStatus::Degraded
+    let by_steps = |f: &PassiveFailure| {
+        f.health != Health::Down || cx.location_of(cx.backend_of(split), f.region).status == LocationStatus::Degraded
     };
-    let is_origin = |b: &&PassiveFailure| b.service == service && by_steps(b) && losses.contains(&b.region);
+    let is_origin = |f: &&PassiveFailure| f.service == service && by_steps(f) && losses.contains(&f.region);
     let origins = || cx.q.health.passive_failures.iter().filter(is_origin);
     let (slow, with_errors): (Vec<&PassiveFailure>, Vec<&PassiveFailure>) =
-        origins().partition(|b| b.slowness.is_some());
+        origins().partition(|f| f.slowness.is_some());
     errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
 }
 
@@ -34,25 +34,23 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
 pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> {
     let assessment = cx.q.health;
     let origin_fails =
-        |r: &Diversion| assessment.passive_failures.iter().any(|b| (b.service, b.region) == (r.service, r.from));
+        |d: &Diversion| assessment.passive_failures.iter().any(|f| (f.service, f.region) == (d.service, d.from));
     let followed =
-        |r: &Diversion| assessment.followed_failures.iter().any(|f| (f.service, f.from) == (r.service, r.from));
+        |d: &Diversion| assessment.followed_failures.iter().any(|f| (f.service, f.from) == (d.service, d.from));
     let mut all: Vec<Diversion> =
-        cx.q.state.diversions.iter().filter(|r| origin_fails(r) || followed(r)).copied().collect();
+        cx.q.state.diversions.iter().filter(|d| origin_fails(d) || followed(d)).copied().collect();
     for split in cx.sequence.iter().copied().filter(|s| draft.changed(*s) && !draft.fresh[*s]) {
         let service = cx.service_of(split);
         let (gains, losses) = changed(draft.before.row(split), draft.now.row(split));
         let is_origin_failure =
-            |b: &&PassiveFailure| b.service == service && b.health != Health::Healthy && losses.contains(&b.region);
-        for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|b| b.region) {
+            |f: &&PassiveFailure| f.service == service && f.health != Health::Healthy && losses.contains(&f.region);
+        for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|f| f.region) {
             for to in gains.iter().copied() {
-                let known = all.iter_mut().find(|r| (r.service, r.from, r.to) == (service, from, to));
-                match known {
-                    Some(r) => r.at = cx.q.now,
-                    None => {
-                        let (since, baseline) = (cx.q.now, error_rate(cx, service, to));
-                        all.push(Diversion { service, from, to, since, at: since, baseline });
-                    }
+                if let Some(known) = all.iter_mut().find(|d| (d.service, d.from, d.to) == (service, from, to)) {
+                    known.at = cx.q.now;
+                } else {
+                    let (since, baseline) = (cx.q.now, error_rate(cx, service, to));
+                    all.push(Diversion { service, from, to, since, at: since, baseline });
                 }
             }
         }
@@ -69,8 +67,8 @@ fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps
 
 /// Requests sent to a region, and how many of them failed.
 fn measured(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> (u64, u64) {
-    let of = cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
-    of.fold((0, 0), |sum: (u64, u64), t| (sum.0.saturating_add(t.issued), sum.1.saturating_add(t.errors)))
+    let rows = cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
+    rows.fold((0, 0), |sum: (u64, u64), t| (sum.0.saturating_add(t.issued), sum.1.saturating_add(t.errors)))
 }
 
 /// Describes a receiver whose error rate is at least half that of the worst origin.
@@ -80,19 +78,14 @@ fn errors_follow(
     origins: &[&PassiveFailure],
     gains: &[RegionIx],
 ) -> Option<String> {
-    let f = cx.q.fleet;
-    let origin = origins.iter().max_by_key(|b| b.rate)?;
+    let origin = origins.iter().max_by_key(|f| f.rate)?;
     let rates = gains.iter().map(|r| (*r, measured(cx, service, *r))).filter(|(_, (_, errors))| *errors >= ERRORS_MIN);
     let worst =
         rates.map(|(r, (issued, errors))| (r, TrafficStats::rate(issued, errors))).max_by_key(|(_, rate)| *rate);
     let (receiver, rate) = worst.filter(|(_, rate)| rate.get().saturating_mul(2) >= origin.rate.get())?;
-    Some(format!(
-        "the problem follows the traffic: {} of the requests fail in {}, {} failed in {}",
-        percent(rate),
-        f.regions[receiver.at()].name,
-        percent(origin.rate),
-        f.regions[origin.region.at()].name
-    ))
+    let (to, from) = (&cx.q.fleet.regions[receiver.at()].name, &cx.q.fleet.regions[origin.region.at()].name);
+    let (rate, before) = (percent(rate), percent(origin.rate));
+    Some(format!("the problem follows the traffic: {rate} of the requests fail in {to}, {before} failed in {from}"))
 }
 
 /// Describes a receiver that most of its edges also find slow.
@@ -102,22 +95,18 @@ fn slowness_follows(
     origin: &PassiveFailure,
     gains: &[RegionIx],
 ) -> Option<String> {
-    let f = cx.q.fleet;
     let measured = |r: RegionIx| {
-        let of = cx.q.view.traffic.iter().filter(|t| t.service == service && t.region == r);
-        of.fold((0_u32, 0_u32), |sum, t| (sum.0.saturating_add(t.slow), sum.1.saturating_add(t.edges)))
+        let rows = cx.q.view.traffic.iter().filter(|t| t.service == service && t.region == r);
+        rows.fold((0_u32, 0_u32), |sum, t| (sum.0.saturating_add(t.slow), sum.1.saturating_add(t.edges)))
     };
     let all = gains.iter().map(|r| (*r, measured(*r)));
     let mut slow = all.filter(|(_, (slow, edges))| u64::from(*slow) * 2 > u64::from(*edges));
     let (receiver, (slow, edges)) = slow.next()?;
-    Some(format!(
-        "the problem follows the traffic: {slow} of {edges} edges find {} slow, as {} is",
-        f.regions[receiver.at()].name,
-        f.regions[origin.region.at()].name
-    ))
+    let (to, from) = (&cx.q.fleet.regions[receiver.at()].name, &cx.q.fleet.regions[origin.region.at()].name);
+    Some(format!("the problem follows the traffic: {slow} of {edges} edges find {to} slow, as {from} is"))
 }
 
-/// `12.34 %`.
+/// Formats a share with exactly two decimals: `12.30 %`.
 fn percent(part: Bps) -> String {
     format!("{}.{:02} %", part.get() / 100, part.get() % 100)
 }

@@ -3,7 +3,7 @@
 use crate::context::{Location, PlanningContext, SplitMode};
 use crate::cost_goal;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned};
-use tidegate_domain::{MoveKind, RegionIx};
+use tidegate_domain::MoveKind;
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
 /// shares of the current one.
@@ -27,7 +27,7 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
             cost_goal::set_goal(cx, split, now, &mut goal);
             continue;
         }
-        for region in (0..cx.regions).map(RegionIx::from) {
+        for region in cx.all_regions() {
             if now.get(split, region) > 0 && (cx.mode[split] == SplitMode::AllDown || stays(cx.location(split, region)))
             {
                 goal.put(cx, split, region, now.get(split, region));

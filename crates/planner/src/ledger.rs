@@ -114,12 +114,12 @@ impl Ledger {
     }
     #[inline]
     fn headroom_for(&self, cx: &PlanningContext, split: usize, region: RegionIx, want: u16, goal: bool) -> u16 {
-        let one = quantum(cx, split);
-        if one == 0 {
+        let per_basis_point = quantum(cx, split);
+        if per_basis_point == 0 {
             return if cx.pod_limit(cx.backend_of(split), region, goal) == 0 { 0 } else { want };
         }
         let available = self.free_load(cx, split, region, goal);
-        if available >= one * Load::from(want) { want } else { (available / one) as u16 }
+        if available >= per_basis_point * Load::from(want) { want } else { (available / per_basis_point) as u16 }
     }
     /// The load that the split's service may still add to the region.
     #[inline]
@@ -149,9 +149,10 @@ impl Ledger {
     /// pool that is likely to be evicted next.
     pub(crate) fn scatter(&mut self, cx: &PlanningContext, split: usize, want: u16, pass: FillPass) -> u16 {
         let max = cx.q.fleet.classes[cx.class_of(split).at()].provider_share_max.get();
-        let may =
+        let allowed =
             |now: &Self, r: RegionIx| now.headroom(cx, split, r, max.saturating_sub(now.provider_share(cx, split, r)));
-        let open = || cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, pass) && may(self, *r) > 0);
+        let open =
+            || cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, pass) && allowed(self, *r) > 0);
         let ring = |r: RegionIx| cx.ring(cx.group_of(split), r);
         let nearest = open().next().map(ring);
         let unevicted: Vec<RegionIx> = open().filter(|r| Some(ring(*r)) == nearest && !cx.evicting[r.at()]).collect();
@@ -159,7 +160,7 @@ impl Ledger {
         let mut left = want;
         for region in unevicted {
             let here = self.free(cx, split, region);
-            let part = ((Load::from(left) * here / free.max(1)) as u16).min(may(self, region));
+            let part = ((Load::from(left) * here / free.max(1)) as u16).min(allowed(self, region));
             self.put(cx, split, region, part);
             (left, free) = (left - part, free - here);
         }
@@ -208,8 +209,8 @@ impl Ledger {
     pub(crate) fn spread(&mut self, cx: &PlanningContext, split: usize, pass: FillPass) {
         let stays = |p: &Location| pinned(&Location { frozen: is_frozen(p, pass), ..*p });
         for region in cx.ranked(split) {
-            let on = self.row(split).iter().filter(|b| **b > 0).count();
-            if on >= cx.min_regions(split) {
+            let serving = self.row(split).iter().filter(|b| **b > 0).count();
+            if serving >= cx.min_regions(split) {
                 return;
             }
             let Some(largest) = (0..cx.regions).max_by_key(|r| (self.row(split)[*r], std::cmp::Reverse(*r))) else {
@@ -229,18 +230,16 @@ impl Ledger {
     }
     /// After filling a shed split, takes back one basis point per region so that rounding cannot exceed a limit.
     pub(crate) fn round_down(&mut self, cx: &PlanningContext, split: usize) {
-        for region in (0..cx.regions).map(RegionIx::from) {
+        for region in cx.all_regions() {
             if self.unplaced[split] > 0 && self.get(split, region) > 0 {
                 self.unplaced[split] += self.take(cx, split, region, 1);
             }
         }
     }
-    /// Existing shares are rounded up by at most one basis point, and kept if their exact load fits. When a split is
-    /// rewritten, this removes that excess so that it does not become real load.
+    /// The ledger rounds existing shares up by at most one basis point, which is harmless while the plan keeps their
+    /// exact weights. When a split is rewritten, this removes that excess so that it does not become real load.
     pub(crate) fn shave(&mut self, cx: &PlanningContext, split: usize) {
-        for region in
-            (0..cx.regions).map(RegionIx::from).filter(|r| cx.location(split, *r).status != LocationStatus::Held)
-        {
+        for region in cx.all_regions().filter(|r| cx.location(split, *r).status != LocationStatus::Held) {
             let over = self.over(cx, split, region);
             if over > 0 && over <= quantum(cx, split) && self.get(split, region) > 0 {
                 self.unplaced[split] += self.take(cx, split, region, 1);
@@ -293,14 +292,10 @@ pub(crate) fn drained(cx: &PlanningContext, now: &Ledger, split: usize) -> u16 {
     share_where(cx, now, split, |p| p.drain.is_some())
 }
 
-/// The split's share in the regions that match `such`.
-pub(crate) fn share_where(cx: &PlanningContext, now: &Ledger, split: usize, such: impl Fn(&Location) -> bool) -> u16 {
-    now.row(split)
-        .iter()
-        .enumerate()
-        .filter(|(r, b)| **b > 0 && such(cx.location(split, (*r).into())))
-        .map(|(_, b)| b)
-        .sum()
+/// The split's share in the regions that pass `test`.
+pub(crate) fn share_where(cx: &PlanningContext, now: &Ledger, split: usize, test: impl Fn(&Location) -> bool) -> u16 {
+    let carried = cx.all_regions().zip(now.row(split)).filter(|(_, share)| **share > 0);
+    carried.filter(|(region, _)| test(cx.location(split, *region))).map(|(_, share)| share).sum()
 }
 
 /// The regions that gained share, and those that lost share.
@@ -431,15 +426,16 @@ pub(crate) fn add_weights(cx: &PlanningContext, ledger: &mut Ledger, split: usiz
     ledger.unplaced[split] = if weights.is_empty() { 0 } else { 10_000 - placed };
 }
 
+/// Divides 10,000 basis points in proportion to `amounts`, which is indexed by region.
+pub(crate) fn weights(amounts: &[u64]) -> Vec<Weight> {
+    let shares = apportion(amounts).into_iter().enumerate().filter(|(_, share)| *share > Bps::ZERO);
+    shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
+}
+
 /// Converts one split to the form used in the plan.
 pub(crate) fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Serving, Vec<Weight>) {
     let amounts: Vec<u64> = ledger.row(split).iter().map(|b| u64::from(*b)).collect();
-    let mut weights: Vec<Weight> = apportion(&amounts)
-        .into_iter()
-        .enumerate()
-        .filter(|(_, share)| *share > Bps::ZERO)
-        .map(|(r, share)| Weight { region: RegionIx::from(r), share })
-        .collect();
+    let mut weights = weights(&amounts);
     if weights.is_empty() {
         // Everything is shed. The weights say where the first request goes once something fits again.
         let live = |r: &&RegionIx| {
@@ -456,8 +452,7 @@ pub(crate) fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Se
 /// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
 pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
     let mut order = Vec::with_capacity(cx.regions);
-    let plan = cx.q.state.plan.as_ref().filter(|_| cx.has_recovering_endpoint(cx.service_of(split)));
-    let active = plan.and_then(|p| p.split(cx.class_of(split), cx.group_of(split)));
+    let active = cx.has_recovering_endpoint(cx.service_of(split)).then(|| cx.active_split(split)).flatten();
     let was_listed =
         |r: &RegionIx| active.is_none_or(|s| s.share(*r) > Bps::ZERO || s.spill.iter().any(|ring| ring.contains(r)));
     for region in cx.ranked(split) {
@@ -488,7 +483,7 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
                 let same = !rewrite
                     && before.row(split) == after.row(split)
                     && before.unplaced[split] == after.unplaced[split];
-                let old = cx.q.state.plan.as_ref().and_then(|p| p.split(class, group)).filter(|_| same);
+                let old = cx.active_split(split).filter(|_| same);
                 let (serving, weights) =
                     old.map_or_else(|| shares(cx, after, split), |s| (s.serving, s.weights.clone()));
                 let spill = spill(cx, split, &weights);
@@ -507,7 +502,6 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
 /// not newly excluded. An excluded endpoint stays excluded while it is Unknown. The last endpoint of a region is never
 /// excluded.
 fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidegate_domain::EndpointIx> {
-    let f = cx.q.fleet;
     let before = cx.q.state.plan.as_ref().map(|p| p.excluded_endpoints.as_slice()).unwrap_or_default();
     if cx.all_up && before.is_empty() {
         return Vec::new();
@@ -520,9 +514,9 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidega
         }
     }
     let is = |i: usize, health: Health| cx.health_of(i.into()) == health;
-    let out = |i: &usize| before.binary_search(&(*i).into()).is_ok();
-    let idle = cx.q.health.idle_endpoints(f);
-    let members = || cx.backends.members(f).filter(|(i, ..)| !idle.contains(i));
+    let was_excluded = |i: &usize| before.binary_search(&(*i).into()).is_ok();
+    let idle = cx.q.health.idle_endpoints(cx.q.fleet);
+    let members = || cx.backends.members(cx.q.fleet).filter(|(i, ..)| !idle.contains(i));
     let mut all: Vec<usize> = members()
         .filter(|(i, ..)| !is(*i, Health::Healthy))
         .filter(|(i, e, backend)| {
@@ -531,14 +525,15 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidega
                 !matches!(location.status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
             let answers = cx.q.health.endpoints.get(*i).is_some_and(|h| h.healthy_since.is_some());
             let acted = !(cx.is_held(e.service) || answers)
-                || out(i)
+                || was_excluded(i)
                 || (cx.safety_on && cx.q.view.cost.is_evicted((*i).into()));
-            let worse = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || out(i));
-            let newly_excluded = (is(*i, Health::Down) && acted || worse) && has_live_sibling;
+            let ejected = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || was_excluded(i));
+            let newly_excluded = (is(*i, Health::Down) && acted || ejected) && has_live_sibling;
             let undetermined =
                 is(*i, Health::Unknown) || (is(*i, Health::Down) && location.status == LocationStatus::Held);
-            let stays =
-                undetermined && out(i) && !matches!(location.status, LocationStatus::Down | LocationStatus::Empty);
+            let stays = undetermined
+                && was_excluded(i)
+                && !matches!(location.status, LocationStatus::Down | LocationStatus::Empty);
             used[backend * cx.regions + e.region.at()] && (newly_excluded || stays)
         })
         .map(|(i, ..)| i)

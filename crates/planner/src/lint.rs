@@ -73,12 +73,8 @@ impl fmt::Display for Violation {
 #[must_use]
 pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Violation> {
     let Some(plan) = &output.state.plan else {
-        return vec![Violation {
-            rule: LintRule::Shape,
-            split: None,
-            region: None,
-            message: "there is no plan".to_owned(),
-        }];
+        let message = "there is no plan".to_owned();
+        return vec![Violation { rule: LintRule::Shape, split: None, region: None, message }];
     };
     let mut lint = Lint::new(input, output, plan);
     if !lint.shape() {
@@ -114,7 +110,9 @@ struct Lint<'a> {
     idle: BTreeSet<usize>,
     /// Backend × region.
     sites: Vec<Site>,
+    /// Service × region.
     drained: Vec<bool>,
+    /// Class × jurisdiction: whether policy allows each kind of move.
     policy: Vec<[bool; 3]>,
     jurisdictions: usize,
     jurisdiction_of: Vec<usize>,
@@ -136,49 +134,36 @@ struct Lint<'a> {
 
 impl<'a> Lint<'a> {
     fn new(input: &'a CycleInput, output: &'a CycleOutput, plan: &'a Plan) -> Self {
-        let f = &input.fleet;
+        let fleet = &input.fleet;
         let (mut held_services, mut all_down) = (BTreeSet::new(), BTreeSet::new());
         for alarm in &output.report.alarms {
-            match alarm {
-                Alarm::MassFailureHold { service } => drop(held_services.insert(*service)),
-                Alarm::AllDown { class } => drop(all_down.insert(*class)),
-                Alarm::NoRegion { .. }
-                | Alarm::Shedding { .. }
-                | Alarm::LongUnknown { .. }
-                | Alarm::CutOff { .. }
-                | Alarm::ApiImpaired { .. }
-                | Alarm::Partition
-                | Alarm::FailureFollowed { .. }
-                | Alarm::ClusterUnreachable { .. }
-                | Alarm::Workload { .. }
-                | Alarm::PlanRefused { .. } => {}
+            if let Alarm::MassFailureHold { service } = alarm {
+                held_services.insert(*service);
+            } else if let Alarm::AllDown { class } = alarm {
+                all_down.insert(*class);
             }
         }
         let paused = !input.view.intents.automation.safety.is_on(input.view.wall);
-        let backends = Backends::of(f);
-        let idle = f.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
+        let backends = Backends::of(fleet);
+        let idle = fleet.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
+        let is_down_or_unknown = |(health, _): &(Health, _)| matches!(health, Health::Down | Health::Unknown);
         let mut lint = Self {
             input,
-            fleet: f,
+            fleet,
             plan,
             moves: output.report.moves.iter().map(|m| ((m.class, m.group), m)).collect(),
-            sites: vec![Site::default(); backends.count() * f.regions.len()],
+            sites: vec![Site::default(); backends.count() * fleet.regions.len()],
             backends,
             idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
-            drained: vec![false; f.services.len() * f.regions.len()],
+            drained: vec![false; fleet.services.len() * fleet.regions.len()],
             policy: Vec::new(),
             jurisdictions: 0,
             jurisdiction_of: Vec::new(),
             held_services,
             all_down,
             cut: output.state.paths.iter().filter_map(cut_of).collect(),
-            frozen: (0..f.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
-            down_or_unknown: output
-                .state
-                .regions
-                .iter()
-                .map(|r| matches!(r.0, Health::Down | Health::Unknown))
-                .collect(),
+            frozen: (0..fleet.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
+            down_or_unknown: output.state.regions.iter().map(is_down_or_unknown).collect(),
             ejected: output.state.outliers.iter().filter(|o| o.is_ejected()).map(|o| o.endpoint).collect(),
             health: &output.state.endpoints,
             paused,
@@ -191,7 +176,7 @@ impl<'a> Lint<'a> {
     }
 
     fn count_endpoints(&mut self, output: &CycleOutput) {
-        let s = &output.state;
+        let state = &output.state;
         let (idle, backends) = (&self.idle, &self.backends);
         let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
@@ -202,15 +187,15 @@ impl<'a> Lint<'a> {
             let provider = self.fleet.regions[e.region.at()].provider;
             let evicted = self.input.view.cost.is_evicted(i.into());
             let forced_down = evicted
-                || s.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
-                || s.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
-            let own = s.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
+                || state.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
+                || state.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
+            let own = state.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
             site.total += 1;
-            let left = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
+            let ejected = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
             let down = forced_down || own == Health::Down;
-            site.down += u32::from(down || left);
+            site.down += u32::from(down || ejected);
             site.recovering +=
-                u32::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
+                u32::from(down && !evicted && state.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
             site.unknown += u32::from(!forced_down && own == Health::Unknown);
             site.healthy += u32::from(!forced_down && own == Health::Healthy);
         }
@@ -274,12 +259,8 @@ impl<'a> Lint<'a> {
             let living = site.total - site.down;
             living > 0 && 2 * site.unknown <= living
         };
-        let reached = |r: RegionIx| {
-            self.is_candidate(s.class, r)
-                && !self.is_drained(s.class, r)
-                && alive(r)
-                && !self.cut.contains(&(s.group, r))
-        };
+        let usable = |r: RegionIx| self.is_candidate(s.class, r) && !self.is_drained(s.class, r);
+        let reached = |r: RegionIx| usable(r) && alive(r) && !self.cut.contains(&(s.group, r));
         let site = self.site(s.class, region);
         self.cut.contains(&(s.group, region))
             && site.down < site.total
@@ -335,27 +316,23 @@ impl<'a> Lint<'a> {
         self.input.state.plan.as_ref()?.split(s.class, s.group).filter(|o| !o.weights.is_empty())
     }
     fn report(&mut self, rule: LintRule, s: Option<&ClassSplit>, region: Option<RegionIx>, message: &str) {
-        let f = self.fleet;
-        let split = s.map(|s| format!("{} for {}: ", f.class_name(s.class), f.groups[s.group.at()].name));
-        let region_prefix = region.and_then(|r| f.regions.get(r.at())).map(|r| format!("{}: ", r.name));
+        let fleet = self.fleet;
+        let split = s.map(|s| format!("{} for {}: ", fleet.class_name(s.class), fleet.groups[s.group.at()].name));
+        let region_prefix = region.and_then(|r| fleet.regions.get(r.at())).map(|r| format!("{}: ", r.name));
         let message = format!("{}{}{message}", split.unwrap_or_default(), region_prefix.unwrap_or_default());
         self.violations.push(Violation { rule, split: s.map(|s| (s.class, s.group)), region, message });
     }
 
     /// Checks that the plan is well-formed enough for the other checks.
     fn shape(&mut self) -> bool {
-        let (f, plan) = (self.fleet, self.plan);
-        if plan.fleet != f.revision {
+        let (fleet, plan) = (self.fleet, self.plan);
+        if plan.fleet != fleet.revision {
             self.report(LintRule::Shape, None, None, "the plan is for another fleet revision");
         }
-        let pairs = (0..f.classes.len()).flat_map(|c| (0..f.groups.len()).map(move |g| (c, g)));
+        let pairs = (0..fleet.classes.len()).flat_map(|c| (0..fleet.groups.len()).map(move |g| (c, g)));
         if !plan.splits.iter().map(|s| (s.class.at(), s.group.at())).eq(pairs) {
-            self.report(
-                LintRule::Shape,
-                None,
-                None,
-                "the plan does not have exactly one split per class and group, in order",
-            );
+            let message = "the plan does not have exactly one split per class and group, in order";
+            self.report(LintRule::Shape, None, None, message);
         }
         for s in &plan.splits {
             let sum: u32 = s.weights.iter().map(|w| u32::from(w.share.get())).sum();
@@ -365,14 +342,11 @@ impl<'a> Lint<'a> {
                 Serving::WrongJurisdiction | Serving::NoRegion => s.weights.is_empty() && s.spill.is_empty(),
             };
             let known = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
-            let known = known.into_iter().all(|r| r.at() < f.regions.len());
+            let known = known.into_iter().all(|r| r.at() < fleet.regions.len());
             if !complete || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
-                self.violations.push(Violation {
-                    rule: LintRule::Shape,
-                    split: Some((s.class, s.group)),
-                    region: None,
-                    message: format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions"),
-                });
+                let message = format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions");
+                let split = Some((s.class, s.group));
+                self.violations.push(Violation { rule: LintRule::Shape, split, region: None, message });
             }
         }
         self.violations.is_empty()
@@ -382,12 +356,8 @@ impl<'a> Lint<'a> {
         for s in &self.plan.splits {
             let wrong = !self.fleet.permits_group(s.class, s.group);
             if wrong != (s.serving == Serving::WrongJurisdiction) {
-                self.report(
-                    LintRule::Permitted,
-                    Some(s),
-                    None,
-                    "the serving mode does not match the group's jurisdiction",
-                );
+                let message = "the serving mode does not match the group's jurisdiction";
+                self.report(LintRule::Permitted, Some(s), None, message);
             }
             let regions = (0..self.fleet.regions.len()).map(RegionIx::from);
             if s.serving == Serving::NoRegion && regions.into_iter().any(|r| self.is_candidate(s.class, r)) {
@@ -461,10 +431,8 @@ impl<'a> Lint<'a> {
             let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
             let was_excluded = before.contains(e);
             let worse = own == Health::Degraded && self.ejected.contains(e);
-            let caused = self.input.view.cost.is_evicted(*e)
-                || own == Health::Down
-                || worse
-                || (own == Health::Unknown && was_excluded);
+            let unhealthy = own == Health::Down || worse || (own == Health::Unknown && was_excluded);
+            let caused = unhealthy || self.input.view.cost.is_evicted(*e);
             if !caused || !has_sibling.contains(&e.at()) {
                 self.report(LintRule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }

@@ -52,12 +52,6 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
     }
 }
 
-/// The reason and end time of the active freeze window, if any.
-fn frozen<'a>(cx: &'a PlanningContext) -> Option<(&'a str, Wall)> {
-    let open = |f: &&tidegate_domain::FreezeWindow| f.from <= cx.q.view.wall && cx.q.view.wall < f.until;
-    cx.q.fleet.rules.freeze.iter().find(open).map(|f| (f.reason.as_str(), f.until))
-}
-
 /// The reason the split cannot take a paced step now, and when that ends.
 pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<(Reason, Option<Mono>)> {
     steps_paused(cx).or_else(|| {
@@ -75,8 +69,8 @@ pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<(Reason, Option<Mono>
     if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
         return Some((Reason::RampHeld, Some(cx.q.now + (until - view.wall))));
     }
-    let (reason, until) = frozen(cx)?;
-    Some((Reason::Frozen { reason: reason.to_owned() }, Some(cx.q.now + (until - view.wall))))
+    let window = cx.q.fleet.rules.freeze.iter().find(|w| w.from <= view.wall && view.wall < w.until)?;
+    Some((Reason::Frozen { reason: window.reason.clone() }, Some(cx.q.now + (window.until - view.wall))))
 }
 
 /// The first matching region, in the split's order, that cannot change because its provider's API is impaired.
@@ -135,29 +129,21 @@ fn step_away(
     let step = all.min(cx.step_cap());
     let placed = shift_away(cx, draft, split, step, matches_location);
     let (gains, losses) = changed(&original, draft.now.row(split));
-    if let Some(until) = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original)) {
-        // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
+    // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
+    let settles_at = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original));
+    let no_headroom = || "the other regions cannot hold the rest".to_owned();
+    let refusal = settles_at.map(|until| Reason::Unsettled { left: until.since(cx.q.now) }).or_else(|| {
+        follows(cx, split, &losses, &gains)
+            .or_else(|| (placed < step && placed < PARTIAL_STEP_MIN).then(no_headroom))
+            .or_else(|| too_few(cx, split, &original, &draft.now))
+            .map(|rule| Reason::Assertion { rule })
+    });
+    if let Some(reason) = refusal {
         undo(cx, &mut draft.now, split, &original);
-        return draft.wait(split, Reason::Unsettled { left: until.since(cx.q.now) }, Some(until));
-    }
-    if let Some(rule) = follows(cx, split, &losses, &gains) {
-        undo(cx, &mut draft.now, split, &original);
-        return draft.wait(split, Reason::Assertion { rule }, None);
-    }
-    if placed < step && placed < PARTIAL_STEP_MIN {
-        undo(cx, &mut draft.now, split, &original);
-        return draft.wait(
-            split,
-            Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() },
-            None,
-        );
-    }
-    if let Some(rule) = too_few(cx, split, &original, &draft.now) {
-        undo(cx, &mut draft.now, split, &original);
-        return draft.wait(split, Reason::Assertion { rule }, None);
+        return draft.wait(split, reason, settles_at);
     }
     if placed < step {
-        draft.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
+        draft.wait(split, Reason::Assertion { rule: no_headroom() }, None);
     } else if all > step {
         let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
         draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
@@ -198,7 +184,7 @@ fn shift_away(
 }
 
 fn undo(cx: &PlanningContext, now: &mut Ledger, split: usize, row: &[u16]) {
-    for region in (0..cx.regions).map(RegionIx::from) {
+    for region in cx.all_regions() {
         now.take(cx, split, region, 10_000);
         now.put(cx, split, region, row[region.at()]);
     }
@@ -206,18 +192,18 @@ fn undo(cx: &PlanningContext, now: &mut Ledger, split: usize, row: &[u16]) {
 
 /// Describes the violation if a step would leave too few serving regions.
 fn too_few(cx: &PlanningContext, split: usize, before: &[u16], after: &Ledger) -> Option<String> {
-    let on = |row: &[u16], above: u16| row.iter().filter(|b| **b > above).count();
-    let keep = cx.min_regions(split).min(on(before, 0));
+    let serving = |row: &[u16], above: u16| row.iter().filter(|b| **b > above).count();
+    let keep = cx.min_regions(split).min(serving(before, 0));
     // A shed split gives up one basis point per region to rounding.
-    let left = on(after.row(split), u16::from(after.unplaced[split] > 0));
+    let left = serving(after.row(split), u16::from(after.unplaced[split] > 0));
     (left < keep).then(|| format!("at least {keep} regions stay on, {left} would be left"))
 }
 
 /// When the latest drain that affects the split's weights was requested.
 fn drained_since(cx: &PlanningContext, split: usize, row: &[u16]) -> Option<Wall> {
-    let on = (0..cx.regions).filter(|r| row[*r] > 0).filter_map(|r| cx.location(split, RegionIx::from(r)).drain);
+    let drains = (0..cx.regions).filter(|r| row[*r] > 0).filter_map(|r| cx.location(split, RegionIx::from(r)).drain);
     let requested = |id: u64| cx.q.view.intents.drains.iter().find(|d| d.id == id).map(|d| d.at);
-    on.filter_map(requested).max()
+    drains.filter_map(requested).max()
 }
 
 /// Takes one step towards the goal: a restore that an operator requested, or an economic move.
@@ -227,9 +213,6 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     for region in &gains {
         draft.pending[region.at()] = true;
     }
-    let is_unknown =
-        |r: &RegionIx| cx.is_candidate(split, *r) && cx.location(split, *r).status == LocationStatus::Unknown;
-    let frozen = |r: &RegionIx| cx.location(split, *r).frozen;
     let by_cost = cx.is_cost_managed(split) && returning_shares(cx, split, &draft.now).is_empty();
     if by_cost && gains.is_empty() && !draft.has_stepped(split) {
         if !draft.was_moved(split) && cx.q.fleet.economics.as_ref().is_some_and(|e| is_stepping(cx, split, e.tick)) {
@@ -238,12 +221,13 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
         let refused = cx.cost_decision(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != StayReason::Best));
         return draft.waits[split].extend(refused.map(|r| Reason::Cost(Box::new(r.clone()))));
     }
-    if cx.any_unavailable
-        && gains.is_empty()
-        && !draft.was_moved(split)
-        && cx.ranked(split).iter().any(|r| is_unknown(r) || frozen(r))
-    {
-        // Its goal is unknown, as just after a restart, or is frozen. Neither ends a ramp.
+    let unknown_or_frozen = |r: &RegionIx| {
+        let location = cx.location(split, *r);
+        location.frozen || (cx.is_candidate(split, *r) && location.status == LocationStatus::Unknown)
+    };
+    let stalled = cx.any_unavailable && gains.is_empty() && !draft.was_moved(split);
+    if stalled && cx.ranked(split).iter().any(unknown_or_frozen) {
+        // The goal omits regions that are Unknown, as just after a restart, or frozen. That must not end a ramp.
         draft.keep_ramp(cx, split, MoveKind::Economic);
         draft.keep_ramp(cx, split, MoveKind::Voluntary);
     }
@@ -348,14 +332,9 @@ pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Op
         MoveKind::Economic => &view.intents.automation.economic,
         MoveKind::Voluntary => return None,
     };
-    if automation.is_on(view.wall) {
-        return None;
-    }
-    let until = match automation {
-        AutomationSwitch::Paused { until: Some(until), .. } => Some(cx.q.now + (*until - view.wall)),
-        AutomationSwitch::On | AutomationSwitch::Paused { .. } => None,
-    };
-    Some((Reason::AutomationPaused { kind }, until))
+    let AutomationSwitch::Paused { until, .. } = automation else { return None };
+    let resumes_at = until.map(|until| cx.q.now + (until - view.wall));
+    (!automation.is_on(view.wall)).then_some((Reason::AutomationPaused { kind }, resumes_at))
 }
 
 /// The reason an economic move must wait, if any.
@@ -391,31 +370,31 @@ fn economic_gate(
 /// share back under its maximum, serves clients from nearer, or is cheaper by the margin.
 fn is_worthwhile(cx: &PlanningContext, split: usize, row: &[u16], want: &[u16]) -> bool {
     let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
-    let f = cx.q.fleet;
-    let max = f.classes[cx.class_of(split).at()].provider_share_max.get();
+    let fleet = cx.q.fleet;
+    let max = fleet.classes[cx.class_of(split).at()].provider_share_max.get();
     let excess = |row: &[u16]| {
-        let mut by = vec![0_u16; f.providers.len()];
+        let mut by_provider = vec![0_u16; fleet.providers.len()];
         for (r, b) in row.iter().enumerate() {
-            by[f.regions[r].provider.at()] += b;
+            by_provider[fleet.regions[r].provider.at()] += b;
         }
-        by.into_iter().map(|b| i128::from(b.saturating_sub(max))).sum::<i128>()
+        by_provider.into_iter().map(|b| i128::from(b.saturating_sub(max))).sum::<i128>()
     };
-    let far = |row: &[u16]| -> i128 {
+    let distance = |row: &[u16]| -> i128 {
         let each = row.iter().enumerate();
         each.map(|(r, b)| i128::from(*b) * i128::from(cx.ring(cx.group_of(split), RegionIx::from(r)))).sum()
     };
     let cost = |row: &[u16]| -> i128 {
-        row.iter().enumerate().map(|(r, b)| i128::from(*b) * f.regions[r].cost_per_million.0).sum()
+        row.iter().enumerate().map(|(r, b)| i128::from(*b) * fleet.regions[r].cost_per_million.0).sum()
     };
-    let on = |row: &[u16]| row.iter().filter(|b| **b > 0).count();
-    if on(row) < cx.min_regions(split) && on(want) > on(row) {
+    let serving = |row: &[u16]| row.iter().filter(|b| **b > 0).count();
+    if serving(row) < cx.min_regions(split) && serving(want) > serving(row) {
         return true;
     }
     // A share difference below a tenth of the margin is noise from rounding and demand.
     if excess(want) + margin / 10 < excess(row) {
         return true;
     }
-    let nearer = far(row) - far(want);
+    let nearer = distance(row) - distance(want);
     if nearer >= margin {
         return true;
     }

@@ -4,6 +4,7 @@ use tidegate_domain::{Fleet, PlacementIx, PoolObservation, PoolStatus, RegionIx}
 
 /// Load in units of 10⁻⁸ milli-rps, so that demand × basis points × basis points stays exact.
 pub(crate) type Load = u128;
+pub(crate) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 
 /// The pods that a run of the planner counts on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,7 +13,7 @@ pub(crate) enum Assume {
     ReadyPods,
     /// Every obtainable pod: for previews, and for the choice of the cheapest layout.
     PodsStarted,
-    /// The same, and every move that may begin is made in one step.
+    /// Like `PodsStarted`, and every move that may begin is made in one step.
     MovesFinished,
 }
 

@@ -29,6 +29,7 @@ struct Link {
     /// The region that it leaves, or `None` if the load is unplaced.
     from: Option<RegionIx>,
     region: RegionIx,
+    /// The index of the previous link.
     before: Option<usize>,
 }
 
@@ -97,10 +98,7 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Opti
     let mut links: Vec<Link> = Vec::new();
     let mut visited = BTreeSet::new();
     let mut lowest: Option<(u8, ChainEnd)> = None;
-    let fits = |l: &Link| {
-        let one = quantum(cx, l.split);
-        one * Load::from(now.headroom(cx, l.split, l.region, 10_000)) >= least
-    };
+    let fits = |l: &Link| quantum(cx, l.split) * Load::from(now.headroom(cx, l.split, l.region, 10_000)) >= least;
     for region in cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
         visited.insert(bottleneck(cx, now, split, region, least));
         links.push(Link { split, from: None, region, before: None });

@@ -66,8 +66,8 @@ fn pools(old: &Fleet, new: &Fleet) -> Vec<Option<PoolIx>> {
     exact.into_iter().zip(renamed).map(|(exact, renamed): (Option<PoolIx>, _)| exact.or(renamed)).collect()
 }
 
-fn lookup<I: Copy>(map: &[Option<I>], active: usize) -> Option<I> {
-    map.get(active).copied().flatten()
+fn lookup<I: Copy>(map: &[Option<I>], old_index: usize) -> Option<I> {
+    map.get(old_index).copied().flatten()
 }
 
 /// Maps the state of one revision onto another, by the names of providers, regions, services, classes, groups and
@@ -76,54 +76,59 @@ fn lookup<I: Copy>(map: &[Option<I>], active: usize) -> Option<I> {
 #[must_use]
 pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerState {
     let indexes = IndexMap::new(old, new);
-    let endpoints = reindex(|i| Some(lookup(&indexes.endpoints, i)?.at()), &state.endpoints, new.endpoints.len());
-    let regions = reindex(|i| Some(lookup(&indexes.regions, i)?.at()), &state.regions, new.regions.len());
-    let providers = reindex(|i| Some(lookup(&indexes.providers, i)?.at()), &state.providers, new.providers.len());
-    let moments = |each: &[Option<Mono>]| reindex(|i| Some(lookup(&indexes.classes, i)?.at()), each, new.classes.len());
+    let endpoint = |e: EndpointIx| lookup(&indexes.endpoints, e.at());
+    let region = |r: RegionIx| lookup(&indexes.regions, r.at());
+    let provider = |p: ProviderIx| lookup(&indexes.providers, p.at());
+    let service = |s: ServiceIx| lookup(&indexes.services, s.at());
+    let vantage = |v: VantageIx| lookup(&indexes.vantages, v.at());
+    let class = |c: ClassIx| lookup(&indexes.classes, c.at());
+    let group = |g: GroupIx| lookup(&indexes.groups, g.at());
+    let side = |from: PathFrom| match from {
+        PathFrom::Group(g) => group(g).map(PathFrom::Group),
+        PathFrom::Provider(p) => provider(p).map(PathFrom::Provider),
+    };
+    let failure =
+        |f: &PassiveFailure| Some(PassiveFailure { service: service(f.service)?, region: region(f.region)?, ..*f });
+    let by_class = |times: &[Option<Mono>]| reindex(|i| Some(class(i.into())?.at()), times, new.classes.len());
     let snapshot = |s: &WeightSnapshot| WeightSnapshot { at: s.at, plan: plan(&indexes, new, &s.plan) };
-    let downs = state.recent_downs.iter();
-    let mut recent_downs: Vec<(EndpointIx, Mono)> =
-        downs.filter_map(|(e, active)| Some((lookup(&indexes.endpoints, e.at())?, *active))).collect();
-    recent_downs.sort();
-    let mut returning: Vec<RegionIx> =
-        state.returning.iter().filter_map(|r| lookup(&indexes.regions, r.at())).collect();
-    returning.sort();
-    let ramps = ramps(&indexes, &state.ramps);
-    let mut displaced: Vec<DisplacedShare> = state
-        .displaced
-        .iter()
-        .filter_map(|d| {
-            let (class, group) = (lookup(&indexes.classes, d.class.at())?, lookup(&indexes.groups, d.group.at())?);
-            Some(DisplacedShare { class, group, region: lookup(&indexes.regions, d.region.at())?, share: d.share })
-        })
-        .collect();
-    displaced.sort();
-    let (cut_off, paths) = connectivity_findings(&indexes, state);
-    let (failures, outliers) = passive_failures(&indexes, state);
-    let (suspected_paths, low_visibility) = pending_findings(&indexes, state);
-    let (received, followed_failures) = diversions(&indexes, state);
+    let ramp = |r: &Ramp| Some(Ramp { class: class(r.class)?, group: group(r.group)?, ..*r });
+    let mut ramps: Vec<Ramp> = state.ramps.iter().filter_map(ramp).collect();
+    ramps.sort_by_key(|r| (r.class, r.group));
     PlannerState {
-        endpoints,
-        regions,
-        providers,
-        recent_downs,
+        endpoints: reindex(|i| Some(endpoint(i.into())?.at()), &state.endpoints, new.endpoints.len()),
+        regions: reindex(|i| Some(region(i.into())?.at()), &state.regions, new.regions.len()),
+        providers: reindex(|i| Some(provider(i.into())?.at()), &state.providers, new.providers.len()),
+        recent_downs: sorted(&state.recent_downs, |(e, at)| Some((endpoint(*e)?, *at))),
         plan: state.plan.as_ref().map(|p| plan(&indexes, new, p)),
         before_downs: state.before_downs.iter().map(snapshot).collect(),
         ramps,
-        moved: moments(&state.moved),
-        forced: moments(&state.forced),
-        returning,
-        displaced,
-        cut_off,
-        paths,
-        passive_failures: failures,
-        outliers,
-        apis: apis(&indexes, &state.apis),
-        partition: state.partition.as_ref().map(|p| partition(&indexes, p)),
-        suspected_paths,
-        low_visibility,
-        diversions: received,
-        followed_failures,
+        moved: by_class(&state.moved),
+        forced: by_class(&state.forced),
+        returning: sorted(&state.returning, |r| region(*r)),
+        displaced: sorted(&state.displaced, |d| {
+            Some(DisplacedShare { class: class(d.class)?, group: group(d.group)?, region: region(d.region)?, ..*d })
+        }),
+        cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: vantage(c.vantage)?, ..*c })),
+        paths: sorted(&state.paths, |p| Some(PathFailure { from: side(p.from)?, to: region(p.to)?, ..*p })),
+        passive_failures: sorted(&state.passive_failures, failure),
+        outliers: sorted(&state.outliers, |o| {
+            Some(Outlier { endpoint: endpoint(o.endpoint)?, failure: failure(&o.failure)? })
+        }),
+        // An obsolete impairment, such as that of a provider that is no longer probed, ends at the next evaluation.
+        apis: sorted(&state.apis, |api| Some(ApiImpairment { provider: provider(api.provider)?, ..api.clone() })),
+        partition: state.partition.as_ref().map(|p| Partition { lost: sorted(&p.lost, |v| vantage(*v)), ..*p }),
+        suspected_paths: sorted(&state.suspected_paths, |p| {
+            Some(SuspectedPath { from: side(p.from)?, to: region(p.to)?, ..*p })
+        }),
+        low_visibility: sorted(&state.low_visibility, |l| {
+            Some(LowVisibility { provider: provider(l.provider)?, ..*l })
+        }),
+        diversions: sorted(&state.diversions, |d| {
+            Some(Diversion { service: service(d.service)?, from: region(d.from)?, to: region(d.to)?, ..*d })
+        }),
+        followed_failures: sorted(&state.followed_failures, |f| {
+            Some(FollowedFailure { service: service(f.service)?, from: region(f.from)?, to: region(f.to)?, ..*f })
+        }),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
     }
 }
@@ -147,8 +152,9 @@ pub fn remap_cost_state(old: &Fleet, costs: &CostState, new: &Fleet) -> CostStat
 
 fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
     let region = |r: RegionIx| lookup(&indexes.regions, r.at());
-    let left = |l: &Departure| Some(Departure { region: region(l.region)?, ..*l });
-    let history = |t: &MoveHistory| MoveHistory { departures: t.departures.iter().filter_map(left).collect(), ..*t };
+    let departure = |l: &Departure| Some(Departure { region: region(l.region)?, ..*l });
+    let history =
+        |t: &MoveHistory| MoveHistory { departures: t.departures.iter().filter_map(departure).collect(), ..*t };
     let layout = |(old_index, l): (usize, &Layout)| {
         let weights = l.weights.iter().map(|w| Some(Weight { region: region(w.region)?, ..*w }));
         let mut weights = weights.collect::<Option<Vec<Weight>>>()?;
@@ -157,13 +163,13 @@ fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
     };
     let mut remaining: Vec<(usize, Layout)> = old.layouts.iter().enumerate().filter_map(layout).collect();
     remaining.sort_by(|a, b| a.1.weights.cmp(&b.1.weights));
-    let now = |old_index: usize| remaining.iter().position(|k| k.0 == old_index);
-    let active = now(old.active)?;
+    let new_index = |old_index: usize| remaining.iter().position(|k| k.0 == old_index);
+    let active = new_index(old.active)?;
     Some(CostAccount {
         class: lookup(&indexes.classes, old.class.at())?,
         group: old.group.map_or(Some(None), |g| lookup(&indexes.groups, g.at()).map(Some))?,
         active,
-        shadow: now(old.shadow).unwrap_or(active),
+        shadow: new_index(old.shadow).unwrap_or(active),
         layouts: remaining.into_iter().map(|k| k.1).collect(),
         history: history(&old.history),
         ..*old
@@ -181,118 +187,23 @@ fn reindex<T: Clone + Default>(to: impl Fn(usize) -> Option<usize>, old: &[T], c
     placed
 }
 
-/// Remaps API impairments. Obsolete ones, such as for a provider no longer probed, end at the next evaluation.
-fn apis(indexes: &IndexMap, old: &[ApiImpairment]) -> Vec<ApiImpairment> {
-    let one =
-        |t: &ApiImpairment| Some(ApiImpairment { provider: lookup(&indexes.providers, t.provider.at())?, ..t.clone() });
-    let mut apis: Vec<ApiImpairment> = old.iter().filter_map(one).collect();
-    apis.sort();
-    apis
-}
-
-fn ramps(indexes: &IndexMap, old: &[Ramp]) -> Vec<Ramp> {
-    let mut ramps: Vec<Ramp> = old
-        .iter()
-        .filter_map(|r| {
-            let (class, group) = (lookup(&indexes.classes, r.class.at())?, lookup(&indexes.groups, r.group.at())?);
-            Some(Ramp { class, group, ..*r })
-        })
-        .collect();
-    ramps.sort_by_key(|r| (r.class, r.group));
-    ramps
-}
-
-/// Remaps cut-off probers and path failures.
-fn connectivity_findings(indexes: &IndexMap, state: &PlannerState) -> (Vec<CutOffProber>, Vec<PathFailure>) {
-    let cut = |c: &CutOffProber| Some(CutOffProber { vantage: lookup(&indexes.vantages, c.vantage.at())?, ..*c });
-    let mut cut_off: Vec<CutOffProber> = state.cut_off.iter().filter_map(cut).collect();
-    cut_off.sort();
-    let mut paths: Vec<PathFailure> = state.paths.iter().filter_map(|p| path(indexes, p)).collect();
-    paths.sort();
-    (cut_off, paths)
-}
-
-/// Remaps passive health check failures.
-fn passive_failures(indexes: &IndexMap, state: &PlannerState) -> (Vec<PassiveFailure>, Vec<Outlier>) {
-    let remap_failure = |b: &PassiveFailure| {
-        let (service, region) = (lookup(&indexes.services, b.service.at())?, lookup(&indexes.regions, b.region.at())?);
-        Some(PassiveFailure { service, region, ..*b })
-    };
-    let mut failures: Vec<PassiveFailure> = state.passive_failures.iter().filter_map(remap_failure).collect();
-    failures.sort();
-    let outlier = |o: &Outlier| {
-        Some(Outlier { endpoint: lookup(&indexes.endpoints, o.endpoint.at())?, failure: remap_failure(&o.failure)? })
-    };
-    let mut outliers: Vec<Outlier> = state.outliers.iter().filter_map(outlier).collect();
-    outliers.sort();
-    (failures, outliers)
-}
-
-/// Remaps findings that await more reports.
-fn pending_findings(indexes: &IndexMap, state: &PlannerState) -> (Vec<SuspectedPath>, Vec<LowVisibility>) {
-    let suspect = |p: &SuspectedPath| {
-        let (from, to) = (side(indexes, p.from)?, lookup(&indexes.regions, p.to.at())?);
-        Some(SuspectedPath { from, to, since: p.since })
-    };
-    let mut suspected_paths: Vec<SuspectedPath> = state.suspected_paths.iter().filter_map(suspect).collect();
-    suspected_paths.sort();
-    let remap_visibility = |u: &LowVisibility| {
-        Some(LowVisibility { provider: lookup(&indexes.providers, u.provider.at())?, until: u.until })
-    };
-    let mut low_visibility: Vec<LowVisibility> = state.low_visibility.iter().filter_map(remap_visibility).collect();
-    low_visibility.sort();
-    (suspected_paths, low_visibility)
-}
-
-/// Remaps diversions and the failures that followed them.
-fn diversions(indexes: &IndexMap, state: &PlannerState) -> (Vec<Diversion>, Vec<FollowedFailure>) {
-    let ends =
-        |from: RegionIx, to: RegionIx| Some((lookup(&indexes.regions, from.at())?, lookup(&indexes.regions, to.at())?));
-    let remap_diversion = |r: &Diversion| {
-        let ((from, to), service) = (ends(r.from, r.to)?, lookup(&indexes.services, r.service.at())?);
-        Some(Diversion { service, from, to, ..*r })
-    };
-    let mut diversions: Vec<Diversion> = state.diversions.iter().filter_map(remap_diversion).collect();
-    diversions.sort();
-    let remap_followed = |f: &FollowedFailure| {
-        let ((from, to), service) = (ends(f.from, f.to)?, lookup(&indexes.services, f.service.at())?);
-        Some(FollowedFailure { service, from, to, ..*f })
-    };
-    let mut followed_failures: Vec<FollowedFailure> =
-        state.followed_failures.iter().filter_map(remap_followed).collect();
-    followed_failures.sort();
-    (diversions, followed_failures)
-}
-
-fn partition(indexes: &IndexMap, p: &Partition) -> Partition {
-    let mut lost: Vec<VantageIx> = p.lost.iter().filter_map(|v| lookup(&indexes.vantages, v.at())).collect();
-    lost.sort();
-    Partition { since: p.since, lost }
-}
-
-fn path(indexes: &IndexMap, p: &PathFailure) -> Option<PathFailure> {
-    Some(PathFailure { from: side(indexes, p.from)?, to: lookup(&indexes.regions, p.to.at())?, ..*p })
-}
-
-fn side(indexes: &IndexMap, from: PathFrom) -> Option<PathFrom> {
-    Some(match from {
-        PathFrom::Group(g) => PathFrom::Group(lookup(&indexes.groups, g.at())?),
-        PathFrom::Provider(p) => PathFrom::Provider(lookup(&indexes.providers, p.at())?),
-    })
+/// Remaps each element of `old`, drops those that refer to a removed object, and sorts the rest.
+fn sorted<T, U: Ord>(old: &[T], remap: impl Fn(&T) -> Option<U>) -> Vec<U> {
+    let mut remapped: Vec<U> = old.iter().filter_map(remap).collect();
+    remapped.sort();
+    remapped
 }
 
 fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
     let mut splits: Vec<ClassSplit> = old.splits.iter().filter_map(|s| split(indexes, s)).collect();
     splits.sort_by_key(|s| (s.class, s.group));
-    let mut out: Vec<EndpointIx> =
-        old.excluded_endpoints.iter().filter_map(|e| lookup(&indexes.endpoints, e.at())).collect();
-    out.sort();
+    let excluded_endpoints = sorted(&old.excluded_endpoints, |e| lookup(&indexes.endpoints, e.at()));
     let replicas =
         old.replicas.iter().filter_map(|r| Some(Replicas { pool: lookup(&indexes.pools, r.pool.at())?, ..*r }));
     let mut replicas: Vec<Replicas> = replicas.collect();
     replicas.sort_by_key(|r| r.pool);
     replicas.dedup_by_key(|r| r.pool);
-    Plan { fleet: new.revision, splits, excluded_endpoints: out, replicas }
+    Plan { fleet: new.revision, splits, excluded_endpoints, replicas }
 }
 
 /// Returns `None` if the class, the group or every weighted region was removed; the next cycle plans it from scratch.
@@ -301,12 +212,7 @@ fn split(indexes: &IndexMap, s: &ClassSplit) -> Option<ClassSplit> {
     let Serving::Routed { .. } = s.serving else {
         return Some(ClassSplit { class, group, serving: s.serving, weights: Vec::new(), spill: Vec::new() });
     };
-    let mut remaining: Vec<(RegionIx, u64)> = s
-        .weights
-        .iter()
-        .filter_map(|w| Some((lookup(&indexes.regions, w.region.at())?, u64::from(w.share.get()))))
-        .collect();
-    remaining.sort();
+    let remaining = sorted(&s.weights, |w| Some((lookup(&indexes.regions, w.region.at())?, u64::from(w.share.get()))));
     let shares = apportion(&remaining.iter().map(|k| k.1).collect::<Vec<_>>());
     let weights: Vec<Weight> =
         remaining.iter().zip(shares).map(|((region, _), share)| Weight { region: *region, share }).collect();

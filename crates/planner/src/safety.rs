@@ -1,5 +1,5 @@
-//! The safety tier: immediately moves traffic, in one step, away from regions that are Down or forbidden, and below
-//! every limit.
+//! The safety tier: moves traffic at once, in one step, out of regions that are Down or forbidden, and brings every
+//! region below its limit.
 //!
 //! It vacates, trims, refills and sheds. Policy, the safety switch and the mass-failure hold restrict it; the share
 //! cap, dwell time and freeze windows do not. A returning region receives only load that would otherwise be shed.
@@ -13,7 +13,7 @@ use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion}
 
 /// Runs the tier over every split.
 pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&Plan>) {
-    for split in cx.sequence.clone() {
+    for split in cx.sequence.iter().copied() {
         match cx.mode[split] {
             SplitMode::AllDown => fail_open(cx, draft, split, before_down),
             SplitMode::Open => vacate(cx, draft, split),
@@ -25,7 +25,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&
     }
     let mut slack = draft.before.rounding_slack(cx);
     let mut tail = vec![cx.sequence.len(); cx.regions];
-    for split in cx.sequence.clone() {
+    for split in cx.sequence.iter().copied() {
         if cx.mode[split] == SplitMode::Open {
             refill(cx, draft, split, &mut tail, &slack);
             if draft.before.unplaced[split] > 0 && draft.now.unplaced[split] == 0 {
@@ -69,7 +69,7 @@ fn vacate(cx: &PlanningContext, draft: &mut Draft, split: usize) {
         draft.touched[split] = true;
     }
     // A split that sheds everything still names a region, and that must not be a lost one either.
-    for region in weighted_regions(cx, split) {
+    for region in cx.weighted_regions(split) {
         if cx.is_candidate(split, region)
             && !matches!(cx.location(split, region).status, LocationStatus::Down | LocationStatus::Unreachable)
         {
@@ -79,13 +79,6 @@ fn vacate(cx: &PlanningContext, draft: &mut Draft, split: usize) {
         draft.touched[split] = true;
         draft.vacated[split] = true;
     }
-}
-
-/// Regions with weight in the active plan, including those with zero load.
-fn weighted_regions(cx: &PlanningContext, split: usize) -> Vec<RegionIx> {
-    let plan = cx.q.state.plan.as_ref();
-    let old = plan.and_then(|p| p.split(cx.class_of(split), cx.group_of(split)));
-    old.map(|s| s.weights.iter().map(|w| w.region).collect()).unwrap_or_default()
 }
 
 /// Fails open when every permitted region is down: keeps the weights from before the first Down, restricted to
@@ -113,11 +106,10 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
         let open = all.iter().min_by_key(|r| (cx.location(split, **r).starting, !undrained(**r)));
         open.map(|r| vec![Weight { region: *r, share: Bps::FULL }]).unwrap_or_default()
     });
-    let shed = cx.q.state.plan.as_ref().and_then(|p| p.split(class, group)).map(|s| s.serving);
-    if held == active && shed == Some(Serving::Routed { shed: Bps::ZERO }) {
+    if held == active && cx.active_split(split).map(|s| s.serving) == Some(Serving::Routed { shed: Bps::ZERO }) {
         return;
     }
-    for region in (0..cx.regions).map(RegionIx::from) {
+    for region in cx.all_regions() {
         draft.now.take(cx, split, region, 10_000);
     }
     add_weights(cx, &mut draft.now, split, &held, Bps::ZERO);
@@ -138,7 +130,7 @@ fn trim(cx: &PlanningContext, draft: &mut Draft) {
         if cx.mode[split] == SplitMode::AllDown || quantum(cx, split) == 0 {
             continue;
         }
-        for region in (0..cx.regions).map(RegionIx::from) {
+        for region in cx.all_regions() {
             if draft.now.get(split, region) == 0 || cx.location(split, region).status == LocationStatus::Held {
                 continue;
             }
@@ -186,7 +178,7 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
         draft.touched[split] |= left != unplaced;
         return;
     }
-    for region in (0..cx.regions).map(RegionIx::from) {
+    for region in cx.all_regions() {
         let gained = draft.now.get(split, region) - row[region.at()];
         draft.now.take(cx, split, region, gained);
     }
@@ -211,10 +203,10 @@ fn first_weights(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &m
 /// first. Their load becomes unplaced and is planned after this split. No split beyond `tail[r]` in the sequence has
 /// load in region `r`.
 fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, touched: bool, tail: &mut [usize]) -> u16 {
-    let one = quantum(cx, split);
+    let per_basis_point = quantum(cx, split);
     let key = |s: usize| (cx.priority(s), cx.width[s]);
     let mut left = want;
-    if want == 0 || one == 0 {
+    if want == 0 || per_basis_point == 0 {
         return 0;
     }
     for region in cx.ranked(split) {
@@ -230,7 +222,7 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             let after = cx.sequence.iter().rev().take_while(|v| key(**v) > key(split));
             after.map(|v| quantum(cx, *v) * u128::from(draft.now.get(*v, *region))).sum::<u128>()
         };
-        if !touched && (desired < 100 || lower() < one * 100) {
+        if !touched && (desired < 100 || lower() < per_basis_point * 100) {
             continue;
         }
         let mut at = tail[region.at()];
@@ -252,14 +244,14 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             let own_headroom =
                 cx.backend_limit(split, *region, false).saturating_sub(draft.now.backend_load(cx, split, *region));
             let sibling = cx.backend_of(victim) == cx.backend_of(split);
-            let most = if sibling { desired } else { (own_headroom / one).min(u128::from(desired)) as u16 };
+            let most = if sibling { desired } else { (own_headroom / per_basis_point).min(u128::from(desired)) as u16 };
             let fits = draft.now.headroom(cx, split, *region, desired);
             if most <= fits {
                 passed_over = true;
                 at -= 1;
                 continue;
             }
-            let missing = one * u128::from(most - fits);
+            let missing = per_basis_point * u128::from(most - fits);
             let amount = missing.div_ceil(weight).min(u128::from(has)) as u16;
             let taken = draft.now.take(cx, victim, *region, amount);
             draft.now.unplaced[victim] += taken;

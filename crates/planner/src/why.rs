@@ -15,7 +15,7 @@ use tidegate_domain::{
     Slowness, user_path_message,
 };
 
-/// Describes a reason, without a full stop: `drained by drain 7`.
+/// Describes a reason, without a full stop: `drained by drain 7`. Decision records store this text for each move.
 #[must_use]
 pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
     match reason {
@@ -26,10 +26,10 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         }
         Reason::DeniedByPolicy { kind, reason } => format!("policy denies {} moves there: {reason}", kind.as_str()),
         // This is the verdict that brings traffic back.
-        Reason::Unfit { subject: total, health: Health::Healthy } => {
-            format!("{} is healthy and may receive traffic again", fleet.subject_name(*total))
+        Reason::Unfit { subject, health: Health::Healthy } => {
+            format!("{} is healthy and may receive traffic again", fleet.subject_name(*subject))
         }
-        Reason::Unfit { subject: total, health: h } => format!("{} is {}", fleet.subject_name(*total), h.as_str()),
+        Reason::Unfit { subject, health } => format!("{} is {}", fleet.subject_name(*subject), health.as_str()),
         Reason::Unreachable { failing, near, healthy, elsewhere } => format!(
             "not reached from here: {failing} of {near} probers near these clients see it failing, {healthy} of {elsewhere} \
                  elsewhere see it healthy"
@@ -92,12 +92,10 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
 #[must_use]
 pub fn alarm_message(alarm: &Alarm, fleet: &Fleet) -> String {
     match alarm {
-        Alarm::AllDown { class } => {
-            format!(
-                "{}: every permitted region is down, unknown or still recovering; the earlier weights stay",
-                fleet.class_name(*class)
-            )
-        }
+        Alarm::AllDown { class } => format!(
+            "{}: every permitted region is down, unknown or still recovering; the earlier weights stay",
+            fleet.class_name(*class)
+        ),
         Alarm::NoRegion { class } => {
             format!("{}: no permitted region at all; its requests are refused", fleet.class_name(*class))
         }
@@ -155,7 +153,7 @@ pub fn cut_off_message(cut: &CutOffProber) -> String {
     }
 }
 
-/// `3 of 4 edges see 410 ms instead of 20 ms`
+/// For example `3 of 4 edges see 410 ms instead of 20 ms`.
 fn slowness_message(affected: u32, edges: u32, Slowness { mean, baseline }: Slowness) -> String {
     format!("{affected} of {edges} edges see {} ms instead of {} ms", mean.0, baseline.0)
 }
@@ -168,7 +166,7 @@ fn api_message(impairment: &ApiImpairment) -> String {
                 if healthy_since.is_some() { "; it is responding again and must stay healthy for a while" } else { "" };
             format!("{failing} of {eligible} eligible probers outside it, of {voters} in all, see it failing{back}")
         }
-        ApiCause::Override { by, reason } => format!("{by} says so: {reason}"),
+        ApiCause::Override { by, reason } => format!("{by} marked it as impaired: {reason}"),
     }
 }
 
@@ -195,11 +193,11 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
             ),
         })
     };
-    let passive = |b: &PassiveFailure| {
-        let (service, region) = (fleet.services.get(b.service.at())?, fleet.regions.get(b.region.at())?);
-        let (status, evidence) = describe_passive_failure(b)?;
+    let passive = |failure: &PassiveFailure| {
+        let (service, region) = (fleet.services.get(failure.service.at())?, fleet.regions.get(failure.region.at())?);
+        let (status, evidence) = describe_passive_failure(failure)?;
         let name = format!("{} in {}", service.name, region.name);
-        Some(Finding { kind: "place", name, status, since: b.since, evidence })
+        Some(Finding { kind: "place", name, status, since: failure.since, evidence })
     };
     let endpoint = |o: &Outlier| {
         let (status, evidence) = describe_passive_failure(&o.failure)?;
@@ -207,12 +205,12 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
         Some(Finding { kind: "endpoint", name, status, since: o.failure.since, evidence })
     };
-    let service = |f: &FollowedFailure| followed_finding(f, fleet);
     let probers = state.cut_off.iter().filter_map(prober);
     let paths = state.paths.iter().filter_map(path);
-    let api = |t: &ApiImpairment| {
-        let name = fleet.providers.get(t.provider.at())?.name.to_string();
-        Some(Finding { kind: "api", name, status: "in trouble", since: t.since, evidence: api_message(t) })
+    let api = |impairment: &ApiImpairment| {
+        let name = fleet.providers.get(impairment.provider.at())?.name.to_string();
+        let evidence = api_message(impairment);
+        Some(Finding { kind: "api", name, status: "in trouble", since: impairment.since, evidence })
     };
     let gossip = |p: &Partition| {
         let names: Vec<String> =
@@ -226,46 +224,39 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         Finding { kind: "gossip", name: "of this server".to_owned(), status: "cut", since: p.since, evidence }
     };
     let probers = probers.chain(state.partition.iter().map(gossip));
-    let services = state.followed_failures.iter().filter_map(service);
-    let regions = state
-        .passive_failures
-        .iter()
-        .filter_map(passive)
-        .chain(state.outliers.iter().filter_map(endpoint))
-        .chain(services);
-    probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(regions).collect()
+    let services = state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet));
+    let failures = state.passive_failures.iter().filter_map(passive).chain(state.outliers.iter().filter_map(endpoint));
+    probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(failures).chain(services).collect()
 }
 
 /// The status and evidence of a passive failure, or `None` if it has ended.
-fn describe_passive_failure(b: &PassiveFailure) -> Option<(&'static str, String)> {
-    let status = match b.health {
+fn describe_passive_failure(failure: &PassiveFailure) -> Option<(&'static str, String)> {
+    let status = match failure.health {
         Health::Down => "failing",
-        Health::Degraded if b.slowness.is_some() => "slow",
+        Health::Degraded if failure.slowness.is_some() => "slow",
         Health::Degraded => "erring",
         Health::Healthy | Health::Unknown => return None,
     };
-    let PassiveFailure { affected, edges, rate, .. } = b;
-    let evidence = match b.slowness {
+    let PassiveFailure { affected, edges, rate, .. } = failure;
+    let evidence = match failure.slowness {
         Some(slowness) => slowness_message(*affected, *edges, slowness),
         None => format!("{affected} of {edges} edges see {rate} of their requests fail there"),
     };
     Some((status, evidence))
 }
 
-fn followed_finding(f: &FollowedFailure, fleet: &Fleet) -> Option<Finding> {
+fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding> {
     let region = |r: RegionIx| Some(&fleet.regions.get(r.at())?.name);
-    let (from, to) = (region(f.from)?, region(f.to)?);
-    let evidence = match f.slow {
+    let (from, to) = (region(failure.from)?, region(failure.to)?);
+    let FollowedFailure { origin_rate: before, rate, .. } = failure;
+    let evidence = match failure.slow {
         true => format!("most edges find {to} slow since it took over traffic from {from}"),
         false => {
-            format!(
-                "{} of the requests failed in {from}, and {} in {to} since it took over the traffic",
-                f.origin_rate, f.rate
-            )
+            format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic")
         }
     };
-    let name = fleet.services.get(f.service.at())?.name.to_string();
-    Some(Finding { kind: "service", name, status: "followed by its problem", since: f.since, evidence })
+    let name = fleet.services.get(failure.service.at())?.name.to_string();
+    Some(Finding { kind: "service", name, status: "followed by its problem", since: failure.since, evidence })
 }
 
 /// Describes a move, without a full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.
@@ -291,9 +282,9 @@ fn list_names(prefix: &str, names: &[String]) -> Option<String> {
 /// join or leave the spill order of some class. Empty if there are none.
 #[must_use]
 pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
-    let endpoints = |total: &Plan, not: &Plan| -> Vec<String> {
-        let gone = |e: &&EndpointIx| not.excluded_endpoints.binary_search(e).is_err();
-        let all = total.excluded_endpoints.iter().filter(gone);
+    let endpoints = |plan: &Plan, other: &Plan| -> Vec<String> {
+        let is_new = |e: &&EndpointIx| other.excluded_endpoints.binary_search(e).is_err();
+        let all = plan.excluded_endpoints.iter().filter(is_new);
         all.filter_map(|e| fleet.endpoints.get(e.at())).map(|e| e.name.to_string()).collect()
     };
     let (entered, left) = (spill_gains(before, after), spill_gains(after, before));

@@ -11,18 +11,16 @@ const PROPAGATION: Millis = Millis(2_000);
 /// Observations in which every cluster is reachable and every pool has the replicas of `plan` ready. Pools that
 /// Tidegate does not scale are assumed to have enough.
 pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> Observations {
-    let observe = |(pool, of): (PoolIx, &PodPool)| {
+    let observe = |(pool, config): (PoolIx, &PodPool)| {
         let unlimited = fleet.cluster_of(pool).pods_max;
         let replicas = plan.and_then(|plan| plan.replicas_of(pool)).unwrap_or(0);
-        let observed_only = fleet.placement_of(pool).scaled_by == Scaler::Nobody && of.endpoint.is_some();
+        let observed_only = fleet.placement_of(pool).scaled_by == Scaler::Nobody && config.endpoint.is_some();
         let ready = if observed_only { unlimited } else { replicas };
         PoolObservation { fresh: true, replicas, ready, running: replicas, has_address: true, ..Default::default() }
     };
     let clusters = vec![ClusterObservation::default(); fleet.kubernetes.clusters.len()];
-    Observations {
-        pods: PodView { clusters, pools: fleet.pools().map(observe).collect(), ..Default::default() },
-        ..Default::default()
-    }
+    let pods = PodView { clusters, pools: fleet.pools().map(observe).collect(), ..Default::default() };
+    Observations { pods, ..Default::default() }
 }
 
 /// The pods that `output` needs for displaced load and that `view` does not have. Standby does not count.

@@ -28,7 +28,7 @@ impl Needs {
                 needs.workloads.push(workers::place(cx, index, replicas, safe_to_run_twice, &mut needs.pools));
                 continue;
             }
-            for region in (0..cx.regions).map(RegionIx::from) {
+            for region in cx.all_regions() {
                 let cell = cx.pod_cell(index, region);
                 let loads = [now[cell], now[cell].max(later[cell]), now[cell].max(later[cell] + standby[cell])];
                 needs.divide(cx, index, region, loads.map(|load| pods_for(cx, index, region, load)));

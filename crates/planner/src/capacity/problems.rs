@@ -14,10 +14,8 @@ pub(super) fn alarms(cx: &PlanningContext, needs: &Needs, sizer: &Sizer) -> Vec<
     let clusters =
         clusters.map(|(i, c)| Alarm::ClusterUnreachable { cluster: i.into(), api_error: c.api_error.clone() });
     let pools = cx.q.fleet.pools().flat_map(|(pool, _)| {
-        problems(cx, needs, sizer, pool)
-            .into_iter()
-            .chain(unplaced(cx, needs, pool))
-            .map(move |problem| Alarm::Workload { pool, problem })
+        let found = problems(cx, needs, sizer, pool).into_iter().chain(unplaced(cx, needs, pool));
+        found.map(move |problem| Alarm::Workload { pool, problem })
     });
     clusters.chain(pools).collect()
 }
@@ -36,12 +34,10 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
                 Some(_) => "they are being removed".to_owned(),
                 None => format!("run `kubectl -n {namespace} scale deployment {name} --replicas=0`"),
             };
-            add(
-                ProblemKind::Forbidden,
-                format!(
-                    "Deployment {deployment} has pods in {country}, which residency forbids. They get no traffic; {fix}"
-                ),
+            let message = format!(
+                "Deployment {deployment} has pods in {country}, which residency forbids. They get no traffic; {fix}"
             );
+            add(ProblemKind::Forbidden, message);
         }
         // Missing objects and permissions matter here only while the pods are being removed.
         if sizer.wanted[pool.at()].is_none() {
@@ -60,12 +56,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
         );
     }
     let index = fleet.kubernetes.pools[pool.at()].placement;
-    let idle = sizer.states[pool.at()].idle;
-    if cx.pods.carrying[cx.pod_cell(index, cluster.region)]
-        && observed.ready == 0
-        && !idle
-        && supply.fixed != Some(PoolStatus::Down)
-    {
+    let has_traffic = cx.pods.carrying[cx.pod_cell(index, cluster.region)] && !sizer.states[pool.at()].idle;
+    if has_traffic && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
         add(
             ProblemKind::NoneReady,
             format!(
@@ -75,11 +67,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     }
     let (need, workload) = (needs.pools[pool.at()], needs.workloads[index.at()]);
     let wants_more = need.short || workload.out_of_capacity || placement.min_replicas > supply.max();
-    if supply.fixed.is_none()
-        && wants_more
-        && need.planned.max(placement.min_replicas) >= supply.max()
-        && !observed.has(ProblemKind::Quota)
-    {
+    let at_ceiling = need.planned.max(placement.min_replicas) >= supply.max();
+    if supply.fixed.is_none() && wants_more && at_ceiling && !observed.has(ProblemKind::Quota) {
         let (kind, fix) = ceiling_fix(supply.ceiling, cluster, namespace);
         add(kind, format!("Deployment {deployment} needs more pods than it can have: {fix}"));
     }

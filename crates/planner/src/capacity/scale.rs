@@ -36,15 +36,15 @@ impl<'a> Sizer<'a> {
         let (fleet, supplies) = (cx.q.fleet, &cx.pods.supply);
         let mut states = cx.q.state.pools.clone();
         states.resize(supplies.len(), PoolState::default());
-        for (i, (states, supply)) in states.iter_mut().zip(supplies).enumerate() {
-            states.idle = cx.q.health.idle.get(i).copied().unwrap_or(false);
+        for (i, (state, supply)) in states.iter_mut().zip(supplies).enumerate() {
+            state.idle = cx.q.health.idle.get(i).copied().unwrap_or(false);
             // Without a history, every running pod may have been ready.
-            let running = if states.changed.is_none() { supply.observed.running } else { 0 };
-            states.established = states.established.max(supply.observed.ready).max(running);
+            let running = if state.changed.is_none() { supply.observed.running } else { 0 };
+            state.established = state.established.max(supply.observed.ready).max(running);
             if supply.observed.fresh {
-                states.changed.get_or_insert(cx.q.now);
+                state.changed.get_or_insert(cx.q.now);
             }
-            states.stalled = states.stalled.filter(|_| supply.stalled);
+            state.stalled = state.stalled.filter(|_| supply.stalled);
         }
         let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool).scaled_by, &supplies[pool.at()]));
         Self {
@@ -72,8 +72,8 @@ impl<'a> Sizer<'a> {
         for pool in scalable.iter().copied() {
             self.raise(pool, self.needs.pools[pool.at()].planned.max(fleet.placement_of(pool).min_replicas));
         }
-        // A cluster starts pods at a limited rate: standby waits until its own workload is served,
-        // and while pods for the unserved load of another are starting there.
+        // A cluster starts pods at a limited rate. Standby pods therefore wait until their own workload is served, and
+        // until the cluster has started the pods for any other workload's unserved load.
         let mut urgent = vec![false; self.granted.len()];
         for (index, pool) in fleet.pools().filter(|(_, pool)| self.needs.workloads[pool.placement.at()].unserved) {
             let supply = self.supply(index);
@@ -88,11 +88,11 @@ impl<'a> Sizer<'a> {
             self.watch_progress(pool);
             self.status[pool.at()] = self.lower(pool);
         }
-        for ((states, wanted), supply) in self.states.iter_mut().zip(&self.wanted).zip(&cx.pods.supply) {
+        for ((state, wanted), supply) in self.states.iter_mut().zip(&self.wanted).zip(&cx.pods.supply) {
             if *wanted != supply.wanted {
-                states.changed = Some(cx.q.now);
+                state.changed = Some(cx.q.now);
             }
-            states.established = states.established.min(wanted.unwrap_or(supply.observed.replicas));
+            state.established = state.established.min(wanted.unwrap_or(supply.observed.replicas));
         }
     }
 
@@ -119,11 +119,11 @@ impl<'a> Sizer<'a> {
         if self.reclaimed[pool.at()] {
             return;
         }
-        let has = before.max(supply.claimed);
-        let by_others = self.granted[cluster].saturating_sub(has - supply.claimed);
-        let count = count.min(supply.own_max.max(has));
-        let fits = count.min(supply.cluster_max.saturating_sub(by_others).max(has));
-        self.granted[cluster] = self.granted[cluster].saturating_add(fits.saturating_sub(has));
+        let assigned = before.max(supply.claimed);
+        let by_others = self.granted[cluster].saturating_sub(assigned - supply.claimed);
+        let count = count.min(supply.own_max.max(assigned));
+        let fits = count.min(supply.cluster_max.saturating_sub(by_others).max(assigned));
+        self.granted[cluster] = self.granted[cluster].saturating_add(fits.saturating_sub(assigned));
         self.wanted[pool.at()] = Some((fits + self.reclaim(pool, count - fits)).max(before));
     }
 
@@ -148,19 +148,19 @@ impl<'a> Sizer<'a> {
     fn watch_progress(&mut self, pool: PoolIx) {
         let (fleet, now, supply) = (self.cx.q.fleet, self.cx.q.now, self.supply(pool));
         let (wanted, ready) = (self.wanted[pool.at()].unwrap_or(0), supply.observed.ready);
-        let states = &mut self.states[pool.at()];
-        if ready >= wanted || states.stalled.is_some() {
-            states.progress = None;
+        let state = &mut self.states[pool.at()];
+        if ready >= wanted || state.stalled.is_some() {
+            state.progress = None;
             return;
         }
         let (since, _) =
-            *states.progress.insert(states.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
+            *state.progress.insert(state.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
         let timeout = fleet.placement_of(pool).ready_timeout;
         // While load is unserved there is no time to wait for an image that is known to be broken.
         let unserved = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved;
         let broken = unserved && ready == 0 && supply.observed.has(ProblemKind::NotStarting);
         if broken || now >= since + timeout {
-            (states.stalled, states.progress) = (Some((now + timeout + timeout, wanted)), None);
+            (state.stalled, state.progress) = (Some((now + timeout + timeout, wanted)), None);
         }
     }
 
@@ -250,15 +250,16 @@ impl<'a> Sizer<'a> {
     /// Whether every client group that may have demand for these classes reports its load.
     fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
         let (q, pods) = (self.cx.q, &self.cx.q.view.pods);
-        let routed = |class: ClassIx, group: GroupIx| {
+        let routed = |&(class, group): &(ClassIx, GroupIx)| {
             let split = q.state.plan.as_ref().and_then(|plan| plan.split(class, group));
             split.is_some_and(|s| matches!(s.serving, Serving::Routed { .. }))
         };
         let groups = || (0..self.cx.groups).map(GroupIx::from);
-        let splits = || classes.iter().flat_map(|c| groups().map(|cx| (*c, cx))).filter(|(c, cx)| routed(*c, *cx));
+        let splits = || classes.iter().flat_map(|class| groups().map(|group| (*class, group))).filter(routed);
         let measured = |group: GroupIx| pods.measured_groups.contains(&group);
         let unused = |class, group| q.fleet.demand(class, group).0 == 0 && !pods.silent_groups.contains(&group);
-        splits().any(|(_, cx)| measured(cx)) && splits().all(|(c, cx)| measured(cx) || unused(c, cx))
+        splits().any(|(_, group)| measured(group))
+            && splits().all(|(class, group)| measured(group) || unused(class, group))
     }
 
     /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else
@@ -269,7 +270,7 @@ impl<'a> Sizer<'a> {
         let used = self.is_used(pool, &q.view.pods.receiving) || self.is_used(pool, &q.view.pods.in_flight);
         let drained = q.view.pods.plan_acknowledged && !used && q.now >= since + q.fleet.rules.settle;
         let worker = q.fleet.placement_of(pool).per_pod().is_none();
-        // KEDA stays paused for as long as the zero is wanted.
+        // KEDA stays paused only while the plan asks for zero replicas, so its entry is never dropped.
         let keda = q.fleet.placement_of(pool).scaled_by == Scaler::Keda;
         let wanted = &mut self.wanted[pool.at()];
         match *wanted {
@@ -283,8 +284,8 @@ impl<'a> Sizer<'a> {
 
     fn carries(&self, pool: PoolIx) -> bool {
         let fleet = self.cx.q.fleet;
-        self.cx.pods.carrying
-            [self.cx.pod_cell(fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region)]
+        let (placement, region) = (fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region);
+        self.cx.pods.carrying[self.cx.pod_cell(placement, region)]
     }
 
     /// Whether `reported` names the pool's region for one of its classes.

@@ -21,7 +21,7 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>)
         return (peak, full);
     }
     let base = ledger::of_plan(cx, Some(goal)).0;
-    let regions = || (0..cx.regions).map(RegionIx::from);
+    let regions = || cx.all_regions();
     let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
     for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
         let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);

@@ -1,14 +1,12 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
 use crate::context::PlanningContext;
-use crate::pods::{Assume, Ceiling, Load, Supply};
+use crate::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Millis, MoveKind, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation, PoolStatus,
     ProblemKind, RegionIx, Scaler, Serving,
 };
 
-/// [`Load`] units in a milli-request per second.
-pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 /// An agent reports the result of a write within this time.
 const WRITE_REPORTED: Millis = Millis(2_000);
 
@@ -62,7 +60,8 @@ impl PlanningContext<'_> {
         (0..self.regions).any(|region| self.carries_pods(backend, region.into()))
     }
 
-    /// By cell: the load that `plan` sends there at current demand. At least 1 wherever it sends requests.
+    /// By cell (placement × region): the load that `plan` sends there at current demand. It is at least 1 in every cell
+    /// that gets requests.
     pub(super) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
         let fleet = self.q.fleet;
         let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
@@ -211,8 +210,9 @@ impl PlanningContext<'_> {
             }
             for pool in fleet.pools_of(placement) {
                 let spare = self.lower_priorities(pool).into_iter().map(|other| {
-                    let (of, region) = (fleet.kubernetes.pools[other.at()].placement, fleet.cluster_of(other).region);
-                    let serving = pods_for(self, of, region, loads[self.pod_cell(of, region)]);
+                    let (workload, region) =
+                        (fleet.kubernetes.pools[other.at()].placement, fleet.cluster_of(other).region);
+                    let serving = pods_for(self, workload, region, loads[self.pod_cell(workload, region)]);
                     self.pods.supply[other.at()].claimed.saturating_sub(serving.max(self.reclaim_floor(other)))
                 });
                 self.pods.supply[pool.at()].reclaimable = spare.fold(0, u32::saturating_add);
@@ -258,7 +258,8 @@ impl PlanningContext<'_> {
         lower
     }
 
-    /// By cell: the load that `count` pods of each pool can take. Never less than `current`: a falling count sheds nothing.
+    /// By cell: the load that `count` pods of each pool can take. Never less than `current`, so that a
+    /// falling pod count does not cause shedding.
     fn load_limits(&self, current: &[Load], count: impl Fn(&Supply) -> u32) -> Vec<Load> {
         let fleet = self.q.fleet;
         let mut pods: Vec<Option<Load>> = vec![None; current.len()];

@@ -33,19 +33,16 @@ pub(super) fn place(
 ) -> WorkloadStatus {
     let mut sites: Vec<Site> = cx.q.fleet.pools_of(placement).map(|pool| site(cx, pool, safe_to_run_twice)).collect();
     sites.sort_by_key(|site| (site.price.is_none(), site.price, site.pool));
-    let mut layout = fill(&sites, replicas, |site| site.retained);
+    let mut layout = fill(&sites, replicas);
     let placed: u32 = layout.iter().sum();
     if placed >= replicas && may_move_for_cost(cx, &sites) {
         let movable =
             |site: &Site| site.limit.is_some() && site.price.is_some() && allows(cx, site.pool, MoveKind::Economic);
-        let fixed: Vec<Site> = (sites.iter().zip(&layout))
-            .map(
-                |(s, count)| {
-                    if movable(s) { Site { retained: 0, ..*s } } else { Site { retained: *count, limit: None, ..*s } }
-                },
-            )
-            .collect();
-        let cheapest = fill(&fixed, replicas, |site| site.retained);
+        let unpin = |(site, count): (&Site, &u32)| match movable(site) {
+            true => Site { retained: 0, ..*site },
+            false => Site { retained: *count, limit: None, ..*site },
+        };
+        let cheapest = fill(&sites.iter().zip(&layout).map(unpin).collect::<Vec<_>>(), replicas);
         let cost = |layout: &[u32]| -> i128 {
             sites.iter().zip(layout).map(|(site, n)| site.price.map_or(0, |p| p.0) * i128::from(*n)).sum()
         };
@@ -63,7 +60,8 @@ pub(super) fn place(
     let supply = |site: &Site| &cx.pods.supply[site.pool.at()];
     let running: u32 = sites.iter().map(|site| site.current.max(supply(site).observed.running)).sum();
     let mut may_start = if safe_to_run_twice { u32::MAX } else { replicas.saturating_sub(running) };
-    // Its replicas may be in a cluster that has not reported yet, or that may not have received its zero.
+    // Its replicas may be in a cluster that has not reported yet, or in a forbidden one that may not have been
+    // scaled to zero.
     let unknown = |supply: &Supply| {
         !supply.observed.fresh && supply.wanted.is_some() == (supply.fixed == Some(PoolStatus::Forbidden))
     };
@@ -111,9 +109,9 @@ fn allows(cx: &PlanningContext, pool: PoolIx, kind: MoveKind) -> bool {
     cx.may(fleet.placement_of(pool).classes[0].at() * cx.groups, fleet.cluster_of(pool).region, kind)
 }
 
-/// Starts from `start`, and reaches `replicas` by adding at the cheapest sites or removing at the most expensive.
-fn fill(sites: &[Site], replicas: u32, start: impl Fn(&Site) -> u32) -> Vec<u32> {
-    let mut counts: Vec<u32> = sites.iter().map(start).collect();
+/// Reaches `replicas` from the retained counts, by adding at the cheapest sites or removing at the most expensive.
+fn fill(sites: &[Site], replicas: u32) -> Vec<u32> {
+    let mut counts: Vec<u32> = sites.iter().map(|site| site.retained).collect();
     let total = counts.iter().fold(0_u32, |sum, count| sum.saturating_add(*count));
     let (mut missing, mut excess) = (replicas.saturating_sub(total), total.saturating_sub(replicas));
     for (site, count) in sites.iter().zip(&mut counts) {

@@ -1,7 +1,7 @@
 //! Builds the tables of a planning context from the fleet, the verdicts and the operators' requests.
 
 use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, SplitMode, bit};
-use crate::pods::{Assume, Load};
+use crate::pods::Assume;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mono, Observations, PassiveFailure, PathFrom,
@@ -10,20 +10,15 @@ use tidegate_domain::{
 
 impl PlanningContext<'_> {
     pub(super) fn build_order(&mut self) {
-        let f = self.q.fleet;
-        for g in (0..self.groups).map(GroupIx::from) {
-            self.rings
-                .extend((0..self.regions).map(|r| u16::try_from(f.ring(g, RegionIx::from(r))).unwrap_or(u16::MAX)));
-            let rings = &self.rings;
-            let mut order: Vec<RegionIx> =
-                (0..self.regions).map(RegionIx::from).filter(|r| !f.regions[r.at()].vantage_only).collect();
-            order.sort_by_key(|r| {
-                (rings[g.at() * f.regions.len() + r.at()], f.regions[r.at()].cost_per_million, r.at())
-            });
+        let fleet = self.q.fleet;
+        for group in (0..self.groups).map(GroupIx::from) {
+            self.rings.extend(self.all_regions().map(|r| u16::try_from(fleet.ring(group, r)).unwrap_or(u16::MAX)));
+            let mut order: Vec<RegionIx> = self.all_regions().filter(|r| !fleet.regions[r.at()].vantage_only).collect();
+            order.sort_by_key(|r| (self.ring(group, *r), fleet.regions[r.at()].cost_per_million, r.at()));
             let cheapest = &self.q.view.cost.cheapest;
             if !cheapest.is_empty() {
                 let mut priced = order.clone();
-                priced.sort_by_key(|r| (self.ring(g, *r), cheapest.iter().position(|c| c == r)));
+                priced.sort_by_key(|r| (self.ring(group, *r), cheapest.iter().position(|c| c == r)));
                 self.priced.push(priced);
             }
             self.order.push(order);
@@ -31,19 +26,19 @@ impl PlanningContext<'_> {
     }
 
     pub(super) fn build_locations(&mut self) {
-        let f = self.q.fleet;
+        let fleet = self.q.fleet;
         self.locations = vec![Location::EMPTY; self.backends.count() * self.regions];
         // Healthy, degraded, unknown and ejected endpoints per location. The rest of `total` is Down.
         let mut counts = vec![[0_u32; 4]; self.locations.len()];
-        // Locations with recovering endpoints, except those that only wait for their region, which may stay down for
-        // good.
+        // Locations with recovering endpoints. Endpoints that are Down only because their region is do not count, since
+        // the region may never return.
         let mut recovering = vec![false; self.locations.len()];
         let region_down: Vec<bool> = (0..self.regions).map(|r| self.region_is_down(RegionIx::from(r))).collect();
         // Idle pools come last: they count only where there is nothing else.
-        let idle = self.q.health.idle_endpoints(f);
+        let idle = self.q.health.idle_endpoints(fleet);
         let members = |of_idle: bool| {
             let idle = &idle;
-            self.backends.members(f).filter(move |(i, ..)| idle.contains(i) == of_idle)
+            self.backends.members(fleet).filter(move |(i, ..)| idle.contains(i) == of_idle)
         };
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let at = backend * self.regions + e.region.at();
@@ -146,35 +141,30 @@ impl PlanningContext<'_> {
     }
 
     pub(super) fn apply_intents(&mut self) {
-        let (f, view) = (self.q.fleet, self.q.view);
+        let (fleet, view) = (self.q.fleet, self.q.view);
         if view.intents.drains.is_empty() && view.intents.restores.is_empty() {
             return;
         }
-        let covers = |scope: Scope, r: usize| match scope {
-            Scope::Provider(p) => f.regions[r].provider == p,
-            Scope::Region(x) => x.at() == r,
-        };
         for (at, location) in self.locations.iter_mut().enumerate() {
             let (service, r) = (self.backends.service(at / self.regions.max(1)), at % self.regions.max(1));
-            let about = |s: Option<ServiceIx>| s.is_none_or(|s| s == service);
+            let applies = |scope: Scope, only: Option<ServiceIx>| {
+                only.is_none_or(|s| s == service) && scope.covers(fleet, r.into())
+            };
             let drains = view.intents.drains.iter().filter(|d| d.until.is_none_or(|u| u > view.wall));
-            location.drain = drains.filter(|d| about(d.service) && covers(d.scope, r)).map(|d| d.id).min();
+            location.drain = drains.filter(|d| applies(d.scope, d.service)).map(|d| d.id).min();
             let restores = view.intents.restores.iter().filter(|x| x.expires_at() > view.wall);
-            self.restored.push(restores.filter(|x| about(x.service) && covers(x.scope, r)).map(|x| x.at).max());
+            self.restored.push(restores.filter(|x| applies(x.scope, x.service)).map(|x| x.at).max());
             self.any_unavailable |= location.drain.is_some() && location.status != LocationStatus::Empty;
         }
     }
 
     /// Freezes the locations of providers whose API is impaired, so that only safety moves change them.
     pub(super) fn mark_frozen(&mut self) {
-        let n = self.regions.max(1);
         for impairment in &self.q.health.apis {
-            let locations = self.locations.iter_mut().enumerate().filter(|(_, p)| p.status != LocationStatus::Empty);
-            for (_, location) in
-                locations.filter(|(at, _)| self.q.fleet.regions[at % n].provider == impairment.provider)
-            {
-                location.frozen = true;
-                self.any_frozen = true;
+            for (at, location) in self.locations.iter_mut().enumerate() {
+                let provider = self.q.fleet.regions[at % self.regions].provider;
+                location.frozen |= location.status != LocationStatus::Empty && provider == impairment.provider;
+                self.any_frozen |= location.frozen;
             }
         }
         // Keep pending failbacks while a location is frozen.
@@ -182,10 +172,10 @@ impl PlanningContext<'_> {
     }
 
     /// Selects the Degraded locations to drain. Gray failure alone removes at most half of a service's capacity,
-    /// longest-degraded first; the others keep their traffic. If a sibling is healthy, there are two exceptions: the
-    /// first location regardless of its size, and any that fail most of their requests.
+    /// longest-degraded first; the others keep their traffic. If a sibling is healthy, two kinds are drained even
+    /// beyond that half: the first location, and any that fail most of their requests.
     pub(super) fn mark_gray(&mut self) {
-        let f = self.q.fleet;
+        let fleet = self.q.fleet;
         let n = self.regions.max(1);
         if !self.any_slow {
             return;
@@ -197,21 +187,19 @@ impl PlanningContext<'_> {
             .map(|at| (at, fails(at)))
             .collect();
         slow.sort_by_key(|(at, fails)| (at / n, !fails, since[*at], *at));
-        let capacity = |at: usize| f.regions[at % n].capacity.0.max(1);
-        let of = |s: usize| s * n..(s + 1) * n;
-        let whole: Vec<u64> = (0..self.backends.count())
-            .map(|s| of(s).filter(|at| self.locations[*at].total > 0).map(capacity).sum())
+        let capacity = |at: usize| fleet.regions[at % n].capacity.0.max(1);
+        let cells = |s: usize| s * n..(s + 1) * n;
+        let total: Vec<u64> = (0..self.backends.count())
+            .map(|s| cells(s).filter(|at| self.locations[*at].total > 0).map(capacity).sum())
             .collect();
-        let mut gone = vec![0_u64; self.backends.count()];
+        let mut removed = vec![0_u64; self.backends.count()];
         for (at, fails) in slow {
-            let (service, part) = (at / n, capacity(at));
-            let has_healthy_sibling = || {
-                of(service)
-                    .any(|s| self.locations[s].status == LocationStatus::Healthy && self.locations[s].drain.is_none())
-            };
-            let half = (gone[service] + part).saturating_mul(2) <= whole[service];
-            if half || ((fails || gone[service] == 0) && has_healthy_sibling()) {
-                gone[service] += part;
+            let (backend, part) = (at / n, capacity(at));
+            let is_healthy = |other: &Location| other.status == LocationStatus::Healthy && other.drain.is_none();
+            let has_healthy_sibling = || self.locations[cells(backend)].iter().any(is_healthy);
+            let within_half = (removed[backend] + part).saturating_mul(2) <= total[backend];
+            if within_half || ((fails || removed[backend] == 0) && has_healthy_sibling()) {
+                removed[backend] += part;
                 self.locations[at].gray = true;
             }
         }
@@ -225,9 +213,7 @@ impl PlanningContext<'_> {
     pub(super) fn since(&self, matches_endpoint: impl Fn(EndpointIx, Health) -> bool) -> Vec<Option<Mono>> {
         let mut since: Vec<Option<Mono>> = vec![None; self.locations.len()];
         for (i, e, backend) in self.backends.members(self.q.fleet) {
-            if let Some(verdict) =
-                self.q.health.endpoints.get(i).filter(|verdict| matches_endpoint(i.into(), verdict.health))
-            {
+            if let Some(verdict) = self.q.health.endpoints.get(i).filter(|v| matches_endpoint(i.into(), v.health)) {
                 let at = &mut since[backend * self.regions + e.region.at()];
                 *at = at.iter().copied().chain([verdict.since]).min();
             }
@@ -237,14 +223,14 @@ impl PlanningContext<'_> {
     /// Marks the locations that each group cannot reach. A split that can reach none of its live locations is left
     /// unchanged, since the probers near it are then more likely to be cut off.
     pub(super) fn mark_unreachable(&mut self) {
-        let f = self.q.fleet;
+        let fleet = self.q.fleet;
         let mut by_group = vec![false; self.groups * self.regions];
         for p in &self.q.health.paths {
-            if let PathFrom::Group(g) = p.from
-                && g.at() < self.groups
+            if let PathFrom::Group(group_index) = p.from
+                && group_index.at() < self.groups
                 && p.to.at() < self.regions
             {
-                by_group[g.at() * self.regions + p.to.at()] = true;
+                by_group[group_index.at() * self.regions + p.to.at()] = true;
                 self.any_unavailable = true;
             }
         }
@@ -254,18 +240,19 @@ impl PlanningContext<'_> {
         let alive = |status: LocationStatus| {
             matches!(status, LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown)
         };
-        let mut cut = vec![false; f.classes.len() * by_group.len()];
-        for split in 0..f.classes.len() * self.groups {
-            let away = |r: &RegionIx| by_group[self.group_of(split).at() * self.regions + r.at()];
+        let mut cut = vec![false; fleet.classes.len() * by_group.len()];
+        for split in 0..fleet.classes.len() * self.groups {
+            let unreachable = |r: &RegionIx| by_group[self.group_of(split).at() * self.regions + r.at()];
             let open = |r: &RegionIx| self.is_candidate(split, *r) && self.location(split, *r).drain.is_none();
             let known = |r: &RegionIx| {
                 matches!(self.location(split, *r).status, LocationStatus::Healthy | LocationStatus::Degraded)
             };
-            let regions = || (0..self.regions).map(RegionIx::from);
-            if self.is_held(self.service_of(split)) || !regions().any(|r| open(&r) && known(&r) && !away(&r)) {
+            if self.is_held(self.service_of(split))
+                || !self.all_regions().any(|r| open(&r) && known(&r) && !unreachable(&r))
+            {
                 continue;
             }
-            for r in regions().filter(|r| away(r) && alive(self.location(split, *r).status)) {
+            for r in self.all_regions().filter(|r| unreachable(r) && alive(self.location(split, *r).status)) {
                 cut[split * self.regions + r.at()] = true;
             }
         }
@@ -275,11 +262,11 @@ impl PlanningContext<'_> {
     }
 
     pub(super) fn set_split_modes(&mut self) {
-        let f = self.q.fleet;
+        let fleet = self.q.fleet;
         let all_down: BTreeSet<ClassIx> = self.q.health.all_down.iter().copied().collect();
-        for split in 0..f.classes.len() * self.groups {
+        for split in 0..fleet.classes.len() * self.groups {
             let (class, group) = (self.class_of(split), self.group_of(split));
-            let candidates = || (0..self.regions).map(RegionIx::from).filter(|r| self.is_candidate(split, *r));
+            let candidates = || self.all_regions().filter(|r| self.is_candidate(split, *r));
             let width = candidates().count();
             // Verdicts ignore eviction notices. If the only other regions are Unknown, this is all-down too.
             let evicted = |p: &Location| p.status == LocationStatus::Down && p.evicted > 0;
@@ -298,7 +285,7 @@ impl PlanningContext<'_> {
             let resuming = if all_down || placed { None } else { self.resuming_until(split) };
             self.resuming.extend(resuming.map(|until| (split, until)));
             self.width.push(u16::try_from(width).unwrap_or(u16::MAX));
-            self.mode.push(if !f.permits_group(class, group) {
+            self.mode.push(if !fleet.permits_group(class, group) {
                 SplitMode::WrongJurisdiction
             } else if width == 0 {
                 SplitMode::NoRegion
@@ -308,60 +295,49 @@ impl PlanningContext<'_> {
                 SplitMode::Open
             });
         }
-        self.sequence =
-            (0..self.mode.len()).filter(|s| matches!(self.mode[*s], SplitMode::Open | SplitMode::AllDown)).collect();
-        let mut sequence = std::mem::take(&mut self.sequence);
+        let routed = |split: &usize| matches!(self.mode[*split], SplitMode::Open | SplitMode::AllDown);
+        let mut sequence: Vec<usize> = (0..self.mode.len()).filter(routed).collect();
         sequence.sort_by_cached_key(|s| (self.priority(*s), self.width[*s], *s));
         self.sequence = sequence;
     }
 }
 
-pub(super) fn limit_of(capacity: u64, utilisation: u16) -> Load {
-    Load::from(capacity) * Load::from(utilisation) * 10_000
-}
-
 /// Class × region: permission bits from the configuration and policy, built in one pass over the mask.
-pub(super) fn permission_bits(f: &Fleet, mask: &PolicyMask) -> Vec<u8> {
+pub(super) fn permission_bits(fleet: &Fleet, mask: &PolicyMask) -> Vec<u8> {
     let jurisdictions: Vec<Jurisdiction> =
-        f.regions.iter().map(|r| r.jurisdiction).collect::<BTreeSet<_>>().into_iter().collect();
-    let mut answers = vec![0_u8; f.classes.len() * jurisdictions.len()];
+        fleet.regions.iter().map(|r| r.jurisdiction).collect::<BTreeSet<_>>().into_iter().collect();
+    let mut answers = vec![0_u8; fleet.classes.len() * jurisdictions.len()];
     for ((class, jurisdiction, kind), answer) in &mask.answers {
-        if let (true, true, Ok(l)) =
-            (answer.allow, class.at() < f.classes.len(), jurisdictions.binary_search(jurisdiction))
+        if answer.allow
+            && class.at() < fleet.classes.len()
+            && let Ok(at) = jurisdictions.binary_search(jurisdiction)
         {
-            answers[class.at() * jurisdictions.len() + l] |= bit(*kind);
+            answers[class.at() * jurisdictions.len() + at] |= bit(*kind);
         }
     }
     let jurisdiction_at: Vec<usize> =
-        f.regions.iter().map(|r| jurisdictions.binary_search(&r.jurisdiction).unwrap_or(0)).collect();
-    let mut bits = Vec::with_capacity(f.classes.len() * f.regions.len());
-    for (c, class) in f.classes.iter().enumerate() {
+        fleet.regions.iter().map(|r| jurisdictions.binary_search(&r.jurisdiction).unwrap_or(0)).collect();
+    let mut bits = Vec::with_capacity(fleet.classes.len() * fleet.regions.len());
+    for (c, class) in fleet.classes.iter().enumerate() {
         let answers = &mut answers[c * jurisdictions.len()..];
-        answers
-            .iter_mut()
-            .zip(&jurisdictions)
-            .filter(|(_, jurisdiction)| class.permitted.contains(**jurisdiction))
-            .for_each(|(a, _)| *a |= CONFIG);
-        bits.extend(
-            f.regions
-                .iter()
-                .zip(&jurisdiction_at)
-                .map(|(r, jurisdiction)| answers[*jurisdiction] & if r.vantage_only { ANY } else { u8::MAX }),
-        );
+        let permitted = answers.iter_mut().zip(&jurisdictions).filter(|(_, j)| class.permitted.contains(**j));
+        permitted.for_each(|(answer, _)| *answer |= CONFIG);
+        let regions = fleet.regions.iter().zip(&jurisdiction_at);
+        bits.extend(regions.map(|(region, at)| answers[*at] & if region.vantage_only { ANY } else { u8::MAX }));
     }
     bits
 }
 
 /// Per split: the declared demand or, where it is larger, the measured one.
-pub(super) fn demand(f: &Fleet, view: &Observations) -> Vec<u64> {
-    let mut demand = vec![0_u64; f.classes.len() * f.groups.len()];
-    for (c, class) in f.classes.iter().enumerate() {
+pub(super) fn demand(fleet: &Fleet, view: &Observations) -> Vec<u64> {
+    let mut demand = vec![0_u64; fleet.classes.len() * fleet.groups.len()];
+    for (c, class) in fleet.classes.iter().enumerate() {
         for d in &class.demand {
-            demand[c * f.groups.len() + d.group.at()] = d.load.0;
+            demand[c * fleet.groups.len() + d.group.at()] = d.load.0;
         }
     }
     for (class, group, load) in &view.measured_demand {
-        if let Some(at) = demand.get_mut(class.at() * f.groups.len() + group.at()) {
+        if let Some(at) = demand.get_mut(class.at() * fleet.groups.len() + group.at()) {
             *at = load.0.max(*at);
         }
     }

@@ -15,8 +15,8 @@ const MIXED_TTL: Millis = Millis(24 * Millis::HOUR.0);
 
 pub(super) fn open(subject: &CostSubject) -> CostAccount {
     CostAccount {
-        class: subject.of.0,
-        group: subject.of.1,
+        class: subject.key.0,
+        group: subject.key.1,
         layouts: vec![Layout { weights: subject.current.clone(), ..Layout::default() }],
         active: 0,
         shadow: 0,
@@ -28,8 +28,8 @@ pub(super) fn open(subject: &CostSubject) -> CostAccount {
     }
 }
 
-/// Returns the index of a layout. A new one is inserted as if it had just been reached by the cheapest move, and its
-/// work function counts `lead` per cent of that move. Layouts stay sorted by their weights.
+/// Returns the index of a layout. A new one is inserted as if it had just been reached by the cheapest move, but only
+/// `lead` per cent of that move's cost enters its work function. Layouts stay sorted by their weights.
 pub(super) fn track_layout(
     account: &mut CostAccount,
     model: &CostModel,
@@ -91,9 +91,9 @@ pub(super) struct ObservedMove<'a> {
 pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed: ObservedMove) -> PicoDollars {
     let ObservedMove { to, began, decision, forced, ramping } = observed;
     let rebate = std::mem::take(&mut account.rebate);
-    let (was, is) = (&account.layouts[account.active].weights, &account.layouts[to].weights);
+    let (old, new) = (&account.layouts[account.active].weights, &account.layouts[to].weights);
     let totals = &mut account.totals;
-    let at_goal = decision.is_some_and(|r| r.goal == *is);
+    let at_goal = decision.is_some_and(|r| r.goal == *new);
     if at_goal {
         totals.paid = totals.paid - rebate;
     } else if account.tracking {
@@ -102,14 +102,14 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
     if to == account.active {
         return PicoDollars::ZERO;
     }
-    let cost = one_way(model, was, is);
+    let cost = one_way(model, old, new);
     if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis == MoveBasis::Limits) {
         // The cost algorithm did not choose this move, and may have to undo it.
-        totals.allowance += distance(model, was, is).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
+        totals.allowance += distance(model, old, new).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !forced {
         let flaps = account.history.flaps;
-        push_move(&mut account.history, was, is, began);
+        push_move(&mut account.history, old, new, began);
         account.history.flaps = if ramping { flaps } else { account.history.flaps };
     }
     totals.paid += cost;

@@ -32,32 +32,30 @@ fn breakdown(evaluator: &CostContext, costs: &CostState, subject: &CostSubject) 
         carbon: evaluator.prices[region.at()].map_or(0, |p| model.carbon(&p)),
         moving: mean(subject, |from| model.moving(from, region)),
         rtt: evaluator.rtt(subject, region),
-        max_share: if matches!(feasible.bars[region.at()], Some(BarReason::Ring(_))) {
-            Bps::ZERO
-        } else {
-            feasible.max_share[region.at()]
+        max_share: match feasible.bars[region.at()] {
+            Some(BarReason::Ring(_)) => Bps::ZERO,
+            _ => feasible.max_share[region.at()],
         },
         barred: feasible.bars[region.at()].map(|bar| bar_message(evaluator, subject, region, bar)),
         deciding_term: deciding_term(&current, &hourly(region)),
     };
-    let regions =
-        (0..cx.regions).map(RegionIx::from).filter(|r| cx.location(first, *r).status != LocationStatus::Empty);
-    let account = costs.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
+    let regions = cx.all_regions().filter(|r| cx.location(first, *r).status != LocationStatus::Empty);
+    let account = costs.accounts.binary_search_by_key(&subject.key, |a| (a.class, a.group));
     CostBreakdown {
-        class: subject.of.0,
-        group: subject.of.1,
+        class: subject.key.0,
+        group: subject.key.1,
         demand: model.demand,
         lines: regions.map(line).collect(),
-        decision: cx.q.view.cost.decision(subject.of.0, cx.group_of(first)).cloned(),
+        decision: cx.q.view.cost.decision(subject.key.0, cx.group_of(first)).cloned(),
         totals: account.map(|at| costs.accounts[at].totals).unwrap_or_default(),
     }
 }
 
 /// The mean over the regions in use, weighted by their shares.
-fn mean(subject: &CostSubject, of: impl Fn(RegionIx) -> CostTerms) -> CostTerms {
+fn mean(subject: &CostSubject, terms_in: impl Fn(RegionIx) -> CostTerms) -> CostTerms {
     let mut sum = CostTerms::default();
     for w in &subject.current {
-        let terms = of(w.region);
+        let terms = terms_in(w.region);
         CostTerm::ALL.into_iter().for_each(|term| sum[term] += terms[term].share(w.share));
     }
     sum
@@ -65,11 +63,8 @@ fn mean(subject: &CostSubject, of: impl Fn(RegionIx) -> CostTerms) -> CostTerms 
 
 fn deciding_term(current: &CostTerms, other: &CostTerms) -> Option<CostTerm> {
     let (low, high) = if other.total() < current.total() { (other, current) } else { (current, other) };
-    CostTerm::ALL
-        .into_iter()
-        .rev()
-        .max_by_key(|t| high[*t] - low[*t])
-        .filter(|t| high[*t] - low[*t] > PicoDollars::ZERO)
+    let gap = |term: &CostTerm| high[*term] - low[*term];
+    CostTerm::ALL.into_iter().rev().max_by_key(gap).filter(|term| gap(term) > PicoDollars::ZERO)
 }
 
 fn bar_message(evaluator: &CostContext, subject: &CostSubject, region: RegionIx, bar: BarReason) -> String {
@@ -80,10 +75,8 @@ fn bar_message(evaluator: &CostContext, subject: &CostSubject, region: RegionIx,
         BarReason::Ring(ring) => Reason::FartherRing { ring },
         BarReason::Unmeasured => return "no prober near the clients has measured its round trip".to_owned(),
         BarReason::Slow(rtt) => {
-            return format!(
-                "its round trip is {rtt}, above the limit of {}",
-                subject.model.workload.rtt_max.unwrap_or_default()
-            );
+            let limit = subject.model.workload.rtt_max.unwrap_or_default();
+            return format!("its round trip is {rtt}, above the limit of {limit}");
         }
         BarReason::Stale if evaluator.fresh_until(region) == Wall(i64::MIN) => {
             return "no feed has reported its spot price or carbon intensity".to_owned();

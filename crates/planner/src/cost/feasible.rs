@@ -56,7 +56,7 @@ pub(super) enum BarReason {
 /// The unit of cost evaluation: one split, or all splits of a single-site class.
 #[derive(Debug)]
 pub(super) struct CostSubject<'a> {
-    pub(super) of: (ClassIx, Option<GroupIx>),
+    pub(super) key: (ClassIx, Option<GroupIx>),
     /// Never empty.
     pub(super) splits: Vec<usize>,
     pub(super) model: super::CostModel<'a>,
@@ -78,23 +78,21 @@ pub(super) struct Feasible {
 impl Feasible {
     pub(super) fn of(evaluator: &CostContext, subject: &CostSubject) -> Self {
         let (cx, workload) = (evaluator.cx, subject.model.workload);
-        let regions = || (0..cx.regions).map(RegionIx::from);
+        let regions = || cx.all_regions();
         let (max_share, bars): (Vec<Bps>, _) = regions().map(|r| share_limit(evaluator, subject, r)).unzip();
         let open = max_share.iter().filter(|r| **r > Bps::ZERO).count();
         let count =
             if workload.single_site { 1..=1 } else { cx.min_regions(subject.splits[0]).min(open).max(1)..=cx.regions };
         let mut this = Self { max_share, bars, limits: Vec::new(), count };
         let providers: Vec<usize> = regions().map(|r| cx.q.fleet.provider_of(r).at()).collect();
-        let configured = u64::from(cx.q.fleet.classes[subject.of.0.at()].provider_share_max.get());
+        let configured = u64::from(cx.q.fleet.classes[subject.key.0.at()].provider_share_max.get());
         // As in the safety tier, the provider share limit applies only if other providers can carry the rest.
         let binds =
             configured < 10_000 && !workload.single_site && this.capacity(&providers, configured, |_| true) >= 10_000;
         let bound = if binds { configured } else { 10_000 };
         for provider in (0..cx.q.fleet.providers.len()).filter(|_| binds) {
-            this.limits.push(LinearConstraint {
-                coefficients: providers.iter().map(|p| u64::from(*p == provider)).collect(),
-                bound,
-            });
+            let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
+            this.limits.push(LinearConstraint { coefficients, bound });
         }
         if let Some(mean) = workload.rtt_mean_max {
             let coefficients = regions().map(|r| evaluator.rtt(subject, r).unwrap_or_default().0).collect();
@@ -109,30 +107,26 @@ impl Feasible {
 
     /// The total basis points that the matching regions can take, with at most `bound` per provider.
     fn capacity(&self, providers: &[usize], bound: u64, matches: impl Fn(usize) -> bool) -> u64 {
-        let max_shares = || {
-            (0..self.max_share.len())
-                .filter(|r| matches(*r))
-                .map(|r| (providers[r], u64::from(self.max_share[r].get())))
-        };
+        let regions = || (0..self.max_share.len()).filter(|r| matches(*r));
+        let max_shares = || regions().map(|r| (providers[r], u64::from(self.max_share[r].get())));
         if *self.count.end() == 1 {
             return if max_shares().any(|(_, max_share)| max_share == 10_000) { 10_000 } else { 0 };
         }
-        let mut by = vec![0; providers.iter().max().map_or(0, |p| p + 1)];
-        max_shares().for_each(|(provider, max_share)| by[provider] += max_share);
+        let mut by_provider = vec![0; providers.iter().max().map_or(0, |p| p + 1)];
+        max_shares().for_each(|(provider, max_share)| by_provider[provider] += max_share);
         let missing =
             self.count.start().saturating_sub(max_shares().filter(|(_, max_share)| *max_share > 0).count()) as u64;
         let reserved = missing * u64::from(MIN_REGION_SHARE);
-        by.into_iter().map(|max_share| max_share.min(bound)).sum::<u64>().min(10_000_u64.saturating_sub(reserved))
+        let total: u64 = by_provider.into_iter().map(|max_share| max_share.min(bound)).sum();
+        total.min(10_000_u64.saturating_sub(reserved))
     }
 
     /// Adds constraints so that only load that does not fit within a ring goes beyond it.
     fn keep_near(&mut self, rings: &[u16], providers: &[usize], bound: u64) {
         for ring in 0..rings.iter().copied().max().unwrap_or(0) {
             let beyond = 10_000 - self.capacity(providers, bound, |r| rings[r] <= ring);
-            self.limits.push(LinearConstraint {
-                coefficients: rings.iter().map(|r| u64::from(*r > ring)).collect(),
-                bound: beyond,
-            });
+            let coefficients = rings.iter().map(|r| u64::from(*r > ring)).collect();
+            self.limits.push(LinearConstraint { coefficients, bound: beyond });
             if beyond == 0 {
                 for (bar, far) in self.bars.iter_mut().zip(rings).filter(|(_, r)| **r > ring) {
                     bar.get_or_insert(BarReason::Ring(*far));
@@ -145,11 +139,10 @@ impl Feasible {
     /// Whether the weights satisfy every constraint, allowing `tolerance` in the worst region that they use.
     pub(super) fn admits(&self, weights: &[Weight], tolerance: Bps) -> bool {
         let satisfies = |limit: &LinearConstraint| {
-            let coefficients = || weights.iter().map(|w| (limit.coefficients[w.region.at()], u64::from(w.share.get())));
-            let slack =
-                coefficients().map(|(coefficients, _)| coefficients).max().unwrap_or(0) * u64::from(tolerance.get());
-            coefficients().map(|(coefficients, share)| coefficients * share).sum::<u64>()
-                <= limit.bound.saturating_add(slack)
+            let coefficient = |w: &Weight| limit.coefficients[w.region.at()];
+            let slack = weights.iter().map(coefficient).max().unwrap_or(0) * u64::from(tolerance.get());
+            let sum: u64 = weights.iter().map(|w| coefficient(w) * u64::from(w.share.get())).sum();
+            sum <= limit.bound.saturating_add(slack)
         };
         self.count.contains(&weights.len())
             && weights.iter().all(|w| w.share.saturating_sub(tolerance) <= self.max_share[w.region.at()])
@@ -164,47 +157,49 @@ impl Feasible {
             return None;
         }
         let Self { mut max_share, mut limits, count, .. } = self;
-        // A minimum region count is not linear, so cap each region such that one region fewer cannot carry everything.
+        // A minimum region count is not linear, so cap the shares until fewer regions cannot carry the load.
         if let Some(bound) = u64::from(10_000 - MIN_REGION_SHARE).checked_div(*count.start() as u64 - 1) {
             max_share.iter_mut().for_each(|max_share| *max_share = Bps::clamped(bound).min(*max_share));
         }
         // The solution need not be in whole basis points, so leave a margin for rounding.
-        for limit in limits.iter_mut().filter(|l| l.coefficients.iter().any(|coefficients| *coefficients > 1)) {
+        for limit in limits.iter_mut().filter(|l| l.coefficients.iter().any(|c| *c > 1)) {
             limit.bound = limit.bound.saturating_sub(limit.coefficients.iter().sum());
         }
-        Some(LayoutProblem { of: subject.of, hourly: (0..max_share.len()).map(hourly).collect(), max_share, limits })
+        Some(LayoutProblem { of: subject.key, hourly: (0..max_share.len()).map(hourly).collect(), max_share, limits })
     }
 }
 
 /// The maximum share of a region, and any reason that it may not receive more. A barred region keeps its current share
 /// unless it is far too slow.
 fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx) -> (Bps, Option<BarReason>) {
-    let (cx, w) = (evaluator.cx, subject.model.workload);
-    let has = share(&subject.current, region);
+    let (cx, workload) = (evaluator.cx, subject.model.workload);
+    let current = share(&subject.current, region);
     let pass = FillPass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
     let location = cx.location(subject.splits[0], region);
     if let Some(split) =
         subject.splits.iter().find(|s| location.status == LocationStatus::Empty || !receives(cx, **s, region, pass))
     {
-        return (has, Some(BarReason::Closed(*split)));
+        return (current, Some(BarReason::Closed(*split)));
     }
-    let needs_rtt = w.rtt_max.is_some() || w.rtt_mean_max.is_some() || w.latency_price > PicoDollars::ZERO;
+    let needs_rtt =
+        workload.rtt_max.is_some() || workload.rtt_mean_max.is_some() || workload.latency_price > PicoDollars::ZERO;
     match evaluator.rtt(subject, region) {
-        _ if location.evicted > 0 => return (has, Some(BarReason::Evicted)),
-        _ if evaluator.fresh_until(region) <= cx.q.view.wall => return (has, Some(BarReason::Stale)),
-        None if needs_rtt => return (has, Some(BarReason::Unmeasured)),
+        _ if location.evicted > 0 => return (current, Some(BarReason::Evicted)),
+        _ if evaluator.fresh_until(region) <= cx.q.view.wall => return (current, Some(BarReason::Stale)),
+        None if needs_rtt => return (current, Some(BarReason::Unmeasured)),
         // Round-trip times are measured in powers of two, so one step over the limit may be noise.
-        Some(rtt) if w.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {
+        Some(rtt) if workload.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {
             return (Bps::ZERO, Some(BarReason::Slow(rtt)));
         }
-        Some(rtt) if w.rtt_max.is_some_and(|bound| rtt > bound) => return (has, Some(BarReason::Slow(rtt))),
+        Some(rtt) if workload.rtt_max.is_some_and(|bound| rtt > bound) => return (current, Some(BarReason::Slow(rtt))),
         Some(_) | None => {}
     }
-    let one: Load = subject.splits.iter().map(|s| quantum(cx, *s)).sum();
-    let own: Load = subject.splits.iter().map(|s| quantum(cx, *s) * Load::from(evaluator.ledger.get(*s, region))).sum();
+    let per_basis_point: Load = subject.splits.iter().map(|s| quantum(cx, *s)).sum();
+    let own_load: Load =
+        subject.splits.iter().map(|s| quantum(cx, *s) * Load::from(evaluator.ledger.get(*s, region))).sum();
     let free =
-        (evaluator.ledger.free(cx, subject.splits[0], region) + own).saturating_sub(evaluator.spare[region.at()]);
-    let fits = if free >= one * 10_000 { 10_000 } else { (free / one) as u16 / GRAIN * GRAIN };
-    let max_share = Bps::clamped(u64::from(fits)).max(has);
-    (max_share, (max_share == Bps::ZERO || (w.single_site && max_share < Bps::FULL)).then_some(BarReason::Full))
+        (evaluator.ledger.free(cx, subject.splits[0], region) + own_load).saturating_sub(evaluator.spare[region.at()]);
+    let fits = if free >= per_basis_point * 10_000 { 10_000 } else { (free / per_basis_point) as u16 / GRAIN * GRAIN };
+    let max_share = Bps::clamped(u64::from(fits)).max(current);
+    (max_share, (max_share == Bps::ZERO || (workload.single_site && max_share < Bps::FULL)).then_some(BarReason::Full))
 }

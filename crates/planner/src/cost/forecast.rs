@@ -102,16 +102,16 @@ fn baseline(history: &SpotHistory) -> u64 {
 
 /// The forecast for each region.
 pub fn forecasts(costs: &CostState) -> Vec<SpotForecast> {
-    let of = |history: &SpotHistory| {
-        let (kind, base_rate) = (prior_row(history), baseline(history));
+    let forecast = |history: &SpotHistory| {
+        let (row, base_rate) = (prior_row(history), baseline(history));
         std::array::from_fn(|interval| {
-            let at = |all: &[EventTally]| all.get(kind * AHEAD.len() + interval).copied().unwrap_or_default();
-            let all = shrunk(at(&costs.pooled), PRIOR[kind][interval] * ONE / 100, 2);
+            let at = |all: &[EventTally]| all.get(row * AHEAD.len() + interval).copied().unwrap_or_default();
+            let all = shrunk(at(&costs.pooled), PRIOR[row][interval] * ONE / 100, 2);
             let change = |expected: u64| ((shrunk(at(&history.changes), all, 6) * expected) >> SCALE).min(ONE);
             if history.up { change(ONE - base_rate) } else { ONE - change(base_rate) }
         })
     };
-    costs.spot_history.iter().map(of).collect()
+    costs.spot_history.iter().map(forecast).collect()
 }
 
 #[cfg(test)]

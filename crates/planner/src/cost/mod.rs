@@ -24,12 +24,12 @@ pub use prices::{InstancePrice, accept_reading};
 
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
 use crate::health::{self, HealthAssessment};
-use crate::ledger::{self, Ledger};
+use crate::ledger::{self, Ledger, weights};
 use crate::pods::{Assume, Load};
 use feasible::CostSubject;
 use tidegate_domain::{
-    Bps, CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
-    PlannerState, PolicyMask, Quote, RegionIx, RttClass, Wall, Weight, Workload, apportion,
+    CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
+    PlannerState, PolicyMask, Quote, RegionIx, RttClass, Wall, Workload,
 };
 
 /// All inputs of a cost evaluation, apart from the cost state.
@@ -87,15 +87,8 @@ impl<'a> CostContext<'a> {
         let CostInput { fleet, mask, state, view, quotes, now } = *input;
         let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
         let assessment = HealthAssessment::from_state(state);
-        let cx = PlanningContext::build(PlanQuery {
-            fleet,
-            mask,
-            state,
-            view,
-            health: &assessment,
-            now,
-            assume: Assume::PodsStarted,
-        });
+        let assume = Assume::PodsStarted;
+        let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
         let (mut prices, mut spare) = (vec![None; cx.regions], vec![0; cx.regions]);
         for pool in &economics.pools {
             let at = pool.region.at();
@@ -111,8 +104,7 @@ impl<'a> CostContext<'a> {
 
     fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
         let (cx, class) = (self.cx, workload.class);
-        let active_weights =
-            |split: usize| cx.q.state.plan.as_ref()?.split(class, cx.group_of(split)).map(|s| &s.weights);
+        let active_weights = |split: usize| cx.active_split(split).map(|s| &s.weights);
         let routed = |s: &usize| {
             matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
                 && active_weights(*s).is_some_and(|w| !w.is_empty())
@@ -129,7 +121,7 @@ impl<'a> CostContext<'a> {
             };
             let (fleet, economics) = (cx.q.fleet, self.economics);
             CostSubject {
-                of: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
+                key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
                 splits: splits.to_vec(),
                 model: CostModel { fleet, economics, workload, demand: demand(splits), class_demand: demand(&all) },
                 current,
@@ -145,12 +137,12 @@ impl<'a> CostContext<'a> {
 
     /// The mean round-trip time over the subject's requests.
     fn rtt(&self, subject: &CostSubject, region: RegionIx) -> Option<Millis> {
-        let of = |split: usize| self.rtts[self.cx.group_of(split).at() * self.cx.regions + region.at()];
+        let split_rtt = |split: usize| self.rtts[self.cx.group_of(split).at() * self.cx.regions + region.at()];
         if subject.splits.len() == 1 || subject.model.demand.0 == 0 {
-            return of(subject.splits[0]);
+            return split_rtt(subject.splits[0]);
         }
         let busy = subject.splits.iter().filter(|s| self.cx.demand[**s] > 0);
-        let sum: Option<u128> = busy.map(|s| Some(u128::from(of(*s)?.0) * u128::from(self.cx.demand[*s]))).sum();
+        let sum: Option<u128> = busy.map(|s| Some(u128::from(split_rtt(*s)?.0) * u128::from(self.cx.demand[*s]))).sum();
         Some(Millis((sum? / u128::from(subject.model.demand.0)) as u64))
     }
 }
@@ -160,11 +152,6 @@ impl<'a> CostContext<'a> {
 fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
     let locations = || (0..cx.q.fleet.services.len()).map(|service| cx.location_of(service, region));
     cx.evicting[region.at()] && locations().map(|p| 2 * p.evicted).sum::<u32>() > locations().map(|p| p.total).sum()
-}
-
-fn weights(amounts: &[u64]) -> Vec<Weight> {
-    let shares = apportion(amounts).into_iter().enumerate().filter(|(_, share)| *share > Bps::ZERO);
-    shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
 }
 
 /// By region: the median round-trip time to its endpoints, measured by the probers near the group's clients.

@@ -32,29 +32,29 @@ impl CostModel<'_> {
     /// `cost_per_million` includes everything.
     #[must_use]
     pub fn hourly(&self, region: RegionIx, price: Option<&InstancePrice>, rtt: Option<Millis>) -> CostTerms {
-        let w = self.workload;
+        let workload = self.workload;
         let mut terms = CostTerms::default();
-        terms[CostTerm::Latency] = self.per_million(w.latency_price.mul_div(rtt.unwrap_or_default().0, 1));
+        terms[CostTerm::Latency] = self.per_million(workload.latency_price.mul_div(rtt.unwrap_or_default().0, 1));
         let Some(price) = price else {
             terms[CostTerm::Compute] = self.per_million(self.fleet.regions[region.at()].cost_per_million);
             return terms;
         };
         terms[CostTerm::Compute] = self.instances(price.now());
-        terms[CostTerm::Replication] = terms[CostTerm::Compute].share(w.replication_cpu);
+        terms[CostTerm::Replication] = terms[CostTerm::Compute].share(workload.replication_cpu);
         terms[CostTerm::Carbon] = self.instances(self.economics.carbon_price.mul_div(price.carbon, TONNE));
         let Some(tariff) = self.tariff(region) else { return terms };
         let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
         terms[CostTerm::Egress] = self
-            .prorate(tiered(tariff, bytes(self.class_demand, w.response_bytes).saturating_mul(MONTH)))
+            .prorate(tiered(tariff, bytes(self.class_demand, workload.response_bytes).saturating_mul(MONTH)))
             .mul_div(1, MONTH);
-        terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
-        terms[CostTerm::Snapshots] = self.prorate(tariff.snapshot_per_gb.mul_div(w.volume, GB * MONTH));
-        let gateway = tariff.nat_hourly.mul_div(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
-        let addresses = tariff.address_hourly.mul_div(u64::from(w.addresses), 1);
+        terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(workload.dns_share));
+        terms[CostTerm::Snapshots] = self.prorate(tariff.snapshot_per_gb.mul_div(workload.volume, GB * MONTH));
+        let gateway = tariff.nat_hourly.mul_div(u64::from(workload.behind_nat || workload.nat_bytes > 0), 1);
+        let addresses = tariff.address_hourly.mul_div(u64::from(workload.addresses), 1);
         terms[CostTerm::Nat] =
-            tariff.nat_per_gb.mul_div(bytes(self.demand, w.nat_bytes), GB) + self.prorate(gateway + addresses);
-        for replica in &w.replicas {
-            let (egress, nat) = self.transfer_cost(region, *replica, w.replication_bytes.saturating_mul(MONTH));
+            tariff.nat_per_gb.mul_div(bytes(self.demand, workload.nat_bytes), GB) + self.prorate(gateway + addresses);
+        for replica in &workload.replicas {
+            let (egress, nat) = self.transfer_cost(region, *replica, workload.replication_bytes.saturating_mul(MONTH));
             terms[CostTerm::Replication] += egress.mul_div(1, MONTH);
             terms[CostTerm::Nat] += nat.mul_div(1, MONTH);
         }
@@ -71,21 +71,21 @@ impl CostModel<'_> {
     /// does not fluctuate with the market.
     #[must_use]
     pub fn moving(&self, from: RegionIx, to: RegionIx) -> CostTerms {
-        let w = self.workload;
+        let workload = self.workload;
         let mut terms = CostTerms::default();
         if from == to {
             return terms;
         }
         terms[CostTerm::Migration] = self.migration_cost();
-        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.transfer_cost(from, to, w.volume);
-        let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(w.volume, GB));
+        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.transfer_cost(from, to, workload.volume);
+        let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(workload.volume, GB));
         terms[CostTerm::Snapshots] = self.prorate(snapshot.mul_div(SNAPSHOT_HOURS, MONTH));
-        let second = match self.economics.pool(to) {
+        let destination = match self.economics.pool(to) {
             Some(pool) => self.instances(pool.list_price),
             None => self.per_million(self.fleet.regions[to.at()].cost_per_million),
         };
-        terms[CostTerm::DoubleRunning] = second.over(w.overlap);
-        terms[CostTerm::Replication] = terms[CostTerm::DoubleRunning].share(w.replication_cpu);
+        terms[CostTerm::DoubleRunning] = destination.over(workload.overlap);
+        terms[CostTerm::Replication] = terms[CostTerm::DoubleRunning].share(workload.replication_cpu);
         terms
     }
 

@@ -92,8 +92,8 @@ pub(super) fn distance(model: &CostModel, a: &[Weight], b: &[Weight]) -> PicoDol
 
 /// How much longer this move would count as a flap, or `None` if it is not one.
 pub(super) fn flap_time_left(history: &MoveHistory, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
-    let again = history.departures.iter().filter(|l| share(to, l.region) > share(from, l.region));
-    again.map(|l| Millis((l.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
+    let returns = history.departures.iter().filter(|d| share(to, d.region) > share(from, d.region));
+    returns.map(|d| Millis((d.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
 }
 
 /// Adds a move to a history.

@@ -38,7 +38,7 @@ pub fn accept_reading(
         FeedValue::OnDemand(price) | FeedValue::Spot(price) if !plausible(price) => Err(ReadingRejection::Implausible),
         FeedValue::OnDemand(price) => keep(&mut quote.on_demand, price, reading),
         FeedValue::Spot(price) => keep(&mut quote.spot, price, reading),
-        FeedValue::Available(is) => keep(&mut quote.available, is, reading),
+        FeedValue::Available(available) => keep(&mut quote.available, available, reading),
         FeedValue::Carbon(_, method) if method != economics.carbon_method => Err(ReadingRejection::OtherMethod),
         FeedValue::Carbon(mg, _) if mg > CARBON_MAX => Err(ReadingRejection::Implausible),
         FeedValue::Carbon(mg, _) => keep(&mut quote.carbon, mg, reading),

@@ -6,10 +6,10 @@ use super::forecast::{self, SCALE, SpotForecast};
 use super::model::TONNE;
 use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
-use super::{CostContext, CostModel, CostOutput, weights};
+use super::{CostContext, CostModel, CostOutput};
 use crate::context::{LocationStatus, SplitMode};
 use crate::cost_goal::is_stepping;
-use crate::ledger::pinned;
+use crate::ledger::{pinned, weights};
 use crate::pace::{paused, step_blocker};
 use crate::previous::{is_displaced, is_ramping};
 use crate::why::reason_message;
@@ -71,19 +71,12 @@ pub(super) fn run(
         ..CostOutput::default()
     };
     let until = wall + Millis(tick.0.saturating_mul(DECISION_TICKS));
-    let mut tick = CostTick {
-        now: costs.clock,
-        span,
-        length: tick,
-        until,
-        forecasts: forecast::forecasts(costs),
-        proposals,
-        output,
-    };
+    let forecasts = forecast::forecasts(costs);
+    let mut tick = CostTick { now: costs.clock, span, length: tick, until, forecasts, proposals, output };
     // Record completed moves first, so that their headroom and budget are not given away again.
     let mut indexes = Vec::with_capacity(subjects.len());
     for subject in &subjects {
-        let found = costs.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
+        let found = costs.accounts.binary_search_by_key(&subject.key, |a| (a.class, a.group));
         let at = found.unwrap_or_else(|at| {
             costs.accounts.insert(at, account::open(subject));
             at
@@ -105,9 +98,8 @@ pub(super) fn run(
         if decision.stay.is_none() {
             reserve(evaluator, subject, &decision.goal);
         }
-        tick.output
-            .decisions
-            .extend(subject.splits.iter().map(|s| CostDecision { group: cx.group_of(*s), ..decision.clone() }));
+        let for_split = |split: &usize| CostDecision { group: cx.group_of(*split), ..decision.clone() };
+        tick.output.decisions.extend(subject.splits.iter().map(for_split));
     }
     costs.clock.0 += span.0;
     tick.output
@@ -129,22 +121,14 @@ fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Milli
 fn instance_prices(evaluator: &CostContext) -> Vec<(RegionIx, PicoDollars)> {
     let priced = evaluator.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
     let fresh = priced.filter(|(_, price)| price.until > evaluator.cx.q.view.wall);
-    fresh
-        .map(|(region, price)| {
-            (region.into(), price.now() + evaluator.economics.carbon_price.mul_div(price.carbon, TONNE))
-        })
-        .collect()
+    let carbon_price = evaluator.economics.carbon_price;
+    fresh.map(|(region, price)| (region.into(), price.now() + carbon_price.mul_div(price.carbon, TONNE))).collect()
 }
 
 /// The last decision, if it was to move.
 fn last_move_decision<'a>(evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
-    evaluator
-        .cx
-        .q
-        .view
-        .cost
-        .decision(subject.of.0, evaluator.cx.group_of(subject.splits[0]))
-        .filter(|r| r.stay.is_none())
+    let cx = evaluator.cx;
+    cx.q.view.cost.decision(subject.key.0, cx.group_of(subject.splits[0])).filter(|decision| decision.stay.is_none())
 }
 
 fn has_economic_ramp(evaluator: &CostContext, subject: &CostSubject) -> bool {
@@ -184,11 +168,8 @@ impl CostTick<'_> {
         let (decided, ramping) = (last_move_decision(evaluator, subject), has_economic_ramp(evaluator, subject));
         let forced = decided.is_none() && gains(&subject.current, &account.layouts[account.active].weights).any(lost);
         let began = Millis(self.now.0.saturating_sub(self.span.0));
-        let cost = account::record_move(
-            account,
-            &subject.model,
-            ObservedMove { to, began, decision: decided, forced, ramping },
-        );
+        let observed = ObservedMove { to, began, decision: decided, forced, ramping };
+        let cost = account::record_move(account, &subject.model, observed);
         if ramping {
             account.layouts[to].last_used = Millis(0);
         }
@@ -209,15 +190,9 @@ impl CostTick<'_> {
         for w in &subject.current {
             spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
         }
-        let (class, group) = (subject.of.0, cx.group_of(subject.splits[0]));
-        let mut decision = CostDecision {
-            class,
-            group,
-            goal: Vec::new(),
-            evidence: None,
-            stay: Some(StayReason::Best),
-            until: self.until,
-        };
+        let (class, group) = (subject.key.0, cx.group_of(subject.splits[0]));
+        let stay = Some(StayReason::Best);
+        let mut decision = CostDecision { class, group, goal: Vec::new(), evidence: None, stay, until: self.until };
         if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
             // Record nothing: regret based on a possibly wrong value would later count as evidence.
             return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
@@ -230,8 +205,8 @@ impl CostTick<'_> {
         let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
         round.record(account);
         let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
-        // Whether a rule, rather than the algorithm's own choice, keeps it in place for this tick.
-        let mut bound = true;
+        // Whether a rule, rather than the algorithm's own choice, keeps the layout unchanged for this tick.
+        let mut held = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             decision = running.clone();
         } else if let Some(BestMove { to, evidence, stay }) = round.choose(account) {
@@ -239,17 +214,17 @@ impl CostTick<'_> {
             let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
             match stay {
                 None => {
-                    (bound, account.rebate, spent.moves) =
+                    (held, account.rebate, spent.moves) =
                         (false, saving(account.active, to), spent.moves + evidence.cost)
                 }
-                Some(StayReason::Best | StayReason::Evidence) => bound = evidence.basis == MoveBasis::Free,
+                Some(StayReason::Best | StayReason::Evidence) => held = evidence.basis == MoveBasis::Free,
                 Some(StayReason::Regret(_)) => {}
                 Some(_) => account.totals.forgone += saving(account.active, to),
             }
             decision =
                 CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
         }
-        if account.tracking && bound {
+        if account.tracking && held {
             account.totals.allowance += saving(account.active, account.shadow).max(PicoDollars::ZERO);
         }
         self.add_carbon_and_time(subject, account, &rates);
@@ -298,7 +273,7 @@ impl CostTick<'_> {
             }
         };
         (0..feasible.max_share.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
-        let proposal = self.proposals.binary_search_by_key(&subject.of, |p| p.of).ok().map(|at| &self.proposals[at]);
+        let proposal = self.proposals.binary_search_by_key(&subject.key, |p| p.of).ok().map(|at| &self.proposals[at]);
         if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.max_share.len()) {
             offer(&weights(&proposal.amounts));
         }
@@ -323,7 +298,7 @@ impl CostTick<'_> {
 
 /// Indexed by region. Zero where the subject has no load and may not have any.
 fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) -> Vec<HourlyRate> {
-    let one = |region: RegionIx| {
+    let rate = |region: RegionIx| {
         let barred = matches!(feasible.bars[region.at()], Some(BarReason::Closed(_) | BarReason::Ring(_)));
         if barred && share(&subject.current, region) == Bps::ZERO {
             return HourlyRate::default();
@@ -338,7 +313,7 @@ fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) ->
             carbon: price.map_or(0, |p| model.carbon(p)),
         }
     };
-    (0..evaluator.cx.regions).map(RegionIx::from).map(one).collect()
+    evaluator.cx.all_regions().map(rate).collect()
 }
 
 /// The rule that blocks an otherwise worthwhile move, if any.
@@ -350,7 +325,7 @@ fn stay_reason(
     resumed: bool,
 ) -> Option<StayReason> {
     let (cx, first) = (evaluator.cx, subject.splits[0]);
-    let dwell = cx.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
+    let dwell = cx.q.state.moved.get(subject.key.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
     if let Some(dwell) = dwell.filter(|dwell| *dwell < cx.q.fleet.rules.min_dwell && !resumed) {
         return Some(StayReason::DwellTime(dwell));
     }
@@ -375,7 +350,7 @@ fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> 
     let Some(model) = subjects.iter().map(|s| s.model).max_by_key(|c: &CostModel| c.demand) else {
         return Vec::new();
     };
-    let mut order: Vec<RegionIx> = (0..evaluator.cx.regions).map(RegionIx::from).collect();
+    let mut order: Vec<RegionIx> = evaluator.cx.all_regions().collect();
     order.sort_by_cached_key(|r| {
         let stale = evaluator.fresh_until(*r) <= evaluator.cx.q.view.wall;
         (stale, model.hourly(*r, evaluator.prices[r.at()].as_ref(), None).total())
@@ -399,10 +374,10 @@ mod tests {
     use super::{Wall, month};
 
     #[test]
-    fn months_turn_at_midnight_in_utc() {
-        for (first, year, of) in [(1_709_251_200, 2024, 3), (1_798_761_600, 2027, 1), (4_107_542_400, 2100, 3)] {
-            assert_eq!(month(Wall(first * 1_000)), year * 12 + of - 1);
-            assert_eq!(month(Wall(first * 1_000 - 1)), year * 12 + of - 2);
+    fn month_changes_at_midnight_utc() {
+        for (first, year, number) in [(1_709_251_200, 2024, 3), (1_798_761_600, 2027, 1), (4_107_542_400, 2100, 3)] {
+            assert_eq!(month(Wall(first * 1_000)), year * 12 + number - 1);
+            assert_eq!(month(Wall(first * 1_000 - 1)), year * 12 + number - 2);
         }
     }
 }

@@ -64,12 +64,10 @@ impl AccountTick<'_> {
     /// Accounts for the tick as if nothing moved.
     pub(super) fn record(&self, account: &mut CostAccount) {
         self.hindsight(account);
-        let mut work: Vec<PicoDollars> = account
-            .layouts
-            .iter()
-            .zip(self.tasks)
-            .map(|(l, t)| served(l.work, if t.suspended { &self.tasks[account.active] } else { t }))
-            .collect();
+        let active = &self.tasks[account.active];
+        let layouts = account.layouts.iter().zip(self.tasks);
+        let mut work: Vec<_> =
+            layouts.map(|(l, task)| served(l.work, if task.suspended { active } else { task })).collect();
         let uncapped = work[account.active];
         self.moves.relax(&mut work, padded, |_, _| {});
         account.overflow += uncapped - work[account.active];
@@ -81,17 +79,14 @@ impl AccountTick<'_> {
     fn hindsight(&self, account: &mut CostAccount) {
         let layouts = &mut account.layouts;
         let mut best: Vec<PicoDollars> = layouts.iter().map(|l| l.best).collect();
-        self.moves.relax(
-            &mut best,
-            |cost| cost,
-            |from, to| {
-                if let Ok([from, to]) = layouts.get_disjoint_mut([from, to]) {
-                    to.history.flaps = from.history.flaps;
-                    to.history.departures.clone_from(&from.history.departures);
-                    push_move(&mut to.history, &from.weights, &to.weights, self.now);
-                }
-            },
-        );
+        let inherit_history = |from: usize, to: usize| {
+            if let Ok([from, to]) = layouts.get_disjoint_mut([from, to]) {
+                to.history.flaps = from.history.flaps;
+                to.history.departures.clone_from(&from.history.departures);
+                push_move(&mut to.history, &from.weights, &to.weights, self.now);
+            }
+        };
+        self.moves.relax(&mut best, |cost| cost, inherit_history);
         for ((layout, best), task) in layouts.iter_mut().zip(best).zip(self.tasks) {
             layout.best = served(best, task);
         }
@@ -99,15 +94,15 @@ impl AccountTick<'_> {
     }
 
     /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
-    /// above the floor exceeds 1.5 times its own.
+    /// above the floor exceeds 1.5 times that algorithm's.
     fn update_regret_limit(&self, account: &mut CostAccount) {
-        let (was, totals) = (account.shadow, &mut account.totals);
-        let by = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, was);
-        let next = self.others(was).min_by_key(by).filter(|k| by(k) <= account.layouts[was].best);
-        account.shadow = next.unwrap_or(was);
+        let (previous, totals) = (account.shadow, &mut account.totals);
+        let cost_via = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, previous);
+        let next = self.others(previous).min_by_key(cost_via).filter(|k| cost_via(k) <= account.layouts[previous].best);
+        account.shadow = next.unwrap_or(previous);
         let open = || self.tasks.iter().filter(|t| t.feasible).map(|t| t.cost);
         let floor = open().min().unwrap_or_default();
-        totals.shadow += self.moves.cost(was, account.shadow) + self.tasks[account.shadow].cost;
+        totals.shadow += self.moves.cost(previous, account.shadow) + self.tasks[account.shadow].cost;
         totals.paid += self.tasks[account.active].cost;
         totals.floor += floor;
         totals.tick_max = totals.tick_max.max(open().max().unwrap_or_default() - floor);

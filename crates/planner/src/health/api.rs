@@ -22,9 +22,9 @@ pub fn api_probers(fleet: &Fleet, provider: ProviderIx) -> Vec<VantageIx> {
         }
     }
     let enough = if fleet.vantages.len() <= PROBE_FROM_ALL { PROBE_FROM_ALL } else { PROBE_FROM };
-    for one in outside {
-        if chosen.len() < enough && !chosen.contains(&one) {
-            chosen.push(one);
+    for candidate in outside {
+        if chosen.len() < enough && !chosen.contains(&candidate) {
+            chosen.push(candidate);
         }
     }
     let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|c| c.0).collect();
@@ -80,28 +80,29 @@ fn probed(
 ) -> Option<ApiCause> {
     let target = fleet.endpoints.len() + fleet.apis.iter().position(|a| a.provider == provider)?;
     let mut members: Vec<Voter<'_>> = api_probers(fleet, provider).iter().map(|v| voters[v.at()]).collect();
-    members.sort_by_key(|m| (m.provider, m.vantage));
-    let sees = |m: &Voter<'_>| m.targets.and_then(|t| t.get(target)).copied().unwrap_or_default();
+    members.sort_by_key(|voter| (voter.provider, voter.vantage));
+    let sees = |voter: &Voter<'_>| voter.targets.and_then(|t| t.get(target)).copied().unwrap_or_default();
     let mut tally = VoteTally::default();
     tally.add(&members, &sees);
-    let count =
-        |of: &dyn Fn(&Voter<'_>) -> bool| u16::try_from(members.iter().filter(|m| of(m)).count()).unwrap_or(u16::MAX);
-    let of = |healthy_since| ApiCause::Probed {
+    let count = |counts: &dyn Fn(&Voter<'_>) -> bool| {
+        u16::try_from(members.iter().filter(|v| counts(v)).count()).unwrap_or(u16::MAX)
+    };
+    let cause = |healthy_since| ApiCause::Probed {
         healthy_since,
-        failing: count(&|m| sees(m) == TargetState::Failing),
-        eligible: count(&|m| m.targets.is_some()),
+        failing: count(&|voter| sees(voter) == TargetState::Failing),
+        eligible: count(&|voter| voter.targets.is_some()),
         voters: count(&|_| true),
     };
     let before = previous.map(|t| &t.cause);
     match (tally.outcome(&Quorum::RULE), before) {
-        (VoteOutcome::Down { .. }, _) => Some(of(None)),
+        (VoteOutcome::Down { .. }, _) => Some(cause(None)),
         // When an override expires, only the probes count.
         (_, None | Some(ApiCause::Override { .. })) => None,
         (VoteOutcome::Healthy | VoteOutcome::Slow, Some(ApiCause::Probed { healthy_since, .. })) => {
             let since = healthy_since.unwrap_or(now);
-            (since + fleet.rules.up_after > now).then(|| of(Some(since)))
+            (since + fleet.rules.up_after > now).then(|| cause(Some(since)))
         }
         // There is no quorum, so the impairment continues.
-        (VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy, Some(ApiCause::Probed { .. })) => Some(of(None)),
+        (VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy, Some(ApiCause::Probed { .. })) => Some(cause(None)),
     }
 }

@@ -27,36 +27,29 @@ pub(super) fn exclude(
     before: &[CutOffProber],
     now: Mono,
 ) -> (Vec<CutOffProber>, Option<Mono>) {
-    let since = |m: &Voter<'_>| before.iter().find(|c| c.vantage == m.vantage).map_or(now, |c| c.since);
+    let since = |voter: &Voter<'_>| before.iter().find(|c| c.vantage == voter.vantage).map_or(now, |c| c.since);
     let sizes = std::cell::LazyCell::new(|| sizes(fleet));
     let mut found = Vec::new();
-    for m in voters.iter() {
-        let report = view.reports.get(m.vantage.at()).and_then(Option::as_ref);
-        let cause = match m.targets {
-            None if m.ineligible == VoteKind::CutOff => report.map(references),
+    for voter in voters.iter() {
+        let report = view.reports.get(voter.vantage.at()).and_then(Option::as_ref);
+        let cause = match voter.targets {
+            None if voter.ineligible == VoteKind::CutOff => report.map(references),
             None => None,
             // The common case. Unlike `any`, a fold can be vectorised.
             Some(targets) if !targets.iter().fold(false, |any, t| any | (*t == TargetState::Failing)) => None,
-            Some(targets) => contradicted(fleet, voters, m, targets, sizes[m.region.at()]),
+            Some(targets) => contradicted(fleet, voters, voter, targets, sizes[voter.region.at()]),
         };
-        found.extend(cause.map(|cause| CutOffProber {
-            vantage: m.vantage,
-            since: since(m),
-            cause,
-            healthy_since: None,
-        }));
+        let (vantage, since) = (voter.vantage, since(voter));
+        found.extend(cause.map(|cause| CutOffProber { vantage, since, cause, healthy_since: None }));
     }
     let mut wake = None;
     for old in before {
-        let eligible = voters.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
+        let eligible = voters.get(old.vantage.at()).is_some_and(|voter| voter.targets.is_some());
         let healthy_since = old.healthy_since.unwrap_or(now);
         let recovered_at = healthy_since + fleet.rules.up_after;
         // A prober that was merely the first to see an outage was never cut off.
-        if eligible
-            && now < recovered_at
-            && !was_first(fleet, voters, old)
-            && !found.iter().any(|c| c.vantage == old.vantage)
-        {
+        let listed = found.iter().any(|c| c.vantage == old.vantage);
+        if eligible && now < recovered_at && !listed && !was_first(fleet, voters, old) {
             found.push(CutOffProber { healthy_since: Some(healthy_since), ..*old });
             wake = wake.into_iter().chain([recovered_at]).min();
         }
@@ -74,14 +67,14 @@ pub(super) fn exclude(
 ///
 /// INVARIANT: no prober loses its vote for noticing first (test `first_prober_to_notice_an_outage_keeps_its_vote`).
 fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
-    let (CutOffCause::Contradicted { failing, .. }, Some(m)) = (old.cause, voters.get(old.vantage.at())) else {
+    let (CutOffCause::Contradicted { failing, .. }, Some(voter)) = (old.cause, voters.get(old.vantage.at())) else {
         return false;
     };
     let (mut same, mut contradicting) = (0_u32, 0_u32);
-    for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != m.region).map(EndpointIx::from) {
-        if m.sees(e) == TargetState::Failing {
+    for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != voter.region).map(EndpointIx::from) {
+        if voter.sees(e) == TargetState::Failing {
             same += 1;
-            contradicting += u32::from(healthy_votes(fleet, voters, m, e).is_some());
+            contradicting += u32::from(healthy_votes(fleet, voters, voter, e).is_some());
         }
     }
     same >= failing && contradicting * 2 < same
@@ -91,30 +84,31 @@ fn references(report: &VantageReport) -> CutOffCause {
     CutOffCause::References { reached: report.local_health.references_reached }
 }
 
-/// Checks whether other probers outside each target's region see nearly all of `m`'s failing targets as healthy.
+/// Checks whether other probers outside each target's region see nearly all of the voter's failing targets as healthy.
 /// Targets in its own region are ignored: it has no vote on them, and they reveal no cut at the region's border.
 fn contradicted(
     fleet: &Fleet,
     voters: &[Voter<'_>],
-    m: &Voter<'_>,
+    voter: &Voter<'_>,
     targets: &[TargetState],
-    in_own: usize,
+    own_region_size: usize,
 ) -> Option<CutOffCause> {
     // Ignore provider APIs, which follow the endpoints: their reachability can differ from that of the regions.
     let targets = &targets[..targets.len().min(fleet.endpoints.len())];
-    let own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == m.region);
+    let is_own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == voter.region);
     let failing = targets.iter().filter(|t| **t == TargetState::Failing).count();
     let probed = targets.iter().filter(|t| **t != TargetState::Unseen).count();
-    if failing == 0 || (failing as u64) * 100 < (probed.saturating_sub(in_own) as u64) * CONTRADICTED_PERCENT {
+    if failing == 0 || (failing as u64) * 100 < (probed.saturating_sub(own_region_size) as u64) * CONTRADICTED_PERCENT {
         return None;
     }
     let mut all = 0_u32;
     let (mut contradicting, mut others) = (0_u32, u16::MAX);
     let mut providers: BTreeSet<ProviderIx> = BTreeSet::new();
-    for (i, state) in targets.iter().enumerate().filter(|t| !own(t)) {
+    for (i, state) in targets.iter().enumerate().filter(|t| !is_own(t)) {
         all += u32::from(*state != TargetState::Unseen);
-        let healthy =
-            (*state == TargetState::Failing).then(|| healthy_votes(fleet, voters, m, EndpointIx::from(i))).flatten();
+        let healthy = (*state == TargetState::Failing)
+            .then(|| healthy_votes(fleet, voters, voter, EndpointIx::from(i)))
+            .flatten();
         if let Some(healthy) = healthy {
             contradicting += 1;
             others = others.min(healthy);
@@ -139,21 +133,21 @@ fn sizes(fleet: &Fleet) -> Vec<usize> {
 
 /// The number of other probers that see `target` respond, if they are two thirds of those that probed it and span two
 /// providers.
-fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], m: &Voter<'_>, target: EndpointIx) -> Option<u16> {
+fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], voter: &Voter<'_>, target: EndpointIx) -> Option<u16> {
     let region = fleet.endpoints[target.at()].region;
     let (mut probed, mut healthy) = (0_u16, 0_u16);
     let mut first: Option<ProviderIx> = None;
-    let mut two = false;
-    for other in voters.iter().filter(|o| o.vantage != m.vantage && o.region != region) {
+    let mut spans_two_providers = false;
+    for other in voters.iter().filter(|o| o.vantage != voter.vantage && o.region != region) {
         match other.sees(target) {
             TargetState::Unseen => continue,
             TargetState::Failing => {}
             TargetState::Ok | TargetState::Slow | TargetState::UserPath => {
                 healthy += 1;
-                two |= *first.get_or_insert(other.provider) != other.provider;
+                spans_two_providers |= *first.get_or_insert(other.provider) != other.provider;
             }
         }
         probed += 1;
     }
-    (two && u32::from(healthy) * 3 >= u32::from(probed) * 2).then_some(healthy)
+    (spans_two_providers && u32::from(healthy) * 3 >= u32::from(probed) * 2).then_some(healthy)
 }

@@ -1,6 +1,7 @@
 //! Determines which outages the configured vantages are able to detect. Used by `config check`.
 
 use super::quorum::assigned;
+use std::collections::BTreeSet;
 use tidegate_domain::{Fleet, ProviderIx, RegionIx};
 
 /// For each provider and region: whether a quorum could detect its loss together with all vantages in it, and a message
@@ -16,11 +17,10 @@ pub struct Detectability {
 /// Checks the loss of every provider and region of `fleet` against the quorum rule.
 #[must_use]
 pub fn detectability(fleet: &Fleet) -> Detectability {
-    let has_endpoints = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
     let regions: Vec<RegionIx> = (0..fleet.regions.len()).map(RegionIx::from).collect();
     let provider = |p: ProviderIx| {
         let own: Vec<RegionIx> =
-            regions.iter().copied().filter(|r| fleet.provider_of(*r) == p && has_endpoints(r)).collect();
+            regions.iter().copied().filter(|r| fleet.provider_of(*r) == p && fleet.has_endpoints(*r)).collect();
         if own.is_empty() {
             return (p, true, NO_ENDPOINTS.to_owned());
         }
@@ -33,7 +33,7 @@ pub fn detectability(fleet: &Fleet) -> Detectability {
         (p, detectable >= own.len().min(2), message)
     };
     let region = |r: &RegionIx| {
-        if !has_endpoints(r) {
+        if !fleet.has_endpoints(*r) {
             return (*r, true, NO_ENDPOINTS.to_owned());
         }
         let (detectable, message) = check_quorum(fleet, *r, |v| v != *r);
@@ -52,22 +52,18 @@ fn check_quorum(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> b
     let vantage_regions =
         assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region).filter(|v| outside(*v));
     let providers: Vec<ProviderIx> = vantage_regions.map(|v| fleet.provider_of(v)).collect();
-    let all = providers.len();
-    let of = |p: &ProviderIx| providers.iter().filter(|q| *q == p).count();
-    let largest = providers.iter().map(of).max().unwrap_or(0);
-    let mut distinct = providers.clone();
-    distinct.sort_unstable();
-    distinct.dedup();
-    match distinct.len() {
-        0 => (false, "no vantage is outside it: add two, in two other providers".to_owned()),
+    let total = providers.len();
+    let largest = providers.iter().map(|p| providers.iter().filter(|other| *other == p).count()).max().unwrap_or(0);
+    match providers.iter().collect::<BTreeSet<_>>().len() {
+        0 => (false, "no vantage probes it from outside; add vantages in two other providers".to_owned()),
         1 => {
-            let name = &fleet.providers[distinct[0].at()].name;
-            let subject = if all == 1 { "the only vantage outside is" } else { "all vantages outside are" };
-            (false, format!("{subject} in {name}: place one in another provider"))
+            let name = &fleet.providers[providers[0].at()].name;
+            (false, format!("it is probed from outside only by vantages in {name}; add a vantage in another provider"))
         }
-        n => {
-            let spare = (all / 2).min(all - largest - 1);
-            (true, format!("{all} vantages of {n} providers outside; any {spare} of them may be silent"))
+        spanned => {
+            let spare = (total / 2).min(total - largest - 1);
+            let probed = format!("{total} vantages in {spanned} providers probe it from outside");
+            (true, format!("{probed}; an outage is still detected if any {spare} of them stop reporting"))
         }
     }
 }

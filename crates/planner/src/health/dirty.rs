@@ -40,21 +40,17 @@ impl DirtyEndpoints {
             counts[i].all_healthy
                 && was.is_some_and(|was| EndpointEvidence::of(fleet, counts[i], edges[i], was, now).step == healthy)
         };
-        let own = Self::all_except(fleet, counts, is_stable);
+        let individually = Self::all_except(fleet, counts, is_stable);
         let mut dirty = vec![0; fleet.regions.len()];
-        own.endpoints.iter().for_each(|i| dirty[fleet.endpoints[*i].region.at()] += 1);
+        individually.endpoints.iter().for_each(|i| dirty[fleet.endpoints[*i].region.at()] += 1);
         // A region that goes Down takes its healthy endpoints with it, and possibly those of its whole provider.
         let mut at_risk = vec![false; fleet.providers.len()];
-        for ((region, stable), dirty) in fleet.regions.iter().zip(&own.stable).zip(dirty) {
+        for ((region, stable), dirty) in fleet.regions.iter().zip(&individually.stable).zip(dirty) {
             at_risk[region.provider.at()] |= reaches_threshold(dirty, dirty + stable.all);
         }
-        if fleet
-            .regions
-            .iter()
-            .zip(&own.stable)
-            .all(|(region, stable)| stable.all == 0 || !at_risk[region.provider.at()])
-        {
-            return own;
+        let mut regions = fleet.regions.iter().zip(&individually.stable);
+        if regions.all(|(region, stable)| stable.all == 0 || !at_risk[region.provider.at()]) {
+            return individually;
         }
         Self::all_except(fleet, counts, |i| !at_risk[fleet.provider_of(fleet.endpoints[i].region).at()] && is_stable(i))
     }

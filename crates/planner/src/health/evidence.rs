@@ -127,21 +127,21 @@ fn provider_votes(own: &[usize], panels: &[RegionVoters<'_>], views: &[Vec<Regio
             by_vantage.entry(member.vantage).or_insert((*member, Vec::new())).1.push(view.vote());
         }
     }
-    let one = |(member, votes): &(Voter<'_>, Vec<VoteKind>)| {
-        let of = |kind| votes.iter().filter(|v| **v == kind).count();
-        member.vote(if of(VoteKind::Down) >= votes.len().min(2) {
+    let provider_vote = |(member, votes): &(Voter<'_>, Vec<VoteKind>)| {
+        let count = |kind| votes.iter().filter(|v| **v == kind).count();
+        member.vote(if count(VoteKind::Down) >= votes.len().min(2) {
             VoteKind::Down
-        } else if of(VoteKind::Unseen) * 2 > votes.len() {
+        } else if count(VoteKind::Unseen) * 2 > votes.len() {
             VoteKind::Unseen
-        } else if of(VoteKind::Up) == 0 && of(VoteKind::Slow) > 0 {
+        } else if count(VoteKind::Up) == 0 && count(VoteKind::Slow) > 0 {
             VoteKind::Slow
-        } else if of(VoteKind::Up) == 0 && of(VoteKind::UserPath) > 0 {
+        } else if count(VoteKind::Up) == 0 && count(VoteKind::UserPath) > 0 {
             VoteKind::UserPath
         } else {
             VoteKind::Up
         })
     };
-    by_vantage.values().map(one).collect()
+    by_vantage.values().map(provider_vote).collect()
 }
 
 /// Builds the verdict on a region or provider from its votes.
@@ -179,15 +179,15 @@ fn endpoint_verdict(
     count: &EndpointVotes,
     current: EndpointHealth,
 ) -> Verdict {
-    let tally = &count.tally;
-    let (agreeing, agreeing_providers) = tally.agreeing(current.health);
-    let votes = if current.health == Health::Healthy { Vec::new() } else { panel.votes(endpoint) };
+    let (tally, EndpointHealth { health, since, .. }) = (&count.tally, current);
+    let (voters, eligible, (agreeing, agreeing_providers)) = (tally.voters, tally.eligible, tally.agreeing(health));
+    let votes = if health == Health::Healthy { Vec::new() } else { panel.votes(endpoint) };
     Verdict {
         subject: Subject::Endpoint(endpoint),
-        health: current.health,
-        since: current.since,
-        voters: tally.voters,
-        eligible: tally.eligible,
+        health,
+        since,
+        voters,
+        eligible,
         agreeing,
         agreeing_providers,
         votes,

@@ -42,24 +42,16 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
             None => found.push(*f),
         }
     }
-    for b in before.passive_failures.iter().filter(|b| matches!(b.health, Health::Degraded | Health::Down)) {
-        let known = found.iter().any(|f| (f.service, f.from) == (b.service, b.region));
-        let origin = Origin::of(b, sums);
-        if known || is_healthy(b.service, b.region, origin.slow) {
+    for failure in before.passive_failures.iter().filter(|f| matches!(f.health, Health::Degraded | Health::Down)) {
+        let known = found.iter().any(|f| (f.service, f.from) == (failure.service, failure.region));
+        let origin = Origin::of(failure, sums);
+        if known || is_healthy(failure.service, failure.region, origin.slow) {
             continue;
         }
         let Some((to, sum)) = origin.worst(sums, &before.diversions, now) else { continue };
-        let (service, from, slow) = (b.service, b.region, origin.slow);
-        found.push(FollowedFailure {
-            service,
-            from,
-            to,
-            since: now,
-            until: now + hold(b),
-            origin_rate: b.rate,
-            rate: sum.rate(),
-            slow,
-        });
+        let (service, from, origin_rate, slow) = (failure.service, failure.region, failure.rate, origin.slow);
+        let until = now + hold(failure);
+        found.push(FollowedFailure { service, from, to, since: now, until, origin_rate, rate: sum.rate(), slow });
     }
     found.sort_unstable();
     let observed_at = before.diversions.iter().flat_map(|r| [r.since + OBSERVATION_TIME, r.at + OBSERVATION_TIME]);
@@ -80,11 +72,11 @@ struct Origin {
 
 impl Origin {
     /// Uses the current error rate if one is measured, because this same evaluation will update the failure with it.
-    fn of(b: &PassiveFailure, sums: &RegionStats) -> Self {
-        let now =
-            sums.get(&(b.service, b.region)).map(EdgeStats::rate).filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
-        let (service, region, rate) = (b.service, b.region, u64::from(now.unwrap_or(b.rate).get()));
-        Self { service, region, since: Some(b.since), rate, slow: b.slowness.is_some() }
+    fn of(failure: &PassiveFailure, sums: &RegionStats) -> Self {
+        let measured = sums.get(&(failure.service, failure.region)).map(EdgeStats::rate);
+        let now = measured.filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
+        let (service, region, rate) = (failure.service, failure.region, u64::from(now.unwrap_or(failure.rate).get()));
+        Self { service, region, since: Some(failure.since), rate, slow: failure.slowness.is_some() }
     }
 
     /// The receiver where the failure is most visible. Returns `None` if any receiver is healthy, since failures at the
@@ -106,14 +98,14 @@ impl Origin {
         worst
     }
 
-    fn receiver_status(&self, r: &Diversion, sum: &EdgeStats, now: Mono) -> ReceiverStatus {
-        if sum.edges == 0 || self.since.map_or(r.since, |s| s.max(r.since)) + OBSERVATION_TIME > now {
+    fn receiver_status(&self, diversion: &Diversion, sum: &EdgeStats, now: Mono) -> ReceiverStatus {
+        if sum.edges == 0 || self.since.map_or(diversion.since, |s| s.max(diversion.since)) + OBSERVATION_TIME > now {
             return ReceiverStatus::Undecided;
         }
         if self.slow {
             return if sum.is_slow() { ReceiverStatus::Affected } else { ReceiverStatus::Healthy };
         }
-        let baseline = u64::from(r.baseline.get());
+        let baseline = u64::from(diversion.baseline.get());
         let (excess, origin) =
             (u64::from(sum.rate().get()).saturating_sub(baseline), self.rate.saturating_sub(baseline));
         if origin > 0 && sum.errors >= ERRORS_MIN && excess * 2 >= origin {

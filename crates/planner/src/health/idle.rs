@@ -5,8 +5,8 @@ use tidegate_domain::{Fleet, Health, Observations, PlannerState, PodPool, PoolIx
 
 /// By pool index: whether it is idle.
 ///
-/// Readiness alone never makes a pool idle that has traffic: Kubernetes reports no ready pod when it loses contact with
-/// its nodes, and the probes must decide whether the pods still serve.
+/// A pool with traffic is never idle just because no pod is ready. Kubernetes also reports that when it loses contact
+/// with its nodes, and the probes must decide whether the pods still serve.
 pub(super) fn pools(fleet: &Fleet, view: &Observations, before: &PlannerState, counts: &[EndpointVotes]) -> Vec<bool> {
     let unobserved = PoolObservation::default();
     let is_idle = |(index, pool): (PoolIx, &PodPool)| {

@@ -9,7 +9,7 @@
 use super::traffic::PassiveSignal;
 use super::{HealthPass, LocationHealth};
 use std::collections::BTreeMap;
-use tidegate_domain::{Endpoint, EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, Scope, ServiceIx};
+use tidegate_domain::{Endpoint, EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, ServiceIx};
 
 /// The scope of a possible mass failure, or of verdicts that await reports from a large fleet.
 #[derive(Debug, Clone, Default)]
@@ -83,20 +83,16 @@ fn serving_capacity(pass: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u6
         }
     }
     let drained = |e: &Endpoint| {
-        let covers = |scope: Scope| match scope {
-            Scope::Provider(p) => fleet.provider_of(e.region) == p,
-            Scope::Region(one) => one == e.region,
-        };
         let mut drains = view.intents.drains.iter().filter(|d| d.until.is_none_or(|u| u > view.wall));
-        drains.any(|d| d.service.is_none_or(|s| s == e.service) && covers(d.scope))
+        drains.any(|d| d.service.is_none_or(|s| s == e.service) && d.scope.covers(fleet, e.region))
     };
-    let one = |(i, e): (usize, &Endpoint)| {
+    let share = |(i, e): (usize, &Endpoint)| {
         let at = e.service.at() * width + e.region.at();
         let part = fleet.regions[e.region.at()].capacity.0 / siblings[at].max(1);
         let part = if serves[at] { part.max(1) } else { 0 };
         (i, [part, if drained(e) { 0 } else { part }])
     };
-    own.into_iter().map(one).collect()
+    own.into_iter().map(share).collect()
 }
 
 /// The recorded time of endpoint `i`'s Down, whether it is within the window or still pending.
@@ -174,7 +170,7 @@ impl MassFailure {
         let now = pass.now;
         let mut downs = Vec::new();
         let mut wake: Option<Mono> = None;
-        let mut earlier = |at: Mono| wake = Some(wake.map_or(at, |w| w.min(at)));
+        let mut wake_at = |at: Mono| wake = Some(wake.map_or(at, |w| w.min(at)));
         let mut waiting = vec![false; pass.fleet.services.len()];
         let mut overdue = waiting.clone();
         for i in pass.dirty() {
@@ -195,7 +191,7 @@ impl MassFailure {
                 match Self::wait_ends(pass, i) {
                     Some(at) if at > now => {
                         waiting[service] = true;
-                        earlier(at);
+                        wake_at(at);
                     }
                     _ => overdue[service] = true,
                 }
@@ -206,7 +202,7 @@ impl MassFailure {
         if overdue.contains(&true) || pass.softened {
             // When an earlier Down leaves the window, the held capacity may drop to half or less.
             for (_, at) in downs.iter().filter(|d| current[d.0.at()].health == Health::Down) {
-                earlier(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
+                wake_at(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
             }
         }
         (downs, held_services, wake)

@@ -65,7 +65,6 @@ pub struct HealthAssessment {
     pub outliers: Vec<Outlier>,
     /// Providers whose API is impaired, sorted by provider. Only safety moves may change anything there.
     pub apis: Vec<ApiImpairment>,
-    /// The current gossip partition, if any.
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
@@ -93,9 +92,9 @@ pub struct HealthAssessment {
 }
 
 /// Whether the endpoint is, or is located in, one of these subjects.
-pub(crate) fn is_within(fleet: &Fleet, endpoint: EndpointIx, of: &[Subject]) -> bool {
+pub(crate) fn is_within(fleet: &Fleet, endpoint: EndpointIx, subjects: &[Subject]) -> bool {
     let region = fleet.endpoints[endpoint.at()].region;
-    of.iter().any(|a| match a {
+    subjects.iter().any(|subject| match subject {
         Subject::Endpoint(e) => *e == endpoint,
         Subject::Region(r) => *r == region,
         Subject::Provider(p) => fleet.provider_of(region) == *p,
@@ -153,15 +152,15 @@ impl HealthAssessment {
         self.recent_downs.retain(|d| fresh.binary_search_by_key(&d.0, |f| f.0).is_err());
         self.recent_downs.extend(fresh);
         self.recent_downs.sort_unstable();
-        let holds = |r: usize| fleet.endpoints.iter().any(|e| e.region.at() == r);
-        for r in (0..fleet.regions.len()).filter(|r| holds(*r)) {
+        for r in (0..fleet.regions.len()).filter(|r| fleet.has_endpoints((*r).into())) {
             let mut own = self.endpoints.iter().zip(&fleet.endpoints).filter(|(_, e)| e.region.at() == r);
             if own.all(|(h, _)| h.health == Health::Down) && self.regions[r].0 != Health::Down {
                 self.regions[r] = (Health::Down, now);
             }
         }
         for (p, provider) in self.providers.iter_mut().enumerate().filter(|(_, p)| p.0 != Health::Down) {
-            let regions = (0..fleet.regions.len()).filter(|r| fleet.regions[*r].provider.at() == p && holds(*r));
+            let regions = (0..fleet.regions.len())
+                .filter(|r| fleet.regions[*r].provider.at() == p && fleet.has_endpoints((*r).into()));
             if transition::provider_health(regions.map(|r| self.regions[r].0)) == Health::Down {
                 *provider = (Health::Down, now);
             }
@@ -220,32 +219,21 @@ pub fn evaluate_with_rule(
     let (passive_failures, passive_wake) = traffic::evaluate(fleet, &sums, &counts, before, (&followed, now));
     let (outliers, outlier_wake) = outliers::evaluate(fleet, (&sums, &single), &counts, before, now);
     let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
-    let dirty = DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
-    let (counts, edges) = (counts.as_slice(), edge_signals.as_slice());
-    let first_pass = HealthPass {
-        fleet,
-        mask,
-        view,
-        before,
-        now,
-        visibility: &visibility,
-        counts,
-        edges,
-        dirty: &dirty,
-        softened: false,
-    };
+    let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
+    let (counts, edges, visibility) = (counts.as_slice(), edge_signals.as_slice(), &visibility);
+    let first_pass = HealthPass { fleet, mask, view, before, now, visibility, counts, edges, dirty, softened: false };
     let mut assessment = repeat_until_stable(&first_pass);
     (assessment.cut_off, assessment.idle) = (cut_off, idle);
     let views = RegionViews::views(fleet, &panels, counts);
     let (paths, suspected, paths_wake) =
-        paths::evaluate(fleet, &panels, &views, &visibility, before, (&assessment.regions, now));
+        paths::evaluate(fleet, &panels, &views, visibility, before, (&assessment.regions, now));
     let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
     (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
         (paths, suspected, passive_failures, apis);
     let (partition, heal_wake) =
         partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
     (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
-        (partition, visibility.low_visibility, followed, outliers);
+        (partition, visibility.low_visibility.clone(), followed, outliers);
     let wakes = [stale_at, cut_wake, paths_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
     assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
     assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
@@ -266,13 +254,8 @@ fn repeat_until_stable(first_pass: &HealthPass<'_>) -> HealthAssessment {
         if known == (&assessment.endpoints, &assessment.regions, &assessment.providers, &assessment.recent_downs) {
             break;
         }
-        state = PlannerState {
-            endpoints: assessment.endpoints,
-            regions: assessment.regions,
-            providers: assessment.providers,
-            recent_downs: assessment.recent_downs,
-            ..PlannerState::default()
-        };
+        let HealthAssessment { endpoints, regions, providers, recent_downs, .. } = assessment;
+        state = PlannerState { endpoints, regions, providers, recent_downs, ..PlannerState::default() };
         assessment = checked_pass(&HealthPass { before: &state, ..*first_pass });
         known = (&state.endpoints, &state.regions, &state.providers, &state.recent_downs);
     }
@@ -309,29 +292,7 @@ fn run_pass(pass: &HealthPass<'_>) -> HealthAssessment {
     let providers = pass.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
     let steps = pass.dirty().filter_map(|i| pass.evidence(i).step.wake);
     let wake = steps.chain(hold_wake).filter(|w| *w > now).min();
-    let (verdicts, all_down, all_unknown) = (Vec::new(), Vec::new(), Vec::new());
-    let (cut_off, paths, passive_failures, apis) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    HealthAssessment {
-        endpoints,
-        regions,
-        providers,
-        recent_downs,
-        cut_off,
-        paths,
-        passive_failures,
-        outliers: Vec::new(),
-        apis,
-        partition: None,
-        suspected_paths: Vec::new(),
-        followed_failures: Vec::new(),
-        low_visibility: Vec::new(),
-        verdicts,
-        held_services,
-        all_down,
-        all_unknown,
-        idle: Vec::new(),
-        wake,
-    }
+    HealthAssessment { endpoints, regions, providers, recent_downs, held_services, wake, ..HealthAssessment::default() }
 }
 
 /// The current evidence about one endpoint.
@@ -407,27 +368,29 @@ impl HealthPass<'_> {
 
     /// The health that endpoint `i` contributes to its region and to its provider, before the mass-failure hold.
     fn contribution(&self, i: usize) -> (Health, Health) {
-        let s = self.evidence(i);
+        let endpoint = self.evidence(i);
         // A passive failure concerns one service, so only probe votes can take a region down, even while endpoints that
         // the edges ejected are recovering. A single outlier says nothing about its region.
-        let own = match s.step.health {
-            Health::Down | Health::Degraded if s.edges.is_outlier => match s.count.outside_region {
+        let own = match endpoint.step.health {
+            Health::Down | Health::Degraded if endpoint.edges.is_outlier => match endpoint.count.outside_region {
                 VoteOutcome::Healthy | VoteOutcome::WeaklyHealthy => Health::Healthy,
                 VoteOutcome::Slow => Health::Degraded,
                 VoteOutcome::NoQuorum => Health::Unknown,
                 VoteOutcome::Down { .. } => Health::Down,
             },
-            Health::Down if s.edges.status.is_some() && !s.count.outside_region.is_down() => Health::Degraded,
+            Health::Down if endpoint.edges.status.is_some() && !endpoint.count.outside_region.is_down() => {
+                Health::Degraded
+            }
             other => other,
         };
-        let holds = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));
-        let for_provider = match s.count.outside_provider {
+        let provider_was_down = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));
+        let for_provider = match endpoint.count.outside_provider {
             VoteOutcome::Down { .. } => Health::Down,
             // There are too few voters on the provider as a whole, but its regions are known to be healthy.
             VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy if own == Health::Healthy => Health::Healthy,
             VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => Health::Unknown,
             // A provider recovers no faster than its endpoints, and recovering endpoints do not take it down.
-            VoteOutcome::Healthy | VoteOutcome::Slow if own == Health::Down && holds => Health::Down,
+            VoteOutcome::Healthy | VoteOutcome::Slow if own == Health::Down && provider_was_down => Health::Down,
             VoteOutcome::Healthy | VoteOutcome::Slow if matches!(own, Health::Down | Health::Unknown) => {
                 Health::Unknown
             }
@@ -441,10 +404,10 @@ impl HealthPass<'_> {
     /// it could cause a mass failure, only with a strong vote.
     fn confirmed_contribution(&self, i: usize, hold: &mass_failure::MassFailure) -> (Health, Health) {
         let (own, for_provider) = self.contribution(i);
-        let (r, s) = (self.region_of(i), self.evidence(i));
+        let (r, endpoint) = (self.region_of(i), self.evidence(i));
         let p = self.fleet.provider_of(r);
         let waited = hold.has_waited(self, i);
-        let admitted = waited && s.edges.admits_down;
+        let admitted = waited && endpoint.edges.admits_down;
         let keep = |health, at_stake, was_already_down: bool, (outcome, reported): (VoteOutcome, bool)| match health {
             Health::Down
                 if at_stake && !(was_already_down && self.was_down(i)) && !(admitted && outcome.is_strong()) =>
@@ -455,7 +418,8 @@ impl HealthPass<'_> {
             other => other,
         };
         let reported = self.visibility.reported_since(self.fleet, r, mass_failure::proposed_at(self, i));
-        let (region, provider) = ((s.count.outside_region, reported.0), (s.count.outside_provider, reported.1));
+        let (region, provider) =
+            ((endpoint.count.outside_region, reported.0), (endpoint.count.outside_provider, reported.1));
         (
             keep(own, hold.regions[r.at()], self.region_was_down(r), region),
             keep(for_provider, hold.providers[p.at()], self.provider_was_down(p), provider),
@@ -468,13 +432,13 @@ impl HealthPass<'_> {
         let fleet = self.fleet;
         let (mut own, mut for_provider) = (self.dirty.stable.clone(), self.dirty.stable.clone());
         for i in self.dirty() {
-            let (e, (a, b)) = (&fleet.endpoints[i], counts(i));
+            let (e, (to_region, to_provider)) = (&fleet.endpoints[i], counts(i));
             // The loss of an instance with an eviction notice says nothing about its region.
-            if (a, b) != (Health::Healthy, Health::Healthy) && self.view.cost.is_evicted(i.into()) {
+            if (to_region, to_provider) != (Health::Healthy, Health::Healthy) && self.view.cost.is_evicted(i.into()) {
                 continue;
             }
-            own[e.region.at()].add(e.service, a);
-            for_provider[e.region.at()].add(e.service, b);
+            own[e.region.at()].add(e.service, to_region);
+            for_provider[e.region.at()].add(e.service, to_provider);
         }
         let regions_of = |p: usize| {
             let all = fleet.regions.iter().zip(&for_provider);
@@ -510,11 +474,8 @@ impl HealthPass<'_> {
             step = Transition { health: Health::Down, healthy_since: healthy.then_some(PRESUMED_HEALTHY), wake: None };
         }
         let same = was.health == step.health && !transition::is_unevaluated(&was);
-        EndpointHealth {
-            health: step.health,
-            since: if same { was.since } else { self.now },
-            healthy_since: step.healthy_since,
-        }
+        let since = if same { was.since } else { self.now };
+        EndpointHealth { health: step.health, since, healthy_since: step.healthy_since }
     }
 
     /// Pairs each location's health with the time it last changed. `location_of` maps a region to its location.
@@ -527,17 +488,17 @@ impl HealthPass<'_> {
         let mut has_endpoints = vec![false; healths.len()];
         let stable = self.dirty.stable.iter().enumerate().filter(|(_, stable)| stable.all > 0);
         stable.for_each(|(region, _)| has_endpoints[location_of(region.into())] = true);
-        let mut assessment = has_endpoints.clone();
+        let mut evaluated = has_endpoints.clone();
         for i in self.dirty() {
             let location = location_of(self.region_of(i));
             has_endpoints[location] = true;
-            assessment[location] |= !transition::is_unevaluated(&self.was(i));
+            evaluated[location] |= !transition::is_unevaluated(&self.was(i));
         }
-        let one = |(i, health): (usize, &Health)| match before.get(i) {
-            Some((was, since)) if was == health && (assessment[i] || !has_endpoints[i]) => (*health, *since),
+        let with_time = |(i, health): (usize, &Health)| match before.get(i) {
+            Some((was, since)) if was == health && (evaluated[i] || !has_endpoints[i]) => (*health, *since),
             _ => (*health, self.now),
         };
-        healths.iter().enumerate().map(one).collect()
+        healths.iter().enumerate().map(with_time).collect()
     }
 }
 

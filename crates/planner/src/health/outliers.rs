@@ -48,8 +48,8 @@ pub(super) fn evaluate(
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();
     let siblings = siblings(fleet, endpoint_stats, &found, counts);
     for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
-        let (Some(of), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
-        let site = (of.service, of.region);
+        let (Some(config), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
+        let site = (config.service, config.region);
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
         if !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
             continue;
@@ -59,9 +59,9 @@ pub(super) fn evaluate(
         }
     }
     // If every endpoint is unhealthy, one that serves some requests is better than none.
-    for b in found.values_mut().filter(|b| b.health == Health::Degraded) {
-        if siblings.get(&(b.service, b.region)).is_none_or(|s| s.unhealthy >= s.all) {
-            b.health = Health::Healthy;
+    for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
+        if siblings.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
+            ejection.health = Health::Healthy;
         }
     }
     let mut wake = None;

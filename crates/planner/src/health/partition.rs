@@ -22,13 +22,11 @@ pub(super) fn evaluate(
     let was_partitioned = |m: &LostMember| before.is_some_and(|p| p.lost.contains(&m.vantage));
     let region_of = |m: &LostMember| fleet.vantages.get(m.vantage.at()).map(|v| v.region);
     let is_healthy = |r: RegionIx| matches!(regions[r.at()].0, Health::Healthy | Health::Degraded);
-    let has_endpoints = |r: RegionIx| fleet.endpoints.iter().any(|e| e.region == r);
-    let in_healthy_region = |m: &&LostMember| region_of(m).is_some_and(|r| is_healthy(r) && has_endpoints(r));
-    let (overdue, rejoining): (Vec<&LostMember>, Vec<&LostMember>) = view
-        .lost_members
-        .iter()
-        .filter(in_healthy_region)
-        .partition(|m| was_partitioned(m) || region_of(m).is_some_and(|r| regions[r.at()].1 + REJOIN_TIME <= now));
+    let in_healthy_region = |m: &&LostMember| region_of(m).is_some_and(|r| is_healthy(r) && fleet.has_endpoints(r));
+    let is_overdue =
+        |m: &&LostMember| was_partitioned(m) || region_of(m).is_some_and(|r| regions[r.at()].1 + REJOIN_TIME <= now);
+    let (overdue, rejoining): (Vec<_>, Vec<_>) =
+        view.lost_members.iter().filter(in_healthy_region).partition(is_overdue);
     let wake = rejoining.iter().filter_map(|m| Some(regions[region_of(m)?.at()].1 + REJOIN_TIME)).min();
     // INVARIANT: probers lost weeks apart are not a partition (test `probers_lost_one_by_one_are_not_a_partition`).
     let near = |a: &LostMember, b: &LostMember| a.since.since(b.since).max(b.since.since(a.since)) <= LOSS_SPREAD_MAX;

@@ -5,7 +5,7 @@
 //! (docs/concepts/detection.md).
 
 use super::evidence::RegionViews;
-use super::quorum::{RegionVoters, Voter};
+use super::quorum::{RegionVoters, Voter, probers_in};
 use super::visibility::FleetVisibility;
 use tidegate_domain::{
     Fleet, GroupIx, Health, Mono, PassiveFailure, PathFailure, PathFrom, PlannerState, ProviderIx, RegionIx,
@@ -19,24 +19,17 @@ const NEAR_MIN: u16 = 2;
 /// than two, all in its area.
 #[must_use]
 pub fn probers_near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
-    let of = &fleet.groups[group.at()];
-    let pick = |fits: &dyn Fn(RegionIx) -> bool| -> Vec<VantageIx> {
-        let all = (0..fleet.vantages.len()).map(VantageIx::from);
-        all.filter(|v| fits(fleet.vantages[v.at()].region)).collect()
-    };
-    let area = |r: RegionIx| fleet.regions[r.at()].area == of.area;
-    let same = pick(&|r| area(r) && fleet.regions[r.at()].jurisdiction == of.jurisdiction);
-    if same.len() >= usize::from(NEAR_MIN) { same } else { pick(&area) }
+    let clients = &fleet.groups[group.at()];
+    let in_area = |r: RegionIx| fleet.regions[r.at()].area == clients.area;
+    let nearest = probers_in(fleet, |r| in_area(r) && fleet.regions[r.at()].jurisdiction == clients.jurisdiction);
+    if nearest.len() >= usize::from(NEAR_MIN) { nearest } else { probers_in(fleet, in_area) }
 }
 
 /// The sides from which regions are probed, with their probers.
 fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
     let groups = (0..fleet.groups.len()).map(GroupIx::from).map(|g| (PathFrom::Group(g), probers_near(fleet, g)));
-    let of = |p: ProviderIx| {
-        let all = (0..fleet.vantages.len()).map(VantageIx::from);
-        all.filter(|v| fleet.provider_of(fleet.vantages[v.at()].region) == p).collect()
-    };
-    let providers = (0..fleet.providers.len()).map(ProviderIx::from).map(|p| (PathFrom::Provider(p), of(p)));
+    let hosted_by = |p: ProviderIx| probers_in(fleet, |r| fleet.provider_of(r) == p);
+    let providers = (0..fleet.providers.len()).map(ProviderIx::from).map(|p| (PathFrom::Provider(p), hosted_by(p)));
     groups.chain(providers).filter(|(_, near)| near.len() >= usize::from(NEAR_MIN)).collect()
 }
 
@@ -135,43 +128,43 @@ struct PathVotes {
     fresh_healthy_providers: u16,
 }
 
-fn two_thirds(n: u16, of: u16) -> bool {
-    n > 0 && u32::from(n) * 3 >= u32::from(of) * 2
+fn two_thirds(count: u16, total: u16) -> bool {
+    count > 0 && u32::from(count) * 3 >= u32::from(total) * 2
 }
 
 impl PathVotes {
     /// Reports that arrived at or after `from` count as confirmation.
     fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
-        let mut c = Self::default();
+        let mut votes = Self::default();
         let (mut last, mut last_fresh): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
         for (at, member) in panel.members.iter().enumerate() {
             let vote = Voter::vote(member, views.vote(region, at)).kind;
             let eligible = member.targets.is_some();
             let healthy = eligible && (vote == VoteKind::Up || vote.is_gray());
             if near.binary_search(&member.vantage).is_ok() {
-                c.near_all += 1;
-                c.near += u16::from(eligible);
-                c.failing += u16::from(eligible && vote == VoteKind::Down);
-                c.near_healthy += u16::from(healthy);
+                votes.near_all += 1;
+                votes.near += u16::from(eligible);
+                votes.failing += u16::from(eligible && vote == VoteKind::Down);
+                votes.near_healthy += u16::from(healthy);
             } else {
-                c.far_all += 1;
-                c.far += u16::from(eligible);
-                c.far_healthy += u16::from(healthy);
+                votes.far_all += 1;
+                votes.far += u16::from(eligible);
+                votes.far_healthy += u16::from(healthy);
                 // Members are sorted by provider.
                 if healthy && last != Some(member.provider) {
-                    (last, c.far_healthy_providers) = (Some(member.provider), c.far_healthy_providers + 1);
+                    (last, votes.far_healthy_providers) = (Some(member.provider), votes.far_healthy_providers + 1);
                 }
                 if eligible && member.arrived >= Some(from) {
-                    c.fresh += 1;
-                    c.fresh_healthy += u16::from(healthy);
+                    votes.fresh += 1;
+                    votes.fresh_healthy += u16::from(healthy);
                     if healthy && last_fresh != Some(member.provider) {
-                        (last_fresh, c.fresh_healthy_providers) =
-                            (Some(member.provider), c.fresh_healthy_providers + 1);
+                        (last_fresh, votes.fresh_healthy_providers) =
+                            (Some(member.provider), votes.fresh_healthy_providers + 1);
                     }
                 }
             }
         }
-        c
+        votes
     }
 
     /// Whether the reports from elsewhere since the suspicion began form a healthy quorum on their own.

@@ -2,6 +2,7 @@
 //!
 //! This module is stateless; transitions between verdicts are in `transition`.
 
+use std::cmp::Reverse;
 use tidegate_domain::{
     EndpointIx, Fleet, Health, Millis, Mono, Observations, ProviderIx, RegionIx, TargetState, VantageIx, VantageReport,
     Vote, VoteKind,
@@ -38,9 +39,8 @@ impl Quorum {
 /// region's own provider.
 #[must_use]
 pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
-    let all = (0..fleet.vantages.len()).map(VantageIx::from);
     if fleet.vantages.len() <= PROBE_FROM_ALL {
-        return all.collect();
+        return probers_in(fleet, |_| true);
     }
     let own = fleet.provider_of(region);
     let location = fleet.regions[region.at()].name.to_string();
@@ -68,12 +68,14 @@ pub(super) fn ranked(
     location: &str,
     outside: impl Fn(RegionIx) -> bool,
 ) -> Vec<(VantageIx, ProviderIx)> {
-    let of = |v: VantageIx| (v, fleet.provider_of(fleet.vantages[v.at()].region));
-    let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(|v| outside(fleet.vantages[v.at()].region));
-    let mut ranked: Vec<(u64, VantageIx)> =
-        all.map(|v| (rank(location, fleet.vantages[v.at()].name.as_str()), v)).collect();
-    ranked.sort_unstable_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-    ranked.into_iter().map(|(_, v)| of(v)).collect()
+    let mut vantages = probers_in(fleet, outside);
+    vantages.sort_by_cached_key(|v| (Reverse(rank(location, fleet.vantages[v.at()].name.as_str())), *v));
+    vantages.into_iter().map(|v| (v, fleet.provider_of(fleet.vantages[v.at()].region))).collect()
+}
+
+/// The vantages in the matching regions, sorted by index.
+pub(super) fn probers_in(fleet: &Fleet, matches: impl Fn(RegionIx) -> bool) -> Vec<VantageIx> {
+    (0..fleet.vantages.len()).map(VantageIx::from).filter(|v| matches(fleet.vantages[v.at()].region)).collect()
 }
 
 /// Rendezvous rank: FNV-1a over both names, then a finaliser that spreads the last bytes over the high bits.
@@ -207,10 +209,8 @@ impl<'a> RegionVoters<'a> {
         } else if all(TargetState::Failing) {
             EndpointVotes { all_healthy: false, ..self.all_failing }
         } else {
-            EndpointVotes {
-                all_healthy: false,
-                ..EndpointVotes::of(&self.members, self.foreign, rule, |m| m.sees(endpoint))
-            }
+            let votes = EndpointVotes::of(&self.members, self.foreign, rule, |voter| voter.sees(endpoint));
+            EndpointVotes { all_healthy: false, ..votes }
         }
     }
     /// The votes on `endpoint`, by vantage.
@@ -265,6 +265,7 @@ pub(super) struct VoteTally {
     answering_providers: u16,
 }
 
+// Bits that record the kinds of vote for which a provider has already been counted.
 const ANY: u8 = 1;
 const SLOW: u8 = 2;
 const DOWN: u8 = 4;
@@ -306,16 +307,16 @@ impl VoteTally {
 
     /// The outcome of the votes under `rule`. An eligible voter that has not seen the target agrees with no outcome.
     pub(super) fn outcome(&self, rule: &Quorum) -> VoteOutcome {
-        let part = |n: u16, of: u16, (num, den): (u32, u32)| u32::from(n) * den >= u32::from(of) * num;
+        let reaches = |n: u16, total: u16, (num, den): (u32, u32)| u32::from(n) * den >= u32::from(total) * num;
         let agree =
-            |n: u16, providers: u16| n > 0 && part(n, self.eligible, rule.agreeing) && providers >= rule.providers;
+            |n: u16, providers: u16| n > 0 && reaches(n, self.eligible, rule.agreeing) && providers >= rule.providers;
         // Voters that have not seen the target yet do not count against responses that others got. Otherwise restarting
         // probers would make a region Unknown.
         let (answers, seen) = (self.up + self.slow, self.up + self.slow + self.down);
         let weakly_healthy =
-            answers > 0 && part(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
+            answers > 0 && reaches(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
         let fallback = if weakly_healthy { VoteOutcome::WeaklyHealthy } else { VoteOutcome::NoQuorum };
-        if self.eligible == 0 || !part(self.eligible, self.voters, rule.eligible) {
+        if self.eligible == 0 || !reaches(self.eligible, self.voters, rule.eligible) {
             return fallback;
         }
         if agree(self.down, self.down_providers) {
@@ -358,11 +359,8 @@ pub(super) enum VoteOutcome {
     Healthy,
     /// The target responds slowly.
     Slow,
-    /// The target is failing.
-    Down {
-        /// The vote is close enough to unanimous to pass the mass-failure hold.
-        strong: bool,
-    },
+    /// The target is failing. A `strong` vote is close enough to unanimous to pass the mass-failure hold.
+    Down { strong: bool },
 }
 impl VoteOutcome {
     pub(super) fn is_down(self) -> bool {

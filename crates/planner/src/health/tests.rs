@@ -46,10 +46,8 @@ fn unknown_after_healthy_recovers_immediately() {
 
 #[test]
 fn weak_vote_keeps_healthy_but_does_not_recover_down() {
-    assert_eq!(
-        step(&was(Health::Healthy, 0, None), VoteOutcome::WeaklyHealthy, at(1), UP_AFTER).health,
-        Health::Healthy
-    );
+    let healthy = step(&was(Health::Healthy, 0, None), VoteOutcome::WeaklyHealthy, at(1), UP_AFTER);
+    assert_eq!(healthy.health, Health::Healthy);
     let down = step(&was(Health::Down, 0, Some(at(0))), VoteOutcome::WeaklyHealthy, at(9_000), UP_AFTER);
     assert_eq!((down.health, down.healthy_since), (Health::Unknown, None));
 }

@@ -62,72 +62,61 @@ impl EdgeProblem {
     ) -> Option<PassiveFailure> {
         let mut previous = previous.copied();
         // Slowness does not extend a Down that was caused by errors.
-        if let Some(b) = previous.as_mut().filter(|b| self.slowness.is_some() && b.health == Health::Down) {
-            if now < b.last_seen + hold(b) {
+        if let Some(old) = previous.as_mut().filter(|old| self.slowness.is_some() && old.health == Health::Down) {
+            if now < old.last_seen + hold(old) {
                 return None;
             }
-            b.health = Health::Healthy;
+            old.health = Health::Healthy;
         }
         let (since, relapses, health) = match previous {
             // Keep the worse status until it expires.
-            Some(b) if b.health == Health::Down => (b.since, b.relapses, Health::Down),
-            Some(b) if b.health == Health::Degraded && self.health == Health::Degraded => {
-                (b.since, b.relapses, self.health)
+            Some(old) if old.health == Health::Down => (old.since, old.relapses, Health::Down),
+            Some(old) if old.health == Health::Degraded && self.health == Health::Degraded => {
+                (old.since, old.relapses, self.health)
             }
-            Some(b) if b.health == Health::Degraded => (now, b.relapses, self.health),
-            Some(b) => (now, (b.relapses + 1).min(RELAPSES_MAX), self.health),
+            Some(old) if old.health == Health::Degraded => (now, old.relapses, self.health),
+            Some(old) => (now, (old.relapses + 1).min(RELAPSES_MAX), self.health),
             None => (now, 0, self.health),
         };
-        let (edges, rate, affected, slowness) = (sum.edges, sum.rate(), self.affected, self.slowness);
-        Some(PassiveFailure {
-            service,
-            region,
-            health,
-            since,
-            last_seen: now,
-            relapses,
-            affected,
-            edges,
-            rate,
-            slowness,
-        })
+        let (last_seen, edges, rate, affected, slowness) = (now, sum.edges, sum.rate(), self.affected, self.slowness);
+        Some(PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges, rate, slowness })
     }
 }
 
 /// Ages a failure: it ends when it has not been seen for its hold time, and is dropped after twice that. Lowers `wake`
 /// to the time of the next change.
-pub(super) fn aged(b: PassiveFailure, now: Mono, wake: &mut Option<Mono>) -> Option<PassiveFailure> {
-    let hold = hold(&b);
-    let (over, forgotten) = (b.last_seen + hold, b.last_seen + Millis(2 * hold.0));
+pub(super) fn aged(failure: PassiveFailure, now: Mono, wake: &mut Option<Mono>) -> Option<PassiveFailure> {
+    let hold = hold(&failure);
+    let (over, forgotten) = (failure.last_seen + hold, failure.last_seen + Millis(2 * hold.0));
     if now >= forgotten {
         return None;
     }
-    let health = if now >= over { Health::Healthy } else { b.health };
+    let health = if now >= over { Health::Healthy } else { failure.health };
     *wake = wake.iter().copied().chain([if now >= over { forgotten } else { over }]).min();
-    Some(PassiveFailure { health, ..b })
+    Some(PassiveFailure { health, ..failure })
 }
 
 impl EdgeStats {
-    fn add(&mut self, t: &TrafficStats) {
-        self.edges = self.edges.saturating_add(t.edges);
-        self.degraded = self.degraded.saturating_add(t.degraded);
-        self.failing = self.failing.saturating_add(t.failing);
-        self.succeeding = self.succeeding.saturating_add(t.succeeding);
-        self.issued = self.issued.saturating_add(t.issued);
-        self.errors = self.errors.saturating_add(t.errors);
-        self.slow = self.slow.saturating_add(t.slow);
-        self.slow_requests = self.slow_requests.saturating_add(t.slow_requests);
-        self.slow_duration = self.slow_duration.saturating_add(t.slow_duration.0);
-        self.slow_baseline = self.slow_baseline.saturating_add(t.slow_baseline.0);
-        let with_errors = t.degraded.saturating_add(t.failing);
-        self.slowness_contradicted |= t.edges > 0 && !is_majority(with_errors.saturating_add(t.slow), t.edges);
+    fn add(&mut self, row: &TrafficStats) {
+        self.edges = self.edges.saturating_add(row.edges);
+        self.degraded = self.degraded.saturating_add(row.degraded);
+        self.failing = self.failing.saturating_add(row.failing);
+        self.succeeding = self.succeeding.saturating_add(row.succeeding);
+        self.issued = self.issued.saturating_add(row.issued);
+        self.errors = self.errors.saturating_add(row.errors);
+        self.slow = self.slow.saturating_add(row.slow);
+        self.slow_requests = self.slow_requests.saturating_add(row.slow_requests);
+        self.slow_duration = self.slow_duration.saturating_add(row.slow_duration.0);
+        self.slow_baseline = self.slow_baseline.saturating_add(row.slow_baseline.0);
+        let with_errors = row.degraded.saturating_add(row.failing);
+        self.slowness_contradicted |= row.edges > 0 && !is_majority(with_errors.saturating_add(row.slow), row.edges);
     }
     /// Compares one group's edges, which are included in this sum, with all the others. The difference must be
     /// significant, because among many groups a few requests will always succeed somewhere by chance.
-    fn compare_group(&mut self, t: &TrafficStats) {
-        let others = (self.issued.saturating_sub(t.issued), self.errors.saturating_sub(t.errors));
-        let healthy = !is_majority(t.degraded.saturating_add(t.failing), t.edges);
-        self.errors_contradicted |= healthy && TrafficStats::is_low_outlier((t.issued, t.errors), others);
+    fn compare_group(&mut self, row: &TrafficStats) {
+        let others = (self.issued.saturating_sub(row.issued), self.errors.saturating_sub(row.errors));
+        let healthy = !is_majority(row.degraded.saturating_add(row.failing), row.edges);
+        self.errors_contradicted |= healthy && TrafficStats::is_low_outlier((row.issued, row.errors), others);
     }
     pub(super) fn rate(&self) -> Bps {
         TrafficStats::rate(self.issued, self.errors)
@@ -151,25 +140,19 @@ impl EdgeStats {
     }
     /// The problem that these statistics show on their own, if any. Slowness never makes anything Down.
     pub(super) fn problem(&self) -> Option<EdgeProblem> {
-        let enough = self.errors >= ERRORS_MIN;
-        let all = self.degraded.saturating_add(self.failing);
-        let complaining = self.slow.saturating_add(if enough { all } else { 0 });
-        let fails = |health, affected| Some(EdgeProblem { health, affected, slowness: None });
+        let enough_errors = self.errors >= ERRORS_MIN;
+        let with_errors = self.degraded.saturating_add(self.failing);
+        let slow_or_failing = self.slow.saturating_add(if enough_errors { with_errors } else { 0 });
+        let shows_errors = |affected: u32, rate: Bps| {
+            enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
+        };
         if self.edges < EDGES_MIN {
             None
-        } else if enough
-            && !self.errors_contradicted
-            && is_majority(self.failing, self.edges)
-            && self.rate() >= TrafficStats::FAILING_RATE
-        {
-            fails(Health::Down, self.failing)
-        } else if enough
-            && !self.errors_contradicted
-            && is_majority(all, self.edges)
-            && self.rate() >= TrafficStats::DEGRADED_RATE
-        {
-            fails(Health::Degraded, all)
-        } else if self.slow > 0 && !self.slowness_contradicted && is_majority(complaining, self.edges) {
+        } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
+            Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
+        } else if shows_errors(with_errors, TrafficStats::DEGRADED_RATE) {
+            Some(EdgeProblem { health: Health::Degraded, affected: with_errors, slowness: None })
+        } else if self.slow > 0 && !self.slowness_contradicted && is_majority(slow_or_failing, self.edges) {
             Some(EdgeProblem { health: Health::Degraded, affected: self.slow, slowness: Some(self.slowness()) })
         } else {
             None
@@ -177,10 +160,8 @@ impl EdgeStats {
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
-        Slowness {
-            mean: Millis(self.slow_duration / requests),
-            baseline: Millis(self.slow_baseline.div_ceil(requests)),
-        }
+        let (mean, baseline) = (Millis(self.slow_duration / requests), Millis(self.slow_baseline.div_ceil(requests)));
+        Slowness { mean, baseline }
     }
 }
 
@@ -201,17 +182,17 @@ fn suppresses_failure(
 }
 
 /// How long a failure stays active after edges last observed it.
-pub(super) fn hold(b: &PassiveFailure) -> Millis {
-    Millis(HOLD.0 << b.relapses.min(RELAPSES_MAX))
+pub(super) fn hold(failure: &PassiveFailure) -> Millis {
+    Millis(HOLD.0 << failure.relapses.min(RELAPSES_MAX))
 }
 
 /// When a failure ends, unless edges observe it again.
-pub(crate) fn ends(b: &PassiveFailure) -> Mono {
-    b.last_seen + hold(b)
+pub(crate) fn ends(failure: &PassiveFailure) -> Mono {
+    failure.last_seen + hold(failure)
 }
 
-fn is_majority(n: u32, of: u32) -> bool {
-    u64::from(n) * 2 > u64::from(of)
+fn is_majority(count: u32, total: u32) -> bool {
+    u64::from(count) * 2 > u64::from(total)
 }
 
 /// Aggregates edge statistics by region and by endpoint. Skips groups with a failed or suspected path to the region,
@@ -223,17 +204,17 @@ pub(super) fn measured(view: &Observations, before: &PlannerState) -> (RegionSta
             || before.suspected_paths.iter().any(|p| (p.from, p.to) == here)
     };
     let regions = view.traffic.iter().map(|t| ((t.service, t.region), t));
-    let endpoints = view.endpoints.iter().map(|of| (of.endpoint, &of.traffic));
+    let endpoints = view.endpoints.iter().map(|row| (row.endpoint, &row.traffic));
     (summed(regions.filter(|(_, t)| !lost(t))), summed(endpoints.filter(|(_, t)| !lost(t))))
 }
 
 /// Sums all groups for each key, and notes whether any group contradicts the rest.
 fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone) -> BTreeMap<K, EdgeStats> {
     let mut sums: BTreeMap<K, EdgeStats> = BTreeMap::new();
-    rows.clone().for_each(|(of, t)| sums.entry(of).or_default().add(t));
-    for (of, t) in rows {
-        if let Some(sum) = sums.get_mut(&of) {
-            sum.compare_group(t);
+    rows.clone().for_each(|(key, row)| sums.entry(key).or_default().add(row));
+    for (key, row) in rows {
+        if let Some(sum) = sums.get_mut(&key) {
+            sum.compare_group(row);
         }
     }
     sums
@@ -252,14 +233,14 @@ pub(super) fn evaluate(
 ) -> (Vec<PassiveFailure>, Option<Mono>) {
     let (received, before) = (&before.diversions, &before.passive_failures);
     let mut found: BTreeMap<(ServiceIx, RegionIx), PassiveFailure> =
-        before.iter().map(|b| ((b.service, b.region), *b)).collect();
+        before.iter().map(|f| ((f.service, f.region), *f)).collect();
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
     let through = |site: &(ServiceIx, RegionIx)| sums.get(site).is_some_and(EdgeStats::gets_through);
     found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
     for ((service, region), sum) in sums {
         let key = (*service, *region);
         let Some(problem) = sum.problem() else { continue };
-        let is_active = before.iter().any(|b| (b.service, b.region) == key && b.health != Health::Healthy);
+        let is_active = before.iter().any(|f| (f.service, f.region) == key && f.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
             || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
@@ -271,13 +252,13 @@ pub(super) fn evaluate(
         }
     }
     // If the requests fail wherever they go, the original region is no worse than the others and may be refilled.
-    for b in found.values_mut().filter(|b| b.health == Health::Degraded) {
-        if followed.iter().any(|f| (f.service, f.from) == (b.service, b.region)) {
-            b.health = Health::Healthy;
+    for failure in found.values_mut().filter(|f| f.health == Health::Degraded) {
+        if followed.iter().any(|f| (f.service, f.from) == (failure.service, failure.region)) {
+            failure.health = Health::Healthy;
         }
     }
     let mut wake = None;
-    let active = found.into_values().filter_map(|b| aged(b, now, &mut wake)).collect();
+    let active = found.into_values().filter_map(|f| aged(f, now, &mut wake)).collect();
     (active, wake)
 }
 
@@ -352,12 +333,12 @@ pub(super) fn by_endpoint(
     if failures.is_empty() && outliers.is_empty() && sums.is_empty() && endpoint_stats.is_empty() {
         return vec![PassiveSignal::NONE; fleet.endpoints.len()];
     }
-    let of: BTreeMap<(ServiceIx, RegionIx), Health> =
+    let statuses: BTreeMap<(ServiceIx, RegionIx), Health> =
         failures.iter().map(|b| ((b.service, b.region), b.health)).collect();
     let signal = |e: &tidegate_domain::Endpoint| {
         let (site, sum) = ((e.service, e.region), sums.get(&(e.service, e.region)));
         PassiveSignal {
-            status: of.get(&site).copied(),
+            status: statuses.get(&site).copied(),
             is_outlier: false,
             through: sum.is_some_and(EdgeStats::gets_through),
             admits_down: sum.is_none_or(EdgeStats::admits_down),

@@ -2,17 +2,17 @@
 
 use super::{Lint, LintRule, pods, shed};
 use std::collections::BTreeMap;
-use tidegate_domain::{ClassSplit, Health, RegionIx, Serving};
+use tidegate_domain::{ClassSplit, Health, Region, RegionIx, Serving};
 
 /// Rounding that a shed split may leave unused, in basis points of its demand.
 const SLACK: u128 = 150;
 
 pub(super) fn check(lint: &mut Lint) {
-    let f = lint.fleet;
-    let n = f.regions.len();
+    let fleet = lint.fleet;
+    let n = fleet.regions.len();
     let demand = demands(lint);
     let mut load = vec![0_u128; n];
-    let mut own = vec![0_u128; lint.sites.len()];
+    let mut by_backend = vec![0_u128; lint.sites.len()];
     let mut exempt = vec![lint.paused; n];
     let mut slack = vec![0_u128; n];
     for (i, s) in lint.plan.splits.iter().enumerate() {
@@ -20,28 +20,28 @@ pub(super) fn check(lint: &mut Lint) {
         for w in &s.weights {
             let here = demand[i] * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             load[w.region.at()] += here;
-            own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
+            by_backend[lint.backends.of_class(s.class) * n + w.region.at()] += here;
             exempt[w.region.at()] |= is_exempt && here > 0;
             // Every shed split leaves up to three basis points of its own demand unused there.
             slack[w.region.at()] += if shed(s) > 0 { demand[i] * 30_000 } else { 0 };
         }
     }
-    let limit: Vec<u128> =
-        f.regions.iter().map(|r| u128::from(r.capacity.0) * u128::from(r.safe_utilisation.get()) * 10_000).collect();
-    let usable = |service: usize, r: usize| {
-        let site = lint.sites[service * n + r];
+    let safe_limit = |r: &Region| u128::from(r.capacity.0) * u128::from(r.safe_utilisation.get()) * 10_000;
+    let limit: Vec<u128> = fleet.regions.iter().map(safe_limit).collect();
+    let usable = |backend: usize, r: usize| {
+        let site = lint.sites[backend * n + r];
         limit[r] * u128::from(site.total - site.down) / u128::from(site.total.max(1))
     };
     let before = std::cell::LazyCell::new(|| own_before(lint, &demand));
     // Existing load may stay while endpoints that respond again are still in their recovery delay.
-    let keeps = |service: usize, r: usize| {
-        let site = lint.sites[service * n + r];
+    let keeps = |backend: usize, r: usize| {
+        let site = lint.sites[backend * n + r];
         let living = site.total - site.down + site.recovering;
-        own[service * n + r]
-            <= before[service * n + r].min(limit[r] * u128::from(living) / u128::from(site.total.max(1)))
+        by_backend[backend * n + r]
+            <= before[backend * n + r].min(limit[r] * u128::from(living) / u128::from(site.total.max(1)))
     };
     let mut is_over: Vec<bool> = load.iter().zip(&limit).map(|(load, limit)| load > limit).collect();
-    for (at, here) in own.iter().enumerate().filter(|(_, here)| **here > 0) {
+    for (at, here) in by_backend.iter().enumerate().filter(|(_, here)| **here > 0) {
         let over_pods = pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
         is_over[at % n] |= over_pods || (*here > usable(at / n, at % n) && !keeps(at / n, at % n));
     }
@@ -61,14 +61,14 @@ pub(super) fn check(lint: &mut Lint) {
                 let (lower, siblings) = movable.below(lint, s, r);
                 let total_headroom = limit[r].saturating_sub(load[r]) + lower;
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
-                let own_headroom = usable.saturating_sub(own[backend * n + r]) + siblings;
+                let own_headroom = usable.saturating_sub(by_backend[backend * n + r]) + siblings;
                 if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
                     wrongly_shed.push((i, r, lower > 0));
                 }
             }
         }
     }
-    pods::check(lint, &own);
+    pods::check(lint, &by_backend);
     report(lint, over, wrongly_shed);
 }
 

@@ -20,12 +20,8 @@ pub(super) fn check(lint: &mut Lint) {
         };
         match m.kind {
             MoveKind::Safety if !causes[i] => {
-                lint.report(
-                    LintRule::Unexplained,
-                    Some(s),
-                    None,
-                    "a safety move although nothing that affects it is Down, shed or over a limit",
-                );
+                let message = "a safety move although nothing that affects it is Down, shed or over a limit";
+                lint.report(LintRule::Unexplained, Some(s), None, message);
             }
             MoveKind::Safety => {}
             MoveKind::Voluntary | MoveKind::Economic => paced(lint, s, old, m),
@@ -73,10 +69,8 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let candidates = regions().filter(|r| lint.is_candidate(s.class, *r)).count();
     let keep = usize::from(rules.min_serving_regions).min(candidates).min(old.weights.len());
     if s.weights.len() < keep {
-        violations.push((
-            LintRule::Assertion,
-            format!("leaves {} serving regions, but {keep} are required", s.weights.len()),
-        ));
+        let message = format!("leaves {} serving regions, but {keep} are required", s.weights.len());
+        violations.push((LintRule::Assertion, message));
     }
     for (rule, message) in violations {
         lint.report(rule, Some(s), None, &message);
@@ -107,7 +101,7 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
         (!has_regret, "an economic move without past regret"),
         (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond the goal of its cost decision"),
     ];
-    violations.into_iter().find(|(is, _)| *is).map(|(_, message)| message)
+    violations.into_iter().find(|(violated, _)| *violated).map(|(_, message)| message)
 }
 
 /// By split: whether the safety tier has a cause to move it.
@@ -162,8 +156,7 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
 
 /// By backend and region: the previous load exceeds the region's limit or the capacity of the live endpoints.
 fn over_before(lint: &Lint) -> Vec<bool> {
-    let f = lint.fleet;
-    let n = f.regions.len();
+    let n = lint.fleet.regions.len();
     let mut load = vec![0_u128; n];
     let mut own = vec![0_u128; lint.sites.len()];
     let demand = super::limits::demands(lint);
@@ -175,11 +168,11 @@ fn over_before(lint: &Lint) -> Vec<bool> {
             own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
         }
     }
-    let one = |at: usize| {
-        let (site, region) = (lint.sites[at], &f.regions[at % n]);
+    let is_over = |at: usize| {
+        let (site, region) = (lint.sites[at], &lint.fleet.regions[at % n]);
         let limit = u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000;
         let alive = u128::from(site.total - site.down);
         load[at % n] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
     };
-    (0..own.len()).map(one).collect()
+    (0..own.len()).map(is_over).collect()
 }

@@ -1,4 +1,4 @@
-//! I6 and I17 for pods, and the bound that ready pods put on weights.
+//! Checks the replica counts for residency (I6) and safe scale-down (I17), and computes the load that ready pods allow.
 
 use super::{Lint, LintRule};
 use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};

@@ -9,54 +9,56 @@ use tidegate_domain::{
 /// cycle that produced it.
 #[must_use]
 pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now: Mono) -> Vec<String> {
-    let mut out: Vec<String> =
+    let mut conditions: Vec<String> =
         passive_failures(verdict.subject, state, fleet).map(|b| failure_expiry_message(b, fleet, now)).collect();
-    let by_edges = !out.is_empty() && !verdict.is_by_probers();
+    let by_edges = !conditions.is_empty() && !verdict.is_by_probers();
     if let Some(why) = undetectable_reason(verdict.subject, fleet) {
-        out.push(format!(
+        conditions.push(format!(
             "too few probers for a verdict: {why}; `tidegate config check DIR` shows which outages can be detected"
         ));
-        return out;
+        return conditions;
     }
     let Verdict { voters, eligible, .. } = *verdict;
     // Two providers must agree, so fewer than two are never enough.
     let enough = fraction_ceil(voters, Quorum::RULE.eligible).max(Quorum::RULE.providers);
     let agreeing = fraction_ceil(eligible, Quorum::RULE.agreeing).max(Quorum::RULE.providers);
-    let from = format!("{agreeing} of its {eligible} eligible vantages, from at least two providers,");
+    let quorum = format!("{agreeing} of its {eligible} eligible vantages, from at least two providers,");
     if eligible < enough {
-        out.push(format!(
+        conditions.push(format!(
             "any other verdict needs {enough} of its {voters} vantages to be eligible, but only {eligible} are: \
              `tidegate members` says why"
         ));
-        return out;
+        return conditions;
     }
     let votes = |kind| verdict.votes.iter().filter(|v| v.kind == kind).count();
     match verdict.health {
         Health::Healthy => {
-            out.push(format!("it is down when {from} see it failing{}", current_count(votes(VoteKind::Down))))
+            conditions.push(format!("it is down when {quorum} see it failing{}", current_count(votes(VoteKind::Down))))
         }
         Health::Unknown => {
             let (down, up) = (votes(VoteKind::Down), votes(VoteKind::Up));
-            out.push(format!("it is known when {from} agree: {down} see it failing now, {up} see it healthy"));
+            let tally = format!("{down} see it failing now, {up} see it healthy");
+            conditions.push(format!("it gets a verdict when {quorum} agree: {tally}"));
         }
         Health::Degraded | Health::Down if by_edges => {}
         Health::Degraded | Health::Down => {
-            let lasts = fleet.rules.up_after;
-            let left = healthy_since(verdict.subject, state).map(|since| lasts.0.saturating_sub(now.since(since).0));
-            let left = left.map_or_else(String::new, |left| format!("; they do, and must for {} more", Millis(left)));
-            out.push(format!("it is healthy when {from} have seen it healthy for {lasts} without a break{left}"));
+            let delay = fleet.rules.up_after;
+            let left = healthy_since(verdict.subject, state).map(|since| delay.0.saturating_sub(now.since(since).0));
+            let left = left.map_or_else(String::new, |left| format!("; that takes another {}", Millis(left)));
+            conditions
+                .push(format!("it is healthy when {quorum} have seen it healthy for {delay} without a break{left}"));
         }
     }
-    out.extend(hierarchy_message(verdict, fleet));
-    out
+    conditions.extend(hierarchy_message(verdict, fleet));
+    conditions
 }
 
 /// Describes what the fleet lacks, if its vantages could never form a quorum on the subject.
 fn undetectable_reason(subject: Subject, fleet: &Fleet) -> Option<String> {
-    let can = health::detectability(fleet);
-    let region = |r: RegionIx| can.regions.get(r.at()).map(|(_, detectable, why)| (*detectable, why));
+    let detection = health::detectability(fleet);
+    let region = |r: RegionIx| detection.regions.get(r.at()).map(|(_, detectable, why)| (*detectable, why));
     let (detectable, why) = match subject {
-        Subject::Provider(p) => can.providers.get(p.at()).map(|(_, detectable, why)| (*detectable, why)),
+        Subject::Provider(p) => detection.providers.get(p.at()).map(|(_, detectable, why)| (*detectable, why)),
         Subject::Region(r) => region(r),
         Subject::Endpoint(e) => region(fleet.endpoints.get(e.at())?.region),
     }?;
@@ -64,8 +66,8 @@ fn undetectable_reason(subject: Subject, fleet: &Fleet) -> Option<String> {
 }
 
 /// The smallest number that is at least the given fraction of `n`.
-fn fraction_ceil(n: u16, (of, whole): (u32, u32)) -> u16 {
-    u16::try_from((u32::from(n) * of).div_ceil(whole)).unwrap_or(u16::MAX)
+fn fraction_ceil(n: u16, (numerator, denominator): (u32, u32)) -> u16 {
+    u16::try_from((u32::from(n) * numerator).div_ceil(denominator)).unwrap_or(u16::MAX)
 }
 
 fn current_count(n: usize) -> String {
@@ -74,7 +76,6 @@ fn current_count(n: usize) -> String {
 
 /// Describes how the verdict depends on enclosing or contained locations.
 fn hierarchy_message(verdict: &Verdict, fleet: &Fleet) -> Option<String> {
-    let has_endpoints = |r: RegionIx| fleet.endpoints.iter().any(|e| e.region == r);
     match verdict.subject {
         Subject::Endpoint(e) => {
             let region = &fleet.regions[fleet.endpoints[e.at()].region.at()].name;
@@ -86,12 +87,10 @@ fn hierarchy_message(verdict: &Verdict, fleet: &Fleet) -> Option<String> {
                 .then(|| format!("it is also down when its provider, {provider}, is down"))
         }
         Subject::Provider(p) => {
-            let own = (0..fleet.regions.len())
-                .map(RegionIx::from)
-                .filter(|r| fleet.provider_of(*r) == p && has_endpoints(*r));
-            let regions = own.count().min(2);
-            let regions = if regions == 1 { "its region is".to_owned() } else { "two of its regions are".to_owned() };
-            Some(format!("a provider is down when {regions}"))
+            let is_own = |r: &RegionIx| fleet.provider_of(*r) == p && fleet.has_endpoints(*r);
+            let count = (0..fleet.regions.len()).map(RegionIx::from).filter(is_own).count();
+            let regions = if count == 1 { "its region is" } else { "two of its regions are" };
+            Some(format!("a provider is down when {regions} down"))
         }
     }
 }
@@ -108,25 +107,21 @@ fn passive_failures<'a>(
     state: &'a PlannerState,
     fleet: &'a Fleet,
 ) -> impl Iterator<Item = &'a PassiveFailure> {
-    let here = move |b: &&PassiveFailure| match subject {
+    let here = move |f: &&PassiveFailure| match subject {
         Subject::Endpoint(e) => {
-            fleet.endpoints.get(e.at()).is_some_and(|e| (e.service, e.region) == (b.service, b.region))
+            fleet.endpoints.get(e.at()).is_some_and(|e| (e.service, e.region) == (f.service, f.region))
         }
-        Subject::Region(r) => r == b.region,
-        Subject::Provider(p) => fleet.provider_of(b.region) == p,
+        Subject::Region(r) => r == f.region,
+        Subject::Provider(p) => fleet.provider_of(f.region) == p,
     };
     let ejected = state.outliers.iter().filter(move |o| subject == Subject::Endpoint(o.endpoint)).map(|o| &o.failure);
-    state
-        .passive_failures
-        .iter()
-        .filter(here)
-        .chain(ejected)
-        .filter(|b| matches!(b.health, Health::Degraded | Health::Down))
+    let all = state.passive_failures.iter().filter(here).chain(ejected);
+    all.filter(|f| matches!(f.health, Health::Degraded | Health::Down))
 }
 
-fn failure_expiry_message(b: &PassiveFailure, fleet: &Fleet, now: Mono) -> String {
-    let (service, region) = (&fleet.services[b.service.at()].name, &fleet.regions[b.region.at()].name);
-    let left = Millis(passive_failure_ends(b).0.saturating_sub(now.0) / 1_000_000);
+fn failure_expiry_message(failure: &PassiveFailure, fleet: &Fleet, now: Mono) -> String {
+    let (service, region) = (&fleet.services[failure.service.at()].name, &fleet.regions[failure.region.at()].name);
+    let left = Millis(passive_failure_ends(failure).0.saturating_sub(now.0) / 1_000_000);
     format!("the passive health check failure of {service} in {region} ends in {left} unless edges see it again")
 }
 
@@ -135,7 +130,7 @@ mod tests {
     use super::fraction_ceil;
 
     #[test]
-    fn a_quorum_is_rounded_up() {
+    fn quorum_is_rounded_up() {
         let two_thirds = |n| fraction_ceil(n, super::Quorum::RULE.agreeing);
         assert_eq!([1, 2, 3, 4, 6, 7].map(two_thirds), [1, 2, 2, 3, 4, 5]);
     }

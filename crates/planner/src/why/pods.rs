@@ -1,4 +1,4 @@
-//! The status of a pool as a message.
+//! Formats the status of a pool as a message.
 
 use tidegate_domain::{Placement, PoolStatus};
 
@@ -15,7 +15,7 @@ pub fn pool_message(status: PoolStatus, placement: &Placement) -> String {
             "pods did not become ready, so the scale-up was abandoned; it is tried again after twice readyTimeout ({ready_timeout})"
         ),
         PoolStatus::Observed => {
-            "scaledBy is nobody, so its ready pods bound its traffic and nothing is written".to_owned()
+            "scaledBy is nobody, so Tidegate does not scale it and sends only what its ready pods can take".to_owned()
         }
         PoolStatus::Pinned => "the workload mounts volume claims, so it is not scaled or moved for cost".to_owned(),
         PoolStatus::Blocked => "it is not scaled until the reported problem is fixed".to_owned(),

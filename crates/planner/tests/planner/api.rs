@@ -16,16 +16,9 @@ fn fleet_with_apis() -> Fleet {
     fleet
 }
 
-fn make_cheap(w: &mut World, region_name: &str) {
-    let at = region(&w.fleet, region_name);
-    w.fleet.regions[at.at()].cost_per_million = PicoDollars(10);
-}
-
 fn findings(w: &World) -> Vec<String> {
-    why::findings(&w.state, &w.fleet)
-        .into_iter()
-        .map(|f| format!("{} {} {}: {}", f.kind, f.name, f.status, f.evidence))
-        .collect()
+    let found = why::findings(&w.state, &w.fleet);
+    found.iter().map(|f| format!("{} {} {}: {}", f.kind, f.name, f.status, f.evidence)).collect()
 }
 
 /// Shares of every split in the regions of one cloud.
@@ -35,23 +28,20 @@ fn cloud_weights(w: &World, cloud: &str) -> Vec<Vec<Weight>> {
 }
 
 fn waits_for_api(w: &World, class_name: &str, group_name: &str) -> bool {
-    let (c, g) = (class(&w.fleet, class_name), group(&w.fleet, group_name));
-    let split = w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap();
-    split.waits.iter().any(|r| matches!(r, Reason::ApiImpaired { .. }))
+    w.split_report(class_name, group_name).waits.iter().any(|r| matches!(r, Reason::ApiImpaired { .. }))
 }
 
 #[test]
 fn impaired_api_blocks_economic_moves_until_recovered() {
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
+    let mut w = World::steady(fleet_with_apis());
     w.break_api("azure");
     w.tick(500);
     let expected = "api azure in trouble: 6 of 6 eligible probers outside it, of 6 in all, see it failing";
     assert_eq!(findings(&w), [expected]);
     let before = cloud_weights(&w, "azure");
-    make_cheap(&mut w, "azure/westeurope");
+    w.make_cheap("azure/westeurope");
     w.run(60_000);
-    assert_eq!(cloud_weights(&w, "azure"), before, "held where it is");
+    assert_eq!(cloud_weights(&w, "azure"), before, "the shares stay while the API is impaired");
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
     w.api_failing.clear();
     w.run(4_500);
@@ -63,8 +53,7 @@ fn impaired_api_blocks_economic_moves_until_recovered() {
 
 #[test]
 fn impaired_api_refuses_new_drains_and_holds_active_ones() {
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
+    let mut w = World::steady(fleet_with_apis());
     w.break_api("aws");
     w.tick(500);
     let before = cloud_weights(&w, "aws");
@@ -84,8 +73,7 @@ fn impaired_api_refuses_new_drains_and_holds_active_ones() {
 
 #[test]
 fn ramp_pauses_during_impairment_and_resumes() {
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
+    let mut w = World::steady(fleet_with_apis());
     w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
     while w.provider_share("payroll/eu", "edge-de", "aws") == 6_000 {
         w.tick(500);
@@ -95,7 +83,7 @@ fn ramp_pauses_during_impairment_and_resumes() {
     w.break_api("aws");
     w.run(60_000);
     assert_eq!(cloud_weights(&w, "aws"), half);
-    assert_eq!(w.state.ramps.len(), ramps, "held, not over");
+    assert_eq!(w.state.ramps.len(), ramps, "the ramps are paused, not ended");
     w.api_failing.clear();
     w.run(60_000);
     assert_eq!(w.provider_share("payroll/eu", "edge-de", "aws"), 0);
@@ -103,15 +91,13 @@ fn ramp_pauses_during_impairment_and_resumes() {
 
 #[test]
 fn impaired_api_does_not_block_safety_moves() {
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
+    let mut w = World::steady(fleet_with_apis());
     w.break_api("aws");
     w.run(5_000);
     w.dead.push(region(&w.fleet, "aws/eu-central-1"));
     w.run(3_000);
-    assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "traffic first");
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
+    assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "the outage moves the traffic anyway");
+    let mut w = World::steady(fleet_with_apis());
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     w.break_api("aws");
     w.run(5_000);
@@ -124,9 +110,8 @@ fn impaired_api_does_not_block_safety_moves() {
 
 #[test]
 fn failback_happens_after_the_impairment_ends() {
-    let mut w = World::settled(fleet_with_apis());
-    w.run(30_000);
-    let then = w.plan().splits.clone();
+    let mut w = World::steady(fleet_with_apis());
+    let then = w.weights();
     w.dead.push(region(&w.fleet, "aws/eu-central-1"));
     w.run(5_000);
     w.break_api("aws");
@@ -137,8 +122,7 @@ fn failback_happens_after_the_impairment_ends() {
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"), "{:?}", w.report().splits[0].waits);
     w.api_failing.clear();
     w.run(180_000);
-    let now = w.plan().splits.iter().map(|s| &s.weights);
-    assert!(now.eq(then.iter().map(|s| &s.weights)), "the earlier shares are restored");
+    assert_eq!(w.weights(), then, "the earlier shares are restored");
 }
 
 #[test]
@@ -147,7 +131,7 @@ fn operator_override_beats_probes_until_it_expires() {
     assert_eq!(findings(&w), Vec::<String>::new());
     w.override_api("gcp", true, 30_000);
     w.run(29_500);
-    assert_eq!(findings(&w), ["api gcp in trouble: ann says so: their status page"]);
+    assert_eq!(findings(&w), ["api gcp in trouble: ann marked it as impaired: their status page"]);
     w.tick(500);
     assert!(findings(&w).is_empty(), "without probes, it ends with the override");
     let mut w = World::settled(fleet_with_apis());
@@ -167,7 +151,7 @@ fn long_impairment_schedules_and_raises_an_alarm() {
     let alarm = Alarm::ApiImpaired { provider: provider(&w.fleet, "gcp") };
     let due = at(w.clock) + w.fleet.rules.unknown_alarm;
     assert!(!w.report().alarms.contains(&alarm));
-    assert!(w.last.as_ref().unwrap().1.wake.is_some_and(|at| at <= due));
+    assert!(w.output().wake.is_some_and(|at| at <= due));
     w.run(w.fleet.rules.unknown_alarm.0);
     assert_eq!(w.report().alarms, std::slice::from_ref(&alarm));
     assert!(why::alarm_message(&alarm, &w.fleet).starts_with("the API of gcp has been impaired"));
@@ -181,10 +165,10 @@ fn large_fleet_probes_api_from_seven_vantages_in_three_providers() {
     }
     let aws = provider(&fleet, "aws");
     let probers = health::api_probers(&fleet, aws);
-    let of: Vec<ProviderIx> = probers.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
+    let hosts: Vec<ProviderIx> = probers.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
     assert_eq!(probers.len(), health::PROBE_FROM);
-    assert!(!of.contains(&aws));
-    assert_eq!(of.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
+    assert!(!hosts.contains(&aws));
+    assert_eq!(hosts.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
     assert_eq!(health::api_probers(&payroll(), aws).len(), 6, "a small fleet uses every outside vantage");
 }
 
@@ -195,12 +179,11 @@ fn first_plan_ignores_api_impairments() {
     for class in &mut fleet.classes {
         class.provider_share_max = Bps::FULL;
     }
-    let weights = |w: &World| w.plan().splits.iter().map(|s| s.weights.clone()).collect::<Vec<_>>();
-    let baseline = weights(&World::settled(fleet.clone()));
+    let baseline = World::settled(fleet.clone()).weights();
     let mut w = World::new(fleet);
     w.override_api("aws", true, 3_600_000);
     w.run(7_000);
-    assert_eq!(weights(&w), baseline);
+    assert_eq!(w.weights(), baseline);
 }
 
 proptest! {
@@ -217,8 +200,8 @@ proptest! {
         let silent: Vec<VantageIx> = all().filter(|v| seen[v.at()] == 2).collect();
         let eligible = all().filter(outside).filter(|v| !silent.contains(v)).count();
         let against: Vec<VantageIx> = failing.iter().copied().filter(outside).collect();
-        let of = |v: &VantageIx| w.fleet.provider_of(w.fleet.vantages[v.at()].region);
-        let providers = against.iter().map(of).collect::<std::collections::BTreeSet<_>>().len();
+        let provider_of = |v: &VantageIx| w.fleet.provider_of(w.fleet.vantages[v.at()].region);
+        let providers = against.iter().map(provider_of).collect::<std::collections::BTreeSet<_>>().len();
         let expected = eligible * 2 >= 6 && !against.is_empty() && against.len() * 3 >= eligible * 2 && providers >= 2;
         w.clock += 500;
         w.api_failing = failing.iter().map(|v| (*v, aws)).collect();
@@ -226,12 +209,12 @@ proptest! {
         for v in silent {
             input.view.reports[v.at()] = None;
         }
-        let judged = health::evaluate(&input.fleet, &input.mask, &input.view, &w.state, input.now);
-        prop_assert_eq!(!judged.apis.is_empty(), expected, "{:?}", judged.apis);
+        let assessment = health::evaluate(&input.fleet, &input.mask, &input.view, &w.state, input.now);
+        prop_assert_eq!(!assessment.apis.is_empty(), expected, "{:?}", assessment.apis);
         // Evaluating again gives the same result, and no endpoint is Down.
-        let state = PlannerState { apis: judged.apis.clone(), endpoints: judged.endpoints.clone(), regions: judged.regions.clone(), providers: judged.providers.clone(), ..w.state.clone() };
+        let state = PlannerState { apis: assessment.apis.clone(), endpoints: assessment.endpoints.clone(), regions: assessment.regions.clone(), providers: assessment.providers.clone(), ..w.state.clone() };
         let again = health::evaluate(&input.fleet, &input.mask, &input.view, &state, input.now);
-        prop_assert_eq!(&again.apis, &judged.apis);
-        prop_assert!(judged.endpoints.iter().all(|e| e.health != Health::Down));
+        prop_assert_eq!(&again.apis, &assessment.apis);
+        prop_assert!(assessment.endpoints.iter().all(|e| e.health != Health::Down));
     }
 }

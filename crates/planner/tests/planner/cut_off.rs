@@ -1,11 +1,12 @@
 //! Cut-off probers: when their votes are ignored, that nothing else changes, and the alarm.
 
+use crate::fixtures::failing_if;
 use crate::support::{all_healthy, allow_all, at, dead_providers, payroll, provider, region, vantage, view_of};
 use crate::world::World;
 use proptest::prelude::*;
 use tidegate_domain::*;
 use tidegate_planner::health::{HealthAssessment, evaluate};
-use tidegate_planner::{cycle, why};
+use tidegate_planner::why;
 
 /// Evaluates `view` on a fleet that was healthy before.
 fn evaluate_after_healthy(fleet: &Fleet, view: &Observations) -> HealthAssessment {
@@ -14,13 +15,9 @@ fn evaluate_after_healthy(fleet: &Fleet, view: &Observations) -> HealthAssessmen
     evaluate(fleet, &mask, view, &into_state(first), at(1_000))
 }
 
-fn into_state(j: HealthAssessment) -> PlannerState {
-    let HealthAssessment { endpoints, regions, providers, recent_downs, cut_off, .. } = j;
+fn into_state(result: HealthAssessment) -> PlannerState {
+    let HealthAssessment { endpoints, regions, providers, recent_downs, cut_off, .. } = result;
     PlannerState { endpoints, regions, providers, recent_downs, cut_off, ..PlannerState::default() }
-}
-
-fn sees(fails: bool) -> TargetState {
-    if fails { TargetState::Failing } else { TargetState::Ok }
 }
 
 #[test]
@@ -28,7 +25,7 @@ fn prober_is_excluded_only_when_broadly_contradicted() {
     let fleet = payroll();
     let (aws, gcp) = (provider(&fleet, "aws"), provider(&fleet, "gcp"));
     let region_of = |e: EndpointIx| fleet.endpoints[e.at()].region;
-    let of = |e: EndpointIx| fleet.provider_of(region_of(e));
+    let provider_of = |e: EndpointIx| fleet.provider_of(region_of(e));
     let own = region(&fleet, "aws/eu-central-1");
     type SeesFailing<'a> = &'a dyn Fn(usize, EndpointIx) -> bool;
     // Each row gives what each prober reports as failing, and which probers are excluded for it.
@@ -36,16 +33,16 @@ fn prober_is_excluded_only_when_broadly_contradicted() {
         ("everything", &|v, _| v == 0, &[0]),
         ("all but its own region", &|v, e| v == 0 && region_of(e) != own, &[0]),
         ("two of one cloud", &|v, _| v < 2, &[0, 1]),
-        ("one provider alone is a path, not the prober", &|v, e| v == 0 && of(e) == gcp, &[]),
-        ("two thirds of everything", &|v, e| v == 0 && of(e) != aws, &[]),
-        ("only targets that really are dead", &|_, e| of(e) != gcp, &[]),
+        ("one provider alone is a path, not the prober", &|v, e| v == 0 && provider_of(e) == gcp, &[]),
+        ("two thirds of everything", &|v, e| v == 0 && provider_of(e) != aws, &[]),
+        ("only targets that really are dead", &|_, e| provider_of(e) != gcp, &[]),
         ("four of eight: no majority either way", &|v, _| v < 4, &[]),
         ("three of eight: the five others are two thirds of the rest", &|v, _| v < 3, &[0, 1, 2]),
     ];
     for (case, fails, excluded) in rows {
-        let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(fails(v.at(), e))));
-        let found: Vec<u16> = j.cut_off.iter().map(|c| c.vantage.0).collect();
-        assert_eq!(found, excluded, "{case}: {:?}", j.cut_off);
+        let result = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| failing_if(fails(v.at(), e))));
+        let found: Vec<u16> = result.cut_off.iter().map(|c| c.vantage.0).collect();
+        assert_eq!(found, excluded, "{case}: {:?}", result.cut_off);
     }
 }
 
@@ -56,28 +53,28 @@ fn first_prober_to_notice_an_outage_keeps_its_vote() {
     let azure = provider(&fleet, "azure");
     let first = vantage(&fleet, "azure-1");
     let lost = |e: EndpointIx| fleet.provider_of(fleet.endpoints[e.at()].region) != azure;
-    let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(v == first && lost(e))));
-    assert_eq!(j.cut_off.iter().map(|c| c.vantage).collect::<Vec<_>>(), [first]);
-    let mut view = view_of(&fleet, at(1_500), |_, e| sees(lost(e)));
+    let result = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| failing_if(v == first && lost(e))));
+    assert_eq!(result.cut_off.iter().map(|c| c.vantage).collect::<Vec<_>>(), [first]);
+    let mut view = view_of(&fleet, at(1_500), |_, e| failing_if(lost(e)));
     for dead in ["aws-1", "aws-2", "gcp-1", "gcp-2"] {
         view.reports[vantage(&fleet, dead).at()] = None;
     }
-    let noticed = evaluate(&fleet, &allow_all(&fleet), &view, &into_state(j.clone()), at(1_500));
+    let noticed = evaluate(&fleet, &allow_all(&fleet), &view, &into_state(result.clone()), at(1_500));
     assert_eq!(noticed.cut_off, []);
     // A prober that sees everything healthy again really was cut off, and waits out the recovery delay.
-    let healthy = evaluate(&fleet, &allow_all(&fleet), &all_healthy(&fleet, at(1_500)), &into_state(j), at(1_500));
+    let healthy = evaluate(&fleet, &allow_all(&fleet), &all_healthy(&fleet, at(1_500)), &into_state(result), at(1_500));
     assert_eq!(healthy.cut_off.len(), 1);
 }
 
 #[test]
 fn cut_off_prober_is_ineligible_and_reported() {
     let fleet = payroll();
-    let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, _| sees(v.0 == 0)));
-    assert!(j.endpoints.iter().all(|e| e.health == Health::Healthy));
+    let result = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, _| failing_if(v.0 == 0)));
+    assert!(result.endpoints.iter().all(|e| e.health == Health::Healthy));
     let gcp = Subject::Provider(provider(&fleet, "gcp"));
-    let verdict = j.verdicts.iter().find(|v| v.subject == gcp).unwrap();
+    let verdict = result.verdicts.iter().find(|v| v.subject == gcp).unwrap();
     assert_eq!((verdict.voters, verdict.eligible, verdict.votes[0].kind), (6, 5, VoteKind::CutOff));
-    let cut = j.cut_off[0];
+    let cut = result.cut_off[0];
     let cause = CutOffCause::Contradicted { failing: 16, targets: 16, providers: 3, others: 6 };
     assert_eq!((cut.vantage, cut.since, cut.cause), (vantage(&fleet, "aws-1"), at(1_000), cause));
     assert_eq!(
@@ -87,9 +84,9 @@ fn cut_off_prober_is_ineligible_and_reported() {
     // A prober that reaches too few references is on the same list.
     let mut view = all_healthy(&fleet, at(1_000));
     view.reports[3].as_mut().unwrap().local_health.references_reached = 1;
-    let j = evaluate_after_healthy(&fleet, &view);
-    assert_eq!(j.cut_off.len(), 1);
-    assert_eq!(j.cut_off[0].cause, CutOffCause::References { reached: 1 });
+    let result = evaluate_after_healthy(&fleet, &view);
+    assert_eq!(result.cut_off.len(), 1);
+    assert_eq!(result.cut_off[0].cause, CutOffCause::References { reached: 1 });
 }
 
 /// A cloud dies while a prober elsewhere is cut off. The outage is detected despite the prober's false votes.
@@ -99,12 +96,12 @@ fn dead_cloud_is_detected_despite_a_cut_off_prober() {
     let aws = provider(&fleet, "aws");
     let mut view = dead_providers(&fleet, at(1_000), &[aws]);
     view.reports[2] = Some(crate::support::report(&fleet, VantageIx(2), at(1_000), |_| TargetState::Failing));
-    let j = evaluate_after_healthy(&fleet, &view);
-    assert_eq!(j.providers[aws.at()].0, Health::Down);
-    assert!(j.regions.iter().zip(&fleet.regions).all(|(h, r)| h.0 == Health::Healthy || r.provider == aws));
+    let result = evaluate_after_healthy(&fleet, &view);
+    assert_eq!(result.providers[aws.at()].0, Health::Down);
+    assert!(result.regions.iter().zip(&fleet.regions).all(|(h, r)| h.0 == Health::Healthy || r.provider == aws));
     // Six of its sixteen targets really are dead, so those votes do not count towards excluding it.
-    assert!(j.cut_off.is_empty());
-    assert_eq!(j.providers[provider(&fleet, "gcp").at()].0, Health::Healthy);
+    assert!(result.cut_off.is_empty());
+    assert_eq!(result.providers[provider(&fleet, "gcp").at()].0, Health::Healthy);
 }
 
 #[test]
@@ -112,15 +109,10 @@ fn cut_off_prober_alarms_after_a_minute_and_moves_nothing() {
     let mut w = World::settled(payroll());
     let plan = w.plan().clone();
     let tick = |w: &mut World, cut: bool| {
-        w.clock += 500;
-        let mut input = w.input();
-        if cut {
-            let report = crate::support::report(&w.fleet, VantageIx(5), input.now, |_| TargetState::Failing);
-            input.view.reports[5] = Some(report);
-        }
-        let output = cycle(&input);
-        w.state = output.state.clone();
-        output
+        let report =
+            cut.then(|| crate::support::report(&w.fleet, VantageIx(5), at(w.clock + 500), |_| TargetState::Failing));
+        w.try_tick_with(500, |input| input.view.reports[5] = report.or(input.view.reports[5].take()));
+        w.output().clone()
     };
     let start = w.clock;
     let alarm = Alarm::CutOff { vantage: VantageIx(5) };
@@ -166,9 +158,9 @@ proptest! {
             if blind.contains(&v.0) { TargetState::Failing } else { votes[v.at() * 18 + e.at()] }
         };
         let view = view_of(&fleet, at(1_000), reported);
-        let j = evaluate_after_healthy(&fleet, &view);
+        let result = evaluate_after_healthy(&fleet, &view);
         let mut honest = view.clone();
-        for cut in &j.cut_off {
+        for cut in &result.cut_off {
             let own_region = fleet.vantages[cut.vantage.at()].region;
             let (mut all, mut against) = (0, 0);
             for (i, endpoint) in fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region != own_region) {
@@ -184,8 +176,8 @@ proptest! {
             honest.reports[cut.vantage.at()].as_mut().unwrap().local_health.references_reached = 0;
         }
         let same = evaluate_after_healthy(&fleet, &honest);
-        prop_assert_eq!(same.endpoints, j.endpoints);
-        prop_assert_eq!(same.regions, j.regions);
-        prop_assert_eq!(same.providers, j.providers);
+        prop_assert_eq!(same.endpoints, result.endpoints);
+        prop_assert_eq!(same.regions, result.regions);
+        prop_assert_eq!(same.providers, result.providers);
     }
 }

@@ -1,10 +1,10 @@
 //! Failback after an outage: the earlier shares are restored whatever the demand was and whatever else moved meanwhile,
 //! and any delay has a reported reason.
 
+use crate::fixtures::runner;
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 
 /// Scales all demand to `percent` of what the clouds other than AWS can carry.
@@ -21,10 +21,6 @@ fn raise_demand(w: &mut World, percent: u64) {
     w.demand = demand;
 }
 
-fn weights(w: &World) -> Vec<Vec<Weight>> {
-    w.plan().splits.iter().map(|s| s.weights.clone()).collect()
-}
-
 /// Describes each split whose weights differ from `then`, and what it is waiting for.
 fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
     let mut missing = Vec::new();
@@ -36,21 +32,14 @@ fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
     missing
 }
 
-/// The shipped fleet with the demo's timings.
-fn fast_world() -> World {
-    let mut fleet = shipped();
-    fleet.rules.min_dwell = Millis(20_000);
-    World::settled(fleet)
-}
-
 #[test]
 fn shares_are_restored_after_an_outage_under_raised_demand() {
     for percent in [60, 80, 90, 95, 98, 100, 102, 105] {
         for (lowered, repaired) in
             [(4_000, 6_000), (8_000, 20_000), (12_000, 45_000), (30_000, 12_500), (20_000, 33_000)]
         {
-            let mut w = fast_world();
-            let then = weights(&w);
+            let mut w = World::with_short_dwell(shipped());
+            let then = w.weights();
             raise_demand(&mut w, percent);
             w.run(4_000);
             w.kill("aws");
@@ -77,12 +66,10 @@ fn shares_are_restored_after_an_outage_under_raised_demand() {
 /// healthy and has settled.
 #[test]
 fn shares_are_restored_after_any_sequence_of_events() {
-    let config = Config { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let actions = prop::collection::vec((0_u8..8, any::<u8>(), 500_u64..20_000), 1..12);
     let scenario = |actions: Vec<(u8, u8, u64)>| {
-        let mut w = fast_world();
-        let then = weights(&w);
+        let mut w = World::with_short_dwell(shipped());
+        let then = w.weights();
         for (id, (kind, target, duration)) in actions.into_iter().enumerate() {
             let region = RegionIx::from(usize::from(target) % 9);
             match kind {
@@ -104,19 +91,18 @@ fn shares_are_restored_after_any_sequence_of_events() {
         let missing = missing(&w, &then);
         if missing.is_empty() { Ok(()) } else { Err(TestCaseError::fail(format!("{missing:#?}"))) }
     };
-    runner.run(&actions, scenario).unwrap();
+    runner(64, 200).run(&actions, scenario).unwrap();
 }
 
 #[test]
 fn restart_during_failback_does_not_change_the_outcome() {
     let mut fleet = shipped();
-    fleet.rules.min_dwell = Millis(20_000);
     // Make the price difference so small that a return would not pay off by itself.
     for region in &mut fleet.regions {
         region.cost_per_million.0 += 10_000;
     }
-    let mut w = World::settled(fleet);
-    let then = weights(&w);
+    let mut w = World::with_short_dwell(fleet);
+    let then = w.weights();
     raise_demand(&mut w, 102);
     w.run(4_000);
     w.kill("aws");
@@ -137,10 +123,7 @@ fn restart_during_failback_does_not_change_the_outcome() {
             restarts += 1;
             w.restart();
             // For a moment there are no reports.
-            w.clock += 500;
-            let mut input = w.input();
-            input.view.reports.iter_mut().for_each(|r| *r = None);
-            w.state = tidegate_planner::cycle(&input).state;
+            w.try_tick_with(500, |input| input.view.reports.fill(None));
         }
     }
     assert_eq!(restarts, 1);

@@ -1,10 +1,10 @@
 //! Checks I6 to I10 and I16 over random fleets and long random histories. For each invariant, a deliberately broken
 //! planner must fail the property. The checks sum the weights independently, and run the linter as well.
 
+use crate::fixtures::{edge_stats, paused_until, runner, shed_bps};
 use crate::support::*;
 use crate::world::{Planner, World};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use std::sync::Arc;
 use tidegate_domain::*;
 use tidegate_planner::{cycle, lint};
@@ -23,23 +23,18 @@ struct FleetParams {
 const JURISDICTIONS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("US", "us"), ("BE", "europe")];
 
 fn fleet(shape: &FleetParams) -> Fleet {
-    let mut b = three_areas();
+    let mut builder = three_areas();
     for (i, capacity) in shape.capacity.iter().enumerate() {
         let (jurisdiction, area) = JURISDICTIONS[i % JURISDICTIONS.len()];
         let cloud = ["aws", "azure", "gcp"][i % 3];
-        b = b.region(
-            &format!("{cloud}/r{i}"),
-            jurisdiction,
-            area,
-            100 + 10 * u64::from(*capacity),
-            i128::from(shape.cost[i]),
-        );
+        let (capacity, cost) = (100 + 10 * u64::from(*capacity), i128::from(shape.cost[i]));
+        builder = builder.region(&format!("{cloud}/r{i}"), jurisdiction, area, capacity, cost);
     }
-    b = b.outside("outside/frankfurt", "DE", "europe").group("de", "DE", "europe").group("us", "US", "us");
+    builder = builder.outside("outside/frankfurt", "DE", "europe").group("de", "DE", "europe").group("us", "US", "us");
     for v in 0..6 {
-        b = b.vantage(&format!("v{v}"), &format!("{}/r{}", ["aws", "azure", "gcp"][v % 3], v % 3));
+        builder = builder.vantage(&format!("v{v}"), &format!("{}/r{}", ["aws", "azure", "gcp"][v % 3], v % 3));
     }
-    b = b.vantage("o1", "outside/frankfurt").vantage("o2", "outside/frankfurt").service("s");
+    builder = builder.vantage("o1", "outside/frankfurt").vantage("o2", "outside/frankfurt").service("s");
     for (i, demand) in shape.demand.iter().enumerate() {
         let permitted = match shape.permitted[i] % 3 {
             0 => only(&["DE", "NL"]),
@@ -48,11 +43,11 @@ fn fleet(shape: &FleetParams) -> Fleet {
         };
         let load = u64::from(*demand);
         if shape.min_on % 4 > 1 && i == shape.demand.len() / 2 {
-            b = b.endpoints_everywhere(2).service("t");
+            builder = builder.endpoints_everywhere(2).service("t");
         }
-        b = b.class(&format!("c{i}"), permitted, (i % 3) as u8, &[("de", load), ("us", load / 2)]);
+        builder = builder.class(&format!("c{i}"), permitted, (i % 3) as u8, &[("de", load), ("us", load / 2)]);
     }
-    let mut fleet = b.endpoints_everywhere(2).build();
+    let mut fleet = builder.endpoints_everywhere(2).build();
     for class in &mut fleet.classes {
         class.provider_share_max = Bps::clamped(4000 + 60 * u64::from(shape.share_max));
     }
@@ -82,11 +77,11 @@ fn shapes() -> impl Strategy<Value = FleetParams> {
 /// An action applied before a tick: (kind, target, tick length).
 type Action = (u8, u8, u16);
 
-fn apply(w: &mut World, (what, target, _): Action, id: u64) {
+fn apply(w: &mut World, (kind, target, _): Action, id: u64) {
     let regions = w.fleet.regions.len() - 1;
     let r = RegionIx::from(usize::from(target) % regions);
     let wall = w.wall();
-    match what % 15 {
+    match kind % 15 {
         0 => w.dead.push(r),
         1 => w.dead.clear(),
         2 => w.dead.retain(|d| *d != r),
@@ -105,7 +100,7 @@ fn apply(w: &mut World, (what, target, _): Action, id: u64) {
         7 => w.demand.clear(),
         8 => {
             let until = Some(wall + Millis(if target % 2 == 0 { 5_000 } else { 120_000 }));
-            let paused = AutomationSwitch::Paused { reason: "test".to_owned(), by: Principal::default(), until };
+            let paused = paused_until(until);
             if target % 2 == 0 { w.intents.automation.safety = paused } else { w.intents.automation.economic = paused }
         }
         9 => w.fleet.regions[r.at()].cost_per_million = PicoDollars(i128::from(target) * 7 % 256),
@@ -118,21 +113,7 @@ fn apply(w: &mut World, (what, target, _): Action, id: u64) {
         }
         // Edges see errors for a service in one region and none in another, or the errors end.
         11 if target % 4 == 1 => {
-            let row = |region: RegionIx, errors: u64| TrafficStats {
-                service: ServiceIx(0),
-                region,
-                group: GroupIx(0),
-                edges: 2,
-                degraded: u32::from(errors == 120) * 2,
-                failing: u32::from(errors == 1_000) * 2,
-                succeeding: u32::from(errors < 500) * 2,
-                issued: 1_000,
-                errors,
-                slow: 0,
-                slow_requests: 0,
-                slow_duration: Millis(0),
-                slow_baseline: Millis(0),
-            };
+            let row = |region: RegionIx, errors: u64| edge_stats(region, GroupIx(0), &[(500, errors / 2); 2]);
             let other = RegionIx::from((r.at() + 1) % regions);
             let errors = if target % 8 == 1 { 120 } else { 1_000 };
             w.traffic = if w.traffic.is_empty() { vec![row(r, errors), row(other, 0)] } else { Vec::new() };
@@ -157,9 +138,15 @@ fn failure(what: String) -> TestCaseError {
     TestCaseError::fail(what)
 }
 
+/// The split's declared or, if that is larger, measured demand in milli-rps.
+fn demand(input: &CycleInput, split: &ClassSplit) -> u64 {
+    let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (split.class, split.group));
+    input.fleet.demand(split.class, split.group).max(measured.map_or(MilliRps(0), |m| m.2)).0
+}
+
 /// Checks I6, I8, I9 and I16 with independent sums.
 fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> {
-    let f = &input.fleet;
+    let fleet = &input.fleet;
     let plan = output.state.plan.as_ref().ok_or_else(|| failure("no plan".to_owned()))?;
     let paused = !input.view.intents.automation.safety.is_on(input.view.wall);
     // An AllDown alarm excuses exceeding a limit only if some endpoint is Down, not if all are merely Unknown.
@@ -167,19 +154,18 @@ fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> 
     let excuse =
         |a: &Alarm| matches!(a, Alarm::MassFailureHold { .. }) || (any_down && matches!(a, Alarm::AllDown { .. }));
     let excused = paused || output.report.alarms.iter().any(excuse);
-    let mut load = vec![0_u64; f.regions.len()];
+    let mut load = vec![0_u64; fleet.regions.len()];
     for s in &plan.splits {
-        let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
-        let demand = f.demand(s.class, s.group).max(measured.map_or(MilliRps(0), |m| m.2)).0;
-        let shed = if let Serving::Routed { shed } = s.serving { u64::from(shed.get()) } else { 0 };
+        let (demand, shed) = (demand(input, s), shed_bps(s));
         for w in &s.weights {
-            if !f.permits(s.class, w.region) {
-                return Err(failure(format!("I6: {} in {}", f.class_name(s.class), f.regions[w.region.at()].name)));
+            if !fleet.permits(s.class, w.region) {
+                let (class, region) = (fleet.class_name(s.class), &fleet.regions[w.region.at()].name);
+                return Err(failure(format!("I6: {class} in {region}")));
             }
             load[w.region.at()] += demand * (10_000 - shed) / 10_000 * u64::from(w.share.get()) / 10_000;
         }
     }
-    for (r, region) in f.regions.iter().enumerate() {
+    for (r, region) in fleet.regions.iter().enumerate() {
         if !excused && load[r] > region.safe_utilisation.of(region.capacity.0) {
             return Err(failure(format!("I8: {} carries {}", region.name, load[r])));
         }
@@ -190,26 +176,24 @@ fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> 
         if matches!(m.cause, Reason::Drained { id } if !drained(id)) {
             return Err(failure("I9: drained without a drain".to_owned()));
         }
-        if m.share > f.rules.share_cap {
+        if m.share > fleet.rules.share_cap {
             return Err(failure(format!("I9: a step of {}", m.share)));
         }
         let before = input.state.plan.as_ref().and_then(|p| p.split(m.class, m.group));
         let after = plan.split(m.class, m.group).unwrap();
-        let shed = |s: &ClassSplit| if let Serving::Routed { shed } = s.serving { u64::from(shed.get()) } else { 0 };
-        let carried = |s: &ClassSplit, r| u64::from(s.share(r).get()) * (10_000 - shed(s)) / 10_000;
+        let carried = |s: &ClassSplit, r| u64::from(s.share(r).get()) * (10_000 - shed_bps(s)) / 10_000;
         for overridden in input.view.intents.api_overrides.iter().filter(|w| w.impaired && w.until > input.view.wall) {
-            let own = (0..f.regions.len()).map(RegionIx::from).filter(|r| f.provider_of(*r) == overridden.provider);
+            let own =
+                (0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.provider_of(*r) == overridden.provider);
             for r in own {
                 let (was, is) = (before.map_or(0, |s| carried(s, r)), carried(after, r));
-                if was.abs_diff(is) > if shed(after) > 0 { 40 } else { 1 } {
-                    return Err(failure(format!(
-                        "I9: {} of an impaired provider from {was} to {is}",
-                        f.regions[r.at()].name
-                    )));
+                if was.abs_diff(is) > if shed_bps(after) > 0 { 40 } else { 1 } {
+                    let name = &fleet.regions[r.at()].name;
+                    return Err(failure(format!("I9: {name} of an impaired provider from {was} to {is}")));
                 }
             }
         }
-        if f.rules.freeze.iter().any(|z| z.from <= input.view.wall && input.view.wall < z.until) {
+        if fleet.rules.freeze.iter().any(|z| z.from <= input.view.wall && input.view.wall < z.until) {
             return Err(failure("I16: a paced move in a freeze window".to_owned()));
         }
     }
@@ -252,26 +236,25 @@ fn history(shape: &FleetParams, actions: &[Action], planner: Planner) -> Result<
             }
             rounds.push(again.report.moves);
         }
-        let plan = output.state.plan.as_ref().unwrap();
-        let part = |s: &ClassSplit| matches!(s.serving, Serving::Routed { shed } if shed > Bps::ZERO);
-        if rounds.len() > usize::from(plan.splits.iter().any(part)) {
+        if rounds.len() > usize::from(w.plan().splits.iter().any(|s| shed_bps(s) > 0)) {
             return Err(failure(format!("no fixpoint at {} ms: {rounds:#?}", w.clock)));
         }
     }
     Ok(())
 }
 
-fn run(planner: Planner, cases: u32) -> Result<(), String> {
-    let config = Config { cases, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
-    let rng = TestRng::deterministic_rng(config.rng_algorithm);
-    let actions = prop::collection::vec((0_u8..15, any::<u8>(), 500_u16..25_000), 1..40);
-    let mut runner = TestRunner::new_with_rng(config, rng);
-    runner.run(&(shapes(), actions), |(shape, actions)| history(&shape, &actions, planner)).map_err(|e| e.to_string())
+fn actions() -> impl Strategy<Value = Vec<Action>> {
+    prop::collection::vec((0_u8..15, any::<u8>(), 500_u16..25_000), 1..40)
+}
+
+fn run(planner: Planner) -> Result<(), String> {
+    let result = runner(256, 200).run(&(shapes(), actions()), |(shape, actions)| history(&shape, &actions, planner));
+    result.map_err(|e| e.to_string())
 }
 
 #[test]
 fn planner_keeps_every_invariant() {
-    run(cycle, 256).unwrap();
+    run(cycle).unwrap();
 }
 
 /// Tolerance on shed load, in basis points of demand. The planner skips small refills to avoid flapping.
@@ -294,8 +277,7 @@ fn feasible(input: &CycleInput, output: &CycleOutput) -> Feasible {
         let closed = explained.regions.iter().filter(|r| r.disposition == Disposition::Excluded).cloned().collect();
         found.closed.push((closed, s.serving == Serving::NoRegion, s.serving == Serving::WrongJurisdiction));
         let Serving::Routed { shed } = s.serving else { continue };
-        let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
-        let demand = input.fleet.demand(s.class, s.group).max(measured.map_or(MilliRps(0), |m| m.2)).0;
+        let demand = demand(input, s);
         found.shed += demand * u64::from(shed.get()) / 10_000;
         found.noise += if shed > Bps::ZERO { demand * REFILL_MIN / 10_000 + 1 } else { 0 };
     }
@@ -310,34 +292,31 @@ fn two_prices(shape: &FleetParams, actions: &[Action], other: &[u8], planner: Pl
         apply(&mut w, *action, id as u64 + 1);
         w.try_tick(u64::from(action.2).max(500));
         let mut input = w.last.as_ref().unwrap().0.clone();
-        let one = feasible(&input, &planner(&input));
+        let first = feasible(&input, &planner(&input));
         for (region, cost) in Arc::make_mut(&mut input.fleet).regions.iter_mut().zip(other) {
             region.cost_per_million = PicoDollars(i128::from(*cost));
         }
-        let two = feasible(&input, &planner(&input));
-        if one.closed != two.closed || one.alarms != two.alarms {
-            let (one, two) = ((one.closed, one.alarms), (two.closed, two.alarms));
-            return Err(failure(format!("I7: closed {one:#?} or {two:#?} at {} ms", w.clock)));
+        let second = feasible(&input, &planner(&input));
+        if first.closed != second.closed || first.alarms != second.alarms {
+            let (first, second) = ((first.closed, first.alarms), (second.closed, second.alarms));
+            return Err(failure(format!("I7: closed {first:#?} or {second:#?} at {} ms", w.clock)));
         }
-        if one.shed.abs_diff(two.shed) > one.noise.max(two.noise) {
-            return Err(failure(format!("I7: shed {} or {} at {} ms", one.shed, two.shed, w.clock)));
+        if first.shed.abs_diff(second.shed) > first.noise.max(second.noise) {
+            return Err(failure(format!("I7: shed {} or {} at {} ms", first.shed, second.shed, w.clock)));
         }
     }
     Ok(())
 }
 
-fn run_two_prices(planner: Planner, cases: u32) -> Result<(), String> {
-    let config = Config { cases, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
-    let rng = TestRng::deterministic_rng(config.rng_algorithm);
-    let actions = prop::collection::vec((0_u8..15, any::<u8>(), 500_u16..25_000), 1..40);
-    let mut runner = TestRunner::new_with_rng(config, rng);
-    let all = (shapes(), actions, prop::collection::vec(any::<u8>(), 9));
-    runner.run(&all, |(shape, actions, other)| two_prices(&shape, &actions, &other, planner)).map_err(|e| e.to_string())
+fn run_two_prices(planner: Planner) -> Result<(), String> {
+    let all = (shapes(), actions(), prop::collection::vec(any::<u8>(), 9));
+    let result = runner(256, 200).run(&all, |(shape, actions, other)| two_prices(&shape, &actions, &other, planner));
+    result.map_err(|e| e.to_string())
 }
 
 #[test]
 fn i7_prices_do_not_affect_feasibility() {
-    run_two_prices(cycle, 256).unwrap();
+    run_two_prices(cycle).unwrap();
 }
 
 /// Runs the planner on a modified fleet, to imitate a planner that ignores a rule.
@@ -351,7 +330,7 @@ mod mutations {
     use super::*;
 
     fn assert_detected(planner: Planner, by: &[&str]) {
-        let found = run(planner, 256).expect_err("the broken planner must be detected");
+        let found = run(planner).expect_err("the broken planner must be detected");
         assert!(by.iter().any(|b| found.contains(b)), "{found}");
     }
 
@@ -367,19 +346,19 @@ mod mutations {
     }
     #[test]
     fn i7_detects_cheapest_region_treated_as_permitted() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            let mut input = input.clone();
-            let cheapest = input.fleet.regions.iter().filter(|r| !r.vantage_only).min_by_key(|r| r.cost_per_million);
-            let jurisdiction = cheapest.unwrap().jurisdiction;
-            for c in &mut Arc::make_mut(&mut input.fleet).classes {
-                if let Permitted::Only(set) = &mut c.permitted {
-                    set.insert(jurisdiction);
-                }
+        assert_detected(permit_cheapest, &["I6", "Permitted"]);
+    }
+    /// A broken planner that adds the cheapest region's jurisdiction to every permitted set.
+    fn permit_cheapest(input: &CycleInput) -> CycleOutput {
+        let mut input = input.clone();
+        let jurisdiction = input.fleet.regions[by_price(&input.fleet, |cost| cost)].jurisdiction;
+        for class in &mut Arc::make_mut(&mut input.fleet).classes {
+            if let Permitted::Only(set) = &mut class.permitted {
+                set.insert(jurisdiction);
             }
-            input.mask = Arc::new(allow_all(&input.fleet));
-            cycle(&input)
         }
-        assert_detected(broken, &["I6", "Permitted"]);
+        input.mask = Arc::new(allow_all(&input.fleet));
+        cycle(&input)
     }
     /// The region whose price `rank` orders first.
     fn by_price(f: &Fleet, rank: impl Fn(i128) -> i128) -> usize {
@@ -387,7 +366,7 @@ mod mutations {
         all.min_by_key(|(_, r)| rank(r.cost_per_million.0)).unwrap().0
     }
     fn assert_price_dependence_detected(planner: Planner) {
-        let found = run_two_prices(planner, 256).expect_err("the broken planner must be detected");
+        let found = run_two_prices(planner).expect_err("the broken planner must be detected");
         assert!(found.contains("I7"), "{found}");
     }
     #[test]
@@ -405,45 +384,28 @@ mod mutations {
     }
     #[test]
     fn i7_detects_permitted_set_depending_on_price() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            let mut input = input.clone();
-            let jurisdiction = input.fleet.regions[by_price(&input.fleet, |cost| cost)].jurisdiction;
-            for c in &mut Arc::make_mut(&mut input.fleet).classes {
-                if let Permitted::Only(set) = &mut c.permitted {
-                    set.insert(jurisdiction);
-                }
-            }
-            input.mask = Arc::new(allow_all(&input.fleet));
-            cycle(&input)
-        }
-        assert_price_dependence_detected(broken);
+        assert_price_dependence_detected(permit_cheapest);
     }
     #[test]
     fn i8_detects_ignored_limits() {
-        fn broken(input: &CycleInput) -> CycleOutput {
+        let broken: Planner = |input| {
             with_modified_fleet(input, |f| f.regions.iter_mut().for_each(|r| r.capacity = MilliRps(r.capacity.0 * 4)))
-        }
+        };
         assert_detected(broken, &["I8", "Limit"]);
     }
     #[test]
     fn i9_detects_ignored_share_cap() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_fleet(input, |f| f.rules.share_cap = Bps::FULL)
-        }
+        let broken: Planner = |input| with_modified_fleet(input, |f| f.rules.share_cap = Bps::FULL);
         assert_detected(broken, &["I9", "ShareCap"]);
     }
     #[test]
     fn i9_detects_ignored_settle_time() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_fleet(input, |f| f.rules.settle = Millis(0))
-        }
+        let broken: Planner = |input| with_modified_fleet(input, |f| f.rules.settle = Millis(0));
         assert_detected(broken, &["ShareCap", "fixpoint"]);
     }
     #[test]
     fn i9_detects_ignored_minimum_regions() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_fleet(input, |f| f.rules.min_serving_regions = 1)
-        }
+        let broken: Planner = |input| with_modified_fleet(input, |f| f.rules.min_serving_regions = 1);
         assert_detected(broken, &["Assertion"]);
     }
     /// Runs the planner with modified intents.
@@ -454,51 +416,39 @@ mod mutations {
     }
     #[test]
     fn i9_detects_ignored_safety_pause() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_intents(input, |i| i.automation.safety = AutomationSwitch::On)
-        }
+        let broken: Planner = |input| with_modified_intents(input, |i| i.automation.safety = AutomationSwitch::On);
         assert_detected(broken, &["Unexplained"]);
     }
     #[test]
     fn i9_detects_ignored_economic_pause() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_intents(input, |i| i.automation.economic = AutomationSwitch::On)
-        }
+        let broken: Planner = |input| with_modified_intents(input, |i| i.automation.economic = AutomationSwitch::On);
         assert_detected(broken, &["Frozen"]);
     }
     #[test]
     fn i9_detects_ignored_ramp_pause() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_intents(input, |i| (i.ramps_paused, i.ramps_aborted_until) = (false, None))
-        }
+        let broken: Planner =
+            |input| with_modified_intents(input, |i| (i.ramps_paused, i.ramps_aborted_until) = (false, None));
         assert_detected(broken, &["Frozen"]);
     }
     #[test]
     fn i9_detects_ignored_api_impairment() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_intents(input, |i| i.api_overrides.clear())
-        }
+        let broken: Planner = |input| with_modified_intents(input, |i| i.api_overrides.clear());
         assert_detected(broken, &["I9", "Api"]);
     }
     #[test]
     fn i9_detects_ignored_drain_expiry() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_intents(input, |i| i.drains.iter_mut().for_each(|d| d.until = None))
-        }
+        let broken: Planner =
+            |input| with_modified_intents(input, |i| i.drains.iter_mut().for_each(|d| d.until = None));
         assert_detected(broken, &["I9: drained without a drain", "ShedOrder"]);
     }
     #[test]
     fn i10_detects_ignored_dwell_time() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_fleet(input, |f| f.rules.min_dwell = Millis(0))
-        }
+        let broken: Planner = |input| with_modified_fleet(input, |f| f.rules.min_dwell = Millis(0));
         assert_detected(broken, &["I10", "Residency"]);
     }
     #[test]
     fn i16_detects_ignored_freeze_window() {
-        fn broken(input: &CycleInput) -> CycleOutput {
-            with_modified_fleet(input, |f| f.rules.freeze.clear())
-        }
+        let broken: Planner = |input| with_modified_fleet(input, |f| f.rules.freeze.clear());
         assert_detected(broken, &["I16", "Frozen"]);
     }
     #[test]
@@ -563,19 +513,14 @@ fn linter_reports_each_injected_violation() {
     }
 }
 
-/// Copies a valid output, with `payroll/eu` moved to one region and a reported move of this kind.
-fn forged(good: &CycleOutput, fleet: &Fleet, kind: MoveKind, to: &str) -> CycleOutput {
-    let mut bad = good.clone();
+/// Copies the last output, with `payroll/eu` moved to one region and a reported move of this kind.
+fn forged(w: &World, kind: MoveKind, to: &str) -> CycleOutput {
+    let (fleet, mut bad) = (&w.fleet, w.output().clone());
     let (eu, de, to) = (class(fleet, "payroll/eu"), group(fleet, "edge-de"), region(fleet, to));
     let split = eu.at() * fleet.groups.len() + de.at();
     bad.report.moves.retain(|m| (m.class, m.group) != (eu, de));
-    bad.report.moves.push(Move {
-        class: eu,
-        group: de,
-        kind,
-        share: Bps::clamped(3_400),
-        cause: Reason::MoreExpensive,
-    });
+    let (share, cause) = (Bps::clamped(3_400), Reason::MoreExpensive);
+    bad.report.moves.push(Move { class: eu, group: de, kind, share, cause });
     let s = &mut bad.state.plan.as_mut().unwrap().splits[split];
     s.weights = vec![Weight { region: to, share: Bps::FULL }];
     s.spill.clear();
@@ -598,19 +543,15 @@ fn linter_checks_policy_drains_and_minimum_regions() {
         answer.allow = jurisdiction.as_str() != "NL" || *kind != MoveKind::Voluntary;
     }
     w.tick(500);
-    let good = w.last.clone().unwrap().1;
-    let to_azure = |kind| forged(&good, &payroll(), kind, "azure/westeurope");
-    assert_violation(&w, &to_azure(MoveKind::Voluntary), lint::LintRule::Policy);
+    assert_violation(&w, &forged(&w, MoveKind::Voluntary, "azure/westeurope"), lint::LintRule::Policy);
     w.mask = allow_all(&w.fleet);
     w.drain(1, Scope::Region(region(&w.fleet, "gcp/europe-west4")));
     w.tick(500);
-    let good = w.last.clone().unwrap().1;
-    assert_violation(&w, &forged(&good, &w.fleet, MoveKind::Voluntary, "gcp/europe-west4"), lint::LintRule::Drain);
+    assert_violation(&w, &forged(&w, MoveKind::Voluntary, "gcp/europe-west4"), lint::LintRule::Drain);
     w.intents.drains.clear();
     w.fleet.rules.min_serving_regions = 2;
     w.tick(500);
-    let good = w.last.clone().unwrap().1;
-    assert_violation(&w, &forged(&good, &w.fleet, MoveKind::Economic, "azure/westeurope"), lint::LintRule::Assertion);
+    assert_violation(&w, &forged(&w, MoveKind::Economic, "azure/westeurope"), lint::LintRule::Assertion);
 }
 
 #[test]
@@ -618,8 +559,7 @@ fn linter_rejects_weight_on_a_down_region() {
     let mut w = World::settled(payroll());
     w.dead.push(region(&w.fleet, "gcp/europe-west4"));
     w.run(6_000);
-    let good = w.last.clone().unwrap().1;
-    assert_violation(&w, &forged(&good, &w.fleet, MoveKind::Safety, "gcp/europe-west4"), lint::LintRule::Down);
+    assert_violation(&w, &forged(&w, MoveKind::Safety, "gcp/europe-west4"), lint::LintRule::Down);
 }
 
 #[test]
@@ -629,17 +569,14 @@ fn linter_requires_a_cause_for_each_safety_move() {
     let before = w.state.clone();
     w.dead.push(region(&w.fleet, "aws/ap-southeast-1"));
     w.run(6_000);
-    let good = w.last.clone().unwrap().1;
-    let bad = forged(&good, &w.fleet, MoveKind::Safety, "azure/westeurope");
+    let bad = forged(&w, MoveKind::Safety, "azure/westeurope");
     assert_violation(&w, &bad, lint::LintRule::Unexplained);
     // All of AWS dies while safety moves are paused, so no safety move is valid.
     w.state = before;
-    w.intents.automation.safety =
-        AutomationSwitch::Paused { reason: "test".to_owned(), by: Principal::default(), until: None };
+    w.intents.automation.safety = paused_until(None);
     w.kill("aws");
     w.run(6_000);
-    let good = w.last.clone().unwrap().1;
-    assert_violation(&w, &forged(&good, &w.fleet, MoveKind::Safety, "azure/westeurope"), lint::LintRule::Unexplained);
+    assert_violation(&w, &forged(&w, MoveKind::Safety, "azure/westeurope"), lint::LintRule::Unexplained);
 }
 
 #[test]
@@ -648,11 +585,10 @@ fn all_down_does_not_excuse_moves_of_unrelated_classes() {
     let us = ["aws/us-east-1", "azure/eastus", "gcp/us-east4"];
     w.dead.extend(us.map(|r| region(&payroll(), r)));
     w.run(20_000);
-    let good = w.last.clone().unwrap().1;
     let all_down = |a: &&Alarm| matches!(a, Alarm::AllDown { .. });
-    let lost: Vec<Alarm> = good.report.alarms.iter().filter(all_down).cloned().collect();
+    let lost: Vec<Alarm> = w.report().alarms.iter().filter(all_down).cloned().collect();
     assert_eq!(lost, [Alarm::AllDown { class: class(&w.fleet, "payroll/us-ca") }]);
-    assert_violation(&w, &forged(&good, &w.fleet, MoveKind::Safety, "azure/westeurope"), lint::LintRule::Unexplained);
+    assert_violation(&w, &forged(&w, MoveKind::Safety, "azure/westeurope"), lint::LintRule::Unexplained);
 }
 
 /// A class whose demand exceeds its own endpoints' capacity still preempts that much from a lower-priority class of

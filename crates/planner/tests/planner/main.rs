@@ -3,6 +3,7 @@
 mod api;
 mod cut_off;
 mod failback;
+mod fixtures;
 mod invariants;
 mod outliers;
 mod pacing;

@@ -1,5 +1,6 @@
 //! Outlier detection: which endpoints are ejected and for how long, and that their region keeps its traffic.
 
+use crate::fixtures::edge_stats;
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
@@ -23,23 +24,7 @@ fn fleet(endpoints: usize) -> Fleet {
 
 /// The statistics of three edges for a region, from each edge's (requests, failures).
 fn row(fleet: &Fleet, location: &str, edges: [(u64, u64); 3]) -> TrafficStats {
-    let rate = |(issued, errors): &(u64, u64)| TrafficStats::rate(*issued, *errors);
-    let count = |of: &dyn Fn(Bps) -> bool| edges.iter().filter(|e| e.0 > 0 && of(rate(e))).count() as u32;
-    TrafficStats {
-        service: ServiceIx(0),
-        region: region(fleet, location),
-        group: group(fleet, "edge-de"),
-        edges: count(&|_| true),
-        degraded: count(&|r| r >= TrafficStats::DEGRADED_RATE && r < TrafficStats::FAILING_RATE),
-        failing: count(&|r| r >= TrafficStats::FAILING_RATE),
-        succeeding: count(&|r| r < TrafficStats::FAILING_RATE),
-        issued: edges.iter().map(|e| e.0).sum(),
-        errors: edges.iter().map(|e| e.1).sum(),
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
-    }
+    edge_stats(region(fleet, location), group(fleet, "edge-de"), &edges)
 }
 
 /// Sets the edge statistics of one endpoint in AWS's first region, and of its siblings together. Other regions are
@@ -67,10 +52,10 @@ fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
     let healthy = [(300, 0); 3];
     let cases = [
         ("all requests fail", [(100, 100); 3], healthy, Health::Down),
-        ("ejected after three", [(3, 3); 3], healthy, Health::Down),
+        ("each edge ejected it after three failures", [(3, 3); 3], healthy, Health::Down),
         ("a third fails", [(100, 30); 3], healthy, Health::Degraded),
         ("four per cent", [(100, 4); 3], healthy, Health::Healthy),
-        ("chance", [(10, 1), (10, 1), (10, 2)], healthy, Health::Healthy),
+        ("few enough errors to be chance", [(10, 1), (10, 1), (10, 2)], healthy, Health::Healthy),
         ("one edge of three", [(100, 60), (100, 0), (100, 0)], healthy, Health::Healthy),
         ("one edge alone", [(100, 100), (0, 0), (0, 0)], healthy, Health::Healthy),
         ("two edges", [(100, 100), (100, 100), (0, 0)], healthy, Health::Down),
@@ -78,8 +63,7 @@ fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
         ("its siblings are not measured", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
     ];
     for (case, own, siblings, expected) in cases {
-        let mut w = World::settled(fleet(4));
-        w.run(30_000);
+        let mut w = World::steady(fleet(4));
         let before = w.plan().clone();
         let endpoint = measure(&mut w, 1, own, siblings);
         w.tick(500);
@@ -89,11 +73,8 @@ fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
             assert_eq!((w.state.outliers.len(), w.state.passive_failures.len()), (0, 1), "{case}");
             continue;
         }
-        assert_eq!(
-            w.plan().excluded_endpoints,
-            if expected == Health::Healthy { vec![] } else { vec![endpoint] },
-            "{case}"
-        );
+        let excluded = if expected == Health::Healthy { vec![] } else { vec![endpoint] };
+        assert_eq!(w.plan().excluded_endpoints, excluded, "{case}");
         assert_region_unchanged(&w, &before);
     }
 }
@@ -104,11 +85,8 @@ fn ejection_is_reported_with_its_evidence() {
     let endpoint = measure(&mut w, 1, [(100, 30); 3], [(300, 0); 3]);
     let verdicts = w.tick(500).verdicts.clone();
     let found = why::findings(&w.state, &w.fleet);
-    let of = &w.fleet.endpoints[endpoint.at()].name;
-    assert_eq!(
-        (found.len(), found[0].kind, found[0].name.as_str(), found[0].status),
-        (1, "endpoint", of.as_str(), "erring")
-    );
+    let expected = (1, "endpoint", w.fleet.endpoints[endpoint.at()].name.as_str(), "erring");
+    assert_eq!((found.len(), found[0].kind, found[0].name.as_str(), found[0].status), expected);
     let verdict = verdicts.iter().find(|v| v.subject == Subject::Endpoint(endpoint)).unwrap();
     let evidence = verdict.evidence(&w.fleet, &found);
     assert!(evidence.starts_with("it is erring: 3 of 3 edges see 30 % of their requests fail there"), "{evidence}");
@@ -120,8 +98,7 @@ fn ejection_is_reported_with_its_evidence() {
 #[test]
 fn ejection_lasts_a_minute_and_doubles_on_relapse() {
     for failed in [30, 100] {
-        let mut w = World::settled(fleet(4));
-        w.run(30_000);
+        let mut w = World::steady(fleet(4));
         let before = w.plan().clone();
         for hold in [60_000, 120_000, 240_000] {
             let endpoint = measure(&mut w, 2, [(100, failed); 3], [(300, 0); 3]);
@@ -211,14 +188,14 @@ proptest! {
     ) {
         let mut w = World::settled(fleet(4));
         let own = endpoints_in(&w.fleet, region(&w.fleet, AWS));
-        let three = |of: &[(u64, u64)]| [0, 1, 2].map(|i| (of[i].0, of[i].1.min(of[i].0)));
+        let three = |edges: &[(u64, u64)]| [0, 1, 2].map(|i| (edges[i].0, edges[i].1.min(edges[i].0)));
         for (rows, rest, dead) in rounds {
             let rest = row(&w.fleet, AWS, three(&rest));
             w.traffic = if rest.edges > 0 { vec![rest] } else { vec![] };
-            let one = |(at, edges): (&usize, &Vec<(u64, u64)>)| {
+            let endpoint_row = |(at, edges): (&usize, &Vec<(u64, u64)>)| {
                 EndpointTraffic { endpoint: own[*at], traffic: row(&w.fleet, AWS, three(edges)) }
             };
-            w.endpoints = rows.iter().map(one).filter(|r| r.traffic.edges > 0).collect();
+            w.endpoints = rows.iter().map(endpoint_row).filter(|r| r.traffic.edges > 0).collect();
             let before = w.state.outliers.clone();
             let violations = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
             prop_assert!(violations.is_empty(), "{:?}", violations);

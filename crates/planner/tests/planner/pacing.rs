@@ -4,38 +4,20 @@
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
-use tidegate_planner::{cycle, lint};
 
 /// Fails for one second in every `period`.
 fn flickers(clock: u64, period: u64) -> bool {
     clock % period < 1_000
 }
 
-fn waits(w: &World, class_name: &str, group_name: &str) -> Vec<Reason> {
-    let (c, g) = (class(&w.fleet, class_name), group(&w.fleet, group_name));
-    w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap().waits.clone()
-}
-
-fn fast_world() -> World {
-    let mut fleet = payroll();
-    fleet.rules.min_dwell = Millis(20_000);
-    World::settled(fleet)
-}
-
-/// Makes `azure/westeurope` by far the cheapest region, so that class eu wants 60% there.
-fn make_azure_cheap(w: &mut World) {
-    let at = region(&w.fleet, "azure/westeurope");
-    w.fleet.regions[at.at()].cost_per_million = PicoDollars(10);
-}
-
 #[test]
 fn flapping_endpoint_does_not_starve_a_drain() {
     for (location, elsewhere) in [("gcp/asia-southeast1", true), ("azure/westeurope", false)] {
         let mut w = World::settled(payroll());
-        let one = endpoints_in(&w.fleet, region(&w.fleet, location))[0].at();
+        let flapping = endpoints_in(&w.fleet, region(&w.fleet, location))[0].at();
         let tick = |w: &mut World| {
             let fails = flickers(w.clock + 250, 8_000);
-            assert_eq!(w.tick_failing(250, |e| e == one && fails), []);
+            assert_eq!(w.tick_failing(250, |e| e == flapping && fails), []);
         };
         (0..80).for_each(|_| tick(&mut w));
         w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
@@ -43,7 +25,7 @@ fn flapping_endpoint_does_not_starve_a_drain() {
         let (mut waited, mut began) = (false, None);
         while w.provider_share("payroll/eu", "edge-de", "aws") > 0 && w.clock < requested_at + 120_000 {
             tick(&mut w);
-            let reasons = waits(&w, "payroll/eu", "edge-de");
+            let reasons = &w.split_report("payroll/eu", "edge-de").waits;
             waited |= reasons.iter().any(|r| matches!(r, Reason::Unsettled { .. }));
             let moved = w.provider_share("payroll/eu", "edge-de", "aws") < 6_000;
             began = began.or(moved.then_some(w.clock - requested_at));
@@ -59,23 +41,23 @@ fn flapping_endpoint_does_not_starve_a_drain() {
 #[test]
 fn unrelated_failing_region_does_not_block_economic_moves() {
     for half_dead in [true, false] {
-        let mut w = fast_world();
+        let mut w = World::with_short_dwell(payroll());
         let location = region(&w.fleet, "gcp/asia-southeast1");
         let third = w.fleet.endpoints[endpoints_in(&w.fleet, location)[0].at()].clone();
         w.fleet.endpoints.push(Endpoint { name: name("third"), host: "10.9.9.9".to_owned(), ..third });
         w.run(5_000);
-        let ours = endpoints_in(&w.fleet, location);
+        let endpoints = endpoints_in(&w.fleet, location);
         let tick = |w: &mut World| {
             let fails = flickers(w.clock + 250, 6_000);
             // Two of three endpoints are dead, and so is the region. The third responds throughout.
             let dead = |e: usize| match half_dead {
-                true => ours[..2].iter().any(|o| o.at() == e),
-                false => ours[0].at() == e && fails,
+                true => endpoints[..2].iter().any(|o| o.at() == e),
+                false => endpoints[0].at() == e && fails,
             };
             assert_eq!(w.tick_failing(250, dead), []);
         };
         (0..40).for_each(|_| tick(&mut w));
-        make_azure_cheap(&mut w);
+        w.make_cheap("azure/westeurope");
         (0..160).for_each(|_| tick(&mut w));
         assert!(w.share("payroll/eu", "edge-de", "azure/westeurope") >= 6_000, "half dead: {half_dead}");
     }
@@ -83,16 +65,16 @@ fn unrelated_failing_region_does_not_block_economic_moves() {
 
 #[test]
 fn economic_move_avoids_regions_that_a_shed_class_could_use() {
-    let mut w = fast_world();
+    let mut w = World::with_short_dwell(payroll());
     let low = class(&w.fleet, "payroll/open");
     w.demand = ["edge-de", "edge-us"].map(|g| (low, group(&w.fleet, g), rps(4_000))).to_vec();
     w.run(10_000);
     assert!(w.report().alarms.iter().any(|a| matches!(a, Alarm::Shedding { .. })), "{:?}", w.report().alarms);
-    make_azure_cheap(&mut w);
+    w.make_cheap("azure/westeurope");
     let before = w.share("payroll/eu", "edge-de", "azure/westeurope");
     w.run(60_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), before);
-    assert!(waits(&w, "payroll/eu", "edge-de").contains(&Reason::SafetyFirst));
+    assert!(w.split_report("payroll/eu", "edge-de").waits.contains(&Reason::SafetyFirst));
     w.demand.clear();
     w.run(120_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 6_000);
@@ -100,15 +82,15 @@ fn economic_move_avoids_regions_that_a_shed_class_could_use() {
 
 #[test]
 fn all_down_falls_back_to_the_plan_of_the_last_minute() {
-    let mut w = fast_world();
-    let one = endpoints_in(&w.fleet, region(&w.fleet, "gcp/asia-southeast1"))[0].at();
+    let mut w = World::with_short_dwell(payroll());
+    let flapping = endpoints_in(&w.fleet, region(&w.fleet, "gcp/asia-southeast1"))[0].at();
     let tick = |w: &mut World| {
         let fails = flickers(w.clock + 500, 40_000);
-        assert_eq!(w.tick_failing(500, |e| e == one && fails), []);
+        assert_eq!(w.tick_failing(500, |e| e == flapping && fails), []);
     };
     (0..120).for_each(|_| tick(&mut w));
     let old = w.split("payroll/eu", "edge-de").weights.clone();
-    make_azure_cheap(&mut w);
+    w.make_cheap("azure/westeurope");
     (0..400).for_each(|_| tick(&mut w));
     let then = w.split("payroll/eu", "edge-de").weights.clone();
     assert_ne!(old, then, "an economic move changed the shares long ago");
@@ -131,7 +113,7 @@ fn raising_minimum_regions_spreads_the_traffic() {
     w.fleet.rules.min_serving_regions = 2;
     w.run(60_000);
     assert_eq!(w.split("a/eu", "edge-de").weights.len(), 2);
-    assert_eq!(waits(&w, "a/eu", "edge-de"), []);
+    assert_eq!(w.split_report("a/eu", "edge-de").waits, []);
 }
 
 #[test]
@@ -164,16 +146,7 @@ fn load_leaving_a_gray_region_may_stay_with_its_provider() {
     };
     assert!(w.share("payroll/apac", "edge-us", "aws/us-east-1") >= 3_400, "{:?}", w.split("payroll/apac", "edge-us"));
     for _ in 0..120 {
-        w.clock += 500;
-        let mut input = w.input();
-        let sees = |e: EndpointIx| match w.fleet.endpoints[e.at()].region == gray {
-            true => TargetState::Slow,
-            false => TargetState::Ok,
-        };
-        input.view.reports = view_of(&w.fleet, input.now, |_, e| sees(e)).reports;
-        let output = cycle(&input);
-        assert_eq!(lint::check(&input, &output), []);
-        w.state = output.state;
+        w.tick_seeing(500, |_, e| if e.region == gray { TargetState::Slow } else { TargetState::Ok });
         assert!(most(&w) <= 6_000, "at {}: {:?}", w.clock, w.split("payroll/apac", "edge-us"));
     }
     assert_eq!(w.share("payroll/apac", "edge-us", "aws/us-east-1"), 0);

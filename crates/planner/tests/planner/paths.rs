@@ -1,5 +1,6 @@
 //! Path failures: whose weights move, whose stay, when the failure ends, and that a single prober moves nothing.
 
+use crate::fixtures::edge_stats;
 use crate::support::{group, payroll, provider, region, vantage};
 use crate::world::World;
 use proptest::prelude::*;
@@ -43,7 +44,7 @@ fn path_failure_moves_only_that_sides_clients_in_one_step() {
         assert_eq!(w.share(class, "edge-de", "aws/eu-central-1"), 0, "{class}");
     }
     assert_eq!(shares(&w, "edge-us"), others);
-    let (r, state) = (region(&w.fleet, "aws/eu-central-1"), &w.last.as_ref().unwrap().1.state);
+    let (r, state) = (region(&w.fleet, "aws/eu-central-1"), &w.state);
     assert_eq!(state.regions[r.at()].0, Health::Healthy, "there is no global verdict");
     let text =
         "not reached from here: 2 of 2 probers near these clients see it failing, 5 of 5 elsewhere see it healthy";
@@ -59,9 +60,7 @@ fn path_failure_moves_only_that_sides_clients_in_one_step() {
 
 #[test]
 fn path_failure_ends_after_recovery_delay_and_weight_ramps_back() {
-    let mut fleet = payroll();
-    fleet.rules.min_dwell = Millis(20_000);
-    let mut w = World::settled(fleet);
+    let mut w = World::with_short_dwell(payroll());
     w.run(30_000);
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
@@ -131,10 +130,8 @@ fn linter_rejects_weight_on_an_unreachable_region() {
     };
     let violations = w.try_tick(500);
     assert_eq!(w.state.plan, original);
-    assert!(
-        violations.iter().any(|f| f.message.contains("is unreachable from this group but has weight")),
-        "{violations:#?}"
-    );
+    let is_reported = violations.iter().any(|v| v.message.contains("is unreachable from this group but has weight"));
+    assert!(is_reported, "{violations:#?}");
 }
 
 proptest! {
@@ -187,13 +184,11 @@ fn recovering_region_is_not_a_path_failure() {
         let near: Vec<usize> =
             health::probers_near(&w.fleet, group(&w.fleet, "edge-de")).iter().map(|v| v.at()).collect();
         let inside: Vec<bool> = w.fleet.endpoints.iter().map(|e| e.region == location).collect();
-        for _ in 0..50 {
-            assert_eq!(w.tick_failing(100, |e| inside[e]), []);
-        }
+        w.run_failing(5_000, |e| inside[e]);
         for t in 0..200 {
             let late = |v: usize| near.contains(&v) && t * 100 < late_ms;
             assert_eq!(w.tick_failing_per_prober(100, |v, e| inside[e] && late(v)), []);
-            let paths = &w.last.as_ref().unwrap().1.state.paths;
+            let paths = &w.state.paths;
             assert!(paths.is_empty(), "{late_ms} ms late, {} ms after the return: {paths:?}", t * 100);
         }
     }
@@ -201,22 +196,8 @@ fn recovering_region_is_not_a_path_failure() {
 
 /// Statistics in which a group's edges see `per_mille` of their requests fail in Frankfurt, and none in Amsterdam.
 fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<TrafficStats> {
-    let row = |location: &str, errors: u64| TrafficStats {
-        service: ServiceIx(0),
-        region: region(fleet, location),
-        group: group(fleet, "edge-de"),
-        edges: 3,
-        degraded: if errors > 0 && errors < 1_500 { 3 } else { 0 },
-        failing: if errors >= 1_500 { 3 } else { 0 },
-        succeeding: if errors < 1_500 { 3 } else { 0 },
-        issued: 3_000,
-        errors,
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
-    };
-    vec![row("aws/eu-central-1", 3 * per_mille), row("azure/westeurope", 0)]
+    let row = |location, errors| edge_stats(region(fleet, location), group(fleet, "edge-de"), &[(1_000, errors); 3]);
+    vec![row("aws/eu-central-1", per_mille), row("azure/westeurope", 0)]
 }
 
 /// Errors from a group that cannot reach a region must not count against it, since it still serves other groups.
@@ -229,34 +210,24 @@ fn errors_from_a_group_with_a_failed_path_cause_no_passive_failure() {
     w.traffic = failing_requests(&w.fleet, 1_000);
     for _ in 0..20 {
         w.tick(500);
-        let state = &w.last.as_ref().unwrap().1.state;
+        let state = &w.state;
         assert_eq!((state.passive_failures.as_slice(), state.regions[location.at()].0), (&[][..], Health::Healthy));
     }
     assert_eq!(shares(&w, "edge-us"), us);
     // The path recovers, so the remaining errors now count against the region.
     w.blind.clear();
     w.run(10_000);
-    let state = &w.last.as_ref().unwrap().1.state;
-    assert!(
-        state.paths.is_empty() && state.passive_failures.len() == 1,
-        "{:?} {:?}",
-        state.paths,
-        state.passive_failures
-    );
+    let PlannerState { paths, passive_failures, .. } = &w.state;
+    assert!(paths.is_empty() && passive_failures.len() == 1, "{paths:?} {passive_failures:?}");
 }
 
 /// Runs the next cycle without new reports from the `silent` vantages. Their last reports stay in the view.
+/// Returns the numbers of failed and of suspected paths to `aws/eu-central-1`.
 fn tick_without(w: &mut World, ms: u64, silent: &[&str]) -> (usize, usize) {
     let old = w.last.as_ref().unwrap().0.view.reports.clone();
-    w.clock += ms;
-    let mut input = w.input();
-    for v in silent.iter().map(|v| vantage(&w.fleet, v).at()) {
-        input.view.reports[v].clone_from(&old[v]);
-    }
-    let output = tidegate_planner::cycle(&input);
-    assert_eq!(tidegate_planner::lint::check(&input, &output), []);
-    w.state = output.state.clone();
-    w.last = Some((input, output));
+    w.tick_with(ms, |CycleInput { fleet, view, .. }| {
+        silent.iter().map(|v| vantage(fleet, v).at()).for_each(|v| view.reports[v].clone_from(&old[v]));
+    });
     let to = region(&w.fleet, "aws/eu-central-1");
     let suspected = w.state.suspected_paths.iter().filter(|p| p.to == to);
     (w.state.paths.iter().filter(|p| p.to == to).count(), suspected.count())
@@ -336,13 +307,11 @@ fn passive_failure_does_not_delay_a_path_failure() {
     let location = region(&w.fleet, "aws/eu-central-1");
     w.traffic = failing_requests(&w.fleet, 52);
     w.tick(500);
-    assert_eq!(w.last.as_ref().unwrap().1.state.regions[location.at()].0, Health::Degraded);
+    assert_eq!(w.state.regions[location.at()].0, Health::Degraded);
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
     w.tick(500);
-    let paths = &w.last.as_ref().unwrap().1.state.paths;
-    assert!(
-        paths.iter().any(|p| p.from == PathFrom::Group(group(&w.fleet, "edge-de")) && p.to == location),
-        "{paths:?}"
-    );
+    let paths = &w.state.paths;
+    let side = PathFrom::Group(group(&w.fleet, "edge-de"));
+    assert!(paths.iter().any(|p| (p.from, p.to) == (side, location)), "{paths:?}");
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
 }

@@ -1,14 +1,18 @@
 //! Scenario tests of the planner's guarantees.
 
+use crate::fixtures::{paused_until, shed_bps};
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
 use tidegate_planner::*;
 
 fn reasons<'a>(w: &'a World, class_name: &str, group_name: &str, location: &str) -> &'a RegionReport {
-    let (c, g, r) = (class(&w.fleet, class_name), group(&w.fleet, group_name), region(&w.fleet, location));
-    let split = w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap();
-    split.regions.iter().find(|x| x.region == r).unwrap()
+    let region = region(&w.fleet, location);
+    w.split_report(class_name, group_name).regions.iter().find(|entry| entry.region == region).unwrap()
+}
+
+fn preview(w: &World, drain: &Drain) -> Result<DrainPreview, DrainError> {
+    drain_check(&w.fleet, &w.mask, &w.state, &w.input().view, drain, at(w.clock))
 }
 
 #[test]
@@ -52,9 +56,7 @@ fn an_outage_moves_at_once_and_within_the_permitted_set() {
 
 #[test]
 fn failback_waits_for_dwell_time_and_ramps() {
-    let mut fleet = payroll();
-    fleet.rules.min_dwell = Millis(20_000);
-    let mut w = World::settled(fleet);
+    let mut w = World::with_short_dwell(payroll());
     let before = w.plan().splits.clone();
     w.kill("aws");
     w.run(8_000);
@@ -64,8 +66,8 @@ fn failback_waits_for_dwell_time_and_ramps() {
     while w.clock < died + 120_000 {
         w.tick(500);
         let c = class(&w.fleet, "payroll/eu");
-        let ours = w.report().moves.iter().filter(|m| m.class == c);
-        for m in ours {
+        let moves = w.report().moves.iter().filter(|m| m.class == c);
+        for m in moves {
             let message = why::move_message(m, &w.fleet);
             assert!(message.ends_with("aws/eu-central-1 is healthy and may receive traffic again"), "{message}");
             steps.push((w.clock, m.kind, m.share.get()));
@@ -87,8 +89,7 @@ fn a_drain_of_sixty_per_cent_takes_two_steps() {
     let aws = Scope::Provider(provider(&w.fleet, "aws"));
     let drain = w.drain(1, aws);
     w.intents.drains.clear();
-    let input = w.input();
-    let preview = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now).unwrap();
+    let preview = preview(&w, &drain).unwrap();
     w.intents.drains.push(drain);
     let mut steps_taken = Vec::new();
     for _ in 0..60 {
@@ -119,15 +120,13 @@ fn a_drain_that_leaves_nothing_is_refused() {
     }
     let drain = w.drain(3, aws);
     w.intents.drains.pop();
-    let input = w.input();
-    let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
+    let refused = preview(&w, &drain);
     assert!(matches!(refused, Err(DrainError::NoRegionLeft { .. })), "{refused:?}");
     // A drain in a freeze window is refused too.
     w.intents.drains.clear();
     let (from, until) = (w.wall(), w.wall() + Millis(60_000));
     w.fleet.rules.freeze.push(FreezeWindow { from, until, reason: "payday".to_owned() });
-    let input = w.input();
-    let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
+    let refused = preview(&w, &drain);
     assert!(matches!(refused, Err(DrainError::Held { .. })), "{refused:?}");
 }
 
@@ -155,8 +154,7 @@ fn a_drain_that_survivors_cannot_hold_is_refused() {
     w.run(60_000);
     let drain = w.drain(3, Scope::Provider(provider(&w.fleet, "aws")));
     w.intents.drains.clear();
-    let input = w.input();
-    let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
+    let refused = preview(&w, &drain);
     assert!(matches!(refused, Err(DrainError::DoesNotFit { .. })), "{refused:?}");
 }
 
@@ -170,13 +168,7 @@ fn overload_after_outage_sheds_only_the_low_priority_class() {
     assert!(w.report().alarms.is_empty(), "{:?}", w.report().alarms);
     w.kill("aws");
     w.run(10_000);
-    let shed: Vec<ClassIx> = w
-        .plan()
-        .splits
-        .iter()
-        .filter(|s| matches!(s.serving, Serving::Routed { shed } if shed > Bps::ZERO))
-        .map(|s| s.class)
-        .collect();
+    let shed: Vec<ClassIx> = w.plan().splits.iter().filter(|s| shed_bps(s) > 0).map(|s| s.class).collect();
     assert!(!shed.is_empty() && shed.iter().all(|c| *c == low), "{:?}", w.report().alarms);
     w.run(60_000);
 }
@@ -230,25 +222,16 @@ fn policy_denial_affects_only_its_class() {
 #[test]
 fn all_down_keeps_the_weights_from_before() {
     let mut w = World::settled(payroll());
-    let before = w.plan().splits.clone();
+    let before = w.weights();
     for cloud in ["aws", "azure", "gcp"] {
         w.kill(cloud);
     }
     // All probers stay alive, so this is a misconfigured health check rather than a real outage.
     let mut alarmed = false;
     for _ in 0..40 {
-        w.clock += 500;
-        let mut input = w.input();
-        let wrong = view_of(&w.fleet, input.now, |_, _| TargetState::Failing);
-        input.view.reports = wrong.reports;
-        let output = cycle(&input);
-        let violations = lint::check(&input, &output);
-        assert!(violations.is_empty(), "{violations:#?}");
+        let output = w.tick_seeing(500, |_, _| TargetState::Failing);
         alarmed |= output.report.alarms.iter().any(|a| matches!(a, Alarm::AllDown { .. }));
-        w.state = output.state;
-        for (now, then) in w.plan().splits.iter().zip(&before) {
-            assert_eq!(now.weights, then.weights, "at {}", w.clock);
-        }
+        assert_eq!(w.weights(), before, "at {}", w.clock);
     }
     assert!(alarmed);
 }
@@ -260,20 +243,12 @@ fn unknown_region_keeps_traffic_taken_from_dead_ones() {
     w.kill("azure");
     w.kill("gcp");
     w.run(10_000);
-    let aws = crate::support::provider(&w.fleet, "aws");
+    let (aws, fleet) = (provider(&w.fleet, "aws"), w.fleet.clone());
     let on_aws = |w: &World| w.provider_share("payroll/eu", "edge-de", "aws");
     assert_eq!(on_aws(&w), 10_000);
     let see = |w: &mut World, aws_is: TargetState| {
-        w.clock += 500;
-        let mut input = w.input();
-        let sees = |e: tidegate_domain::EndpointIx| match w.fleet.provider_of(w.fleet.endpoints[e.at()].region) == aws {
-            true => aws_is,
-            false => TargetState::Failing,
-        };
-        input.view.reports = view_of(&w.fleet, input.now, |_, e| sees(e)).reports;
-        let output = cycle(&input);
-        assert_eq!(lint::check(&input, &output), []);
-        w.state = output.state;
+        let sees = |e: &Endpoint| if fleet.provider_of(e.region) == aws { aws_is } else { TargetState::Failing };
+        let output = w.tick_seeing(500, |_, e| sees(e));
         output.report.alarms.iter().any(|a| matches!(a, Alarm::AllDown { .. }))
     };
     for _ in 0..10 {
@@ -288,14 +263,8 @@ fn unknown_region_keeps_traffic_taken_from_dead_ones() {
 
 /// Runs one cycle without any reports, and returns the number of all-down alarms.
 fn tick_without_reports(w: &mut World) -> usize {
-    w.clock += 500;
-    let mut input = w.input();
-    input.view.reports.iter_mut().for_each(|r| *r = None);
-    let output = cycle(&input);
-    assert_eq!(lint::check(&input, &output), []);
-    let alarmed = output.report.alarms.iter().filter(|a| matches!(a, Alarm::AllDown { .. })).count();
-    w.state = output.state;
-    alarmed
+    let output = w.tick_with(500, |input| input.view.reports.fill(None));
+    output.report.alarms.iter().filter(|a| matches!(a, Alarm::AllDown { .. })).count()
 }
 
 #[test]
@@ -323,8 +292,7 @@ fn all_unknown_raises_all_down_except_at_start() {
 fn paused_automation_holds_weights_and_reports_why() {
     let mut w = World::settled(payroll());
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
-    w.intents.automation.safety =
-        AutomationSwitch::Paused { reason: "game day".to_owned(), by: Principal("tester".to_owned()), until: None };
+    w.intents.automation.safety = paused_until(None);
     w.kill("aws");
     w.run(10_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), before);
@@ -368,14 +336,9 @@ fn what_if_predicts_the_actual_plan() {
     let mut changed = 0;
     for lost in single_losses(&w.fleet) {
         let predicted = what_if(&w.input(), &lost);
-        let locations: Vec<RegionIx> = (0..w.fleet.regions.len())
-            .map(RegionIx::from)
-            .filter(|r| match lost[0] {
-                Subject::Region(x) => x == *r,
-                Subject::Provider(p) => w.fleet.provider_of(*r) == p,
-                Subject::Endpoint(_) => false,
-            })
-            .collect();
+        let is_lost =
+            |r: &RegionIx| [Subject::Region(*r), Subject::Provider(w.fleet.provider_of(*r))].contains(&lost[0]);
+        let locations: Vec<RegionIx> = (0..w.fleet.regions.len()).map(RegionIx::from).filter(is_lost).collect();
         let mut then = World::new(w.fleet.clone());
         (then.state, then.intents, then.clock) = (w.state.clone(), w.intents.clone(), w.clock);
         let before = then.plan().splits.clone();
@@ -391,11 +354,8 @@ fn what_if_predicts_the_actual_plan() {
         changed += usize::from(after.splits != before);
     }
     assert!(changed >= 6, "most losses move something: {changed}");
-    assert_eq!(
-        what_if(&w.input(), &[]).plan.expect("a plan").splits,
-        w.plan().splits,
-        "nothing is lost, nothing moves"
-    );
+    let unchanged = what_if(&w.input(), &[]).plan.expect("the linter found no violation");
+    assert_eq!(unchanged.splits, w.plan().splits, "nothing moves if nothing is lost");
 }
 
 #[test]

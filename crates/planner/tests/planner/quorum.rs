@@ -1,7 +1,8 @@
 //! The quorum rule (I15), the mass-failure hold and all-down, on the example fleet. Covers every subset of dead
 //! providers and dead probers, lying probers, cut-off groups and stalls, and checks that a weaker rule is caught.
 
-use crate::support::{allow_all, at, payroll};
+use crate::fixtures::failing_if;
+use crate::support::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::*;
@@ -26,28 +27,28 @@ impl Run {
     fn with_rule(rule: Quorum, fleet: Fleet) -> Self {
         let mask = allow_all(&fleet);
         let mut run = Self { fleet, rule, mask, drains: Vec::new(), state: PlannerState::default() };
-        let first = run.evaluate(&crate::support::all_healthy(&run.fleet, at(0)), 0);
+        let first = run.evaluate(&all_healthy(&run.fleet, at(0)), 0);
         assert!(first.endpoints.iter().all(|e| e.health == Health::Healthy), "start-up has no recovery delay");
         run
     }
     fn evaluate(&mut self, view: &Observations, now: u64) -> HealthAssessment {
         let mut view = view.clone();
         view.intents.drains.clone_from(&self.drains);
-        let j = evaluate_with_rule(&self.rule, &self.fleet, &self.mask, &view, &self.state, at(now));
-        self.state.endpoints.clone_from(&j.endpoints);
-        self.state.regions.clone_from(&j.regions);
-        self.state.providers.clone_from(&j.providers);
-        self.state.recent_downs.clone_from(&j.recent_downs);
-        j
+        let result = evaluate_with_rule(&self.rule, &self.fleet, &self.mask, &view, &self.state, at(now));
+        self.state.endpoints.clone_from(&result.endpoints);
+        self.state.regions.clone_from(&result.regions);
+        self.state.providers.clone_from(&result.providers);
+        self.state.recent_downs.clone_from(&result.recent_downs);
+        result
     }
     /// Evaluates fresh reports every probe period from `from` to `to`, and returns the last result.
     fn evaluate_during(&mut self, from: u64, to: u64, view: impl Fn(&Fleet, Mono) -> Observations) -> HealthAssessment {
         let mut now = from;
         loop {
             let fresh = view(&self.fleet, at(now));
-            let j = self.evaluate(&fresh, now);
+            let result = self.evaluate(&fresh, now);
             if now + INTERVAL > to {
-                return j;
+                return result;
             }
             now += INTERVAL;
         }
@@ -69,9 +70,9 @@ impl Outage {
         !self.silent.contains(&v) && !self.dead.contains(&fleet.provider_of(fleet.vantages[v.at()].region))
     }
     fn view(&self, fleet: &Fleet, now: Mono) -> Observations {
-        let mut view = crate::support::view_of(fleet, now, |v, e| {
+        let mut view = view_of(fleet, now, |v, e| {
             let fails = self.dead.contains(&fleet.provider_of(fleet.endpoints[e.at()].region));
-            if fails != (self.liar == Some(v)) { TargetState::Failing } else { TargetState::Ok }
+            failing_if(fails != (self.liar == Some(v)))
         });
         for v in (0..fleet.vantages.len()).map(VantageIx::from) {
             if !self.is_reporting(fleet, v) {
@@ -95,48 +96,43 @@ impl Outage {
 }
 
 fn clouds(fleet: &Fleet) -> Vec<ProviderIx> {
-    ["aws", "azure", "gcp"].iter().map(|p| crate::support::provider(fleet, p)).collect()
+    ["aws", "azure", "gcp"].iter().map(|p| provider(fleet, p)).collect()
 }
 
 /// I15: a provider is Down exactly when it is dead and that is detectable. Nothing alive is ever Down.
-fn check(fleet: &Fleet, world: &Outage, j: &HealthAssessment) -> Result<(), String> {
+fn check(fleet: &Fleet, world: &Outage, result: &HealthAssessment) -> Result<(), String> {
     for p in clouds(fleet) {
         let expected = world.dead.contains(&p) && world.is_detectable(fleet, p);
-        let detected = j.providers[p.at()].0 == Health::Down;
+        let detected = result.providers[p.at()].0 == Health::Down;
         if detected != expected {
-            return Err(format!("{p:?} is {:?}, expected Down: {expected}", j.providers[p.at()].0));
+            return Err(format!("{p:?} is {:?}, expected Down: {expected}", result.providers[p.at()].0));
         }
     }
     for (i, e) in fleet.endpoints.iter().enumerate() {
         let dead = world.dead.contains(&fleet.provider_of(e.region));
-        let down = j.endpoints[i].health == Health::Down || j.regions[e.region.at()].0 == Health::Down;
+        let down = result.endpoints[i].health == Health::Down || result.regions[e.region.at()].0 == Health::Down;
         if down && !dead {
             return Err(format!("{} is alive but marked Down", e.name));
         }
         if !down && dead && world.is_detectable(fleet, fleet.provider_of(e.region)) {
-            return Err(format!(
-                "{} is dead and its provider's outage is detectable, but it is {:?}",
-                e.name, j.endpoints[i].health
-            ));
+            let (name, health) = (&e.name, result.endpoints[i].health);
+            return Err(format!("{name} is dead and its provider's outage is detectable, but it is {health:?}"));
         }
     }
     Ok(())
 }
 
-fn subsets<T: Copy + Ord>(of: &[T]) -> Vec<BTreeSet<T>> {
-    let pick = |bits: usize| of.iter().enumerate().filter(|(i, _)| bits >> i & 1 == 1).map(|(_, t)| *t).collect();
-    (0..1_usize << of.len()).map(pick).collect()
+fn subsets<T: Copy + Ord>(items: &[T]) -> Vec<BTreeSet<T>> {
+    let pick = |bits: usize| items.iter().enumerate().filter(|(i, _)| bits >> i & 1 == 1).map(|(_, t)| *t).collect();
+    (0..1_usize << items.len()).map(pick).collect()
 }
 
 /// Every row of the table: dead providers × dead probers.
 fn table(fleet: &Fleet) -> Vec<Outage> {
     let vantages: Vec<VantageIx> = (0..fleet.vantages.len()).map(VantageIx::from).collect();
     let silences = subsets(&vantages);
-    let row = |dead: &BTreeSet<ProviderIx>, silent: &BTreeSet<VantageIx>| Outage {
-        dead: dead.clone(),
-        silent: silent.clone(),
-        liar: None,
-    };
+    let row =
+        |dead: &BTreeSet<_>, silent: &BTreeSet<_>| Outage { dead: dead.clone(), silent: silent.clone(), liar: None };
     subsets(&clouds(fleet)).iter().flat_map(|d| silences.iter().map(move |s| row(d, s))).collect()
 }
 
@@ -149,8 +145,8 @@ fn every_subset_of_dead_providers_and_dead_probers() {
     let fleet = payroll();
     let (mut rows, mut detected) = (0, 0);
     for world in table(&fleet) {
-        let j = evaluate_outage(Quorum::RULE, &fleet, &world);
-        check(&fleet, &world, &j).unwrap_or_else(|violation| panic!("{world:?}: {violation}"));
+        let result = evaluate_outage(Quorum::RULE, &fleet, &world);
+        check(&fleet, &world, &result).unwrap_or_else(|violation| panic!("{world:?}: {violation}"));
         rows += 1;
         detected += usize::from(world.dead.iter().any(|p| world.is_detectable(&fleet, *p)));
     }
@@ -165,9 +161,9 @@ fn example_fleet_detects_loss_of_one_or_two_clouds() {
     for dead in subsets(&clouds(&fleet)).into_iter().filter(|d| (1..=2).contains(&d.len())) {
         for silent in std::iter::once(None).chain(all.iter().copied().map(Some)) {
             let world = Outage { dead: dead.clone(), silent: silent.into_iter().collect(), liar: None };
-            let j = evaluate_outage(Quorum::RULE, &fleet, &world);
+            let result = evaluate_outage(Quorum::RULE, &fleet, &world);
             for p in &dead {
-                assert_eq!(j.providers[p.at()].0, Health::Down, "{world:?}");
+                assert_eq!(result.providers[p.at()].0, Health::Down, "{world:?}");
             }
         }
     }
@@ -182,8 +178,8 @@ fn dead_cloud_and_cut_off_cloud_are_both_detected() {
         }
         // The cut-off cloud is unreachable. Its vantages still gossip, report everything failing, and reach no
         // reference.
-        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
-            let mut view = crate::support::dead_providers(fleet, now, &[dead]);
+        let result = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
+            let mut view = dead_providers(fleet, now, &[dead]);
             for report in view.reports.iter_mut().flatten() {
                 let inside = fleet.provider_of(fleet.vantages[report.vantage.at()].region) == cut;
                 for (e, state) in report.targets.iter_mut().enumerate() {
@@ -200,11 +196,11 @@ fn dead_cloud_and_cut_off_cloud_are_both_detected() {
         });
         for p in clouds(&fleet) {
             let expected = if p == dead || p == cut { Health::Down } else { Health::Healthy };
-            assert_eq!(j.providers[p.at()].0, expected, "dead {dead:?}, cut off {cut:?}");
+            assert_eq!(result.providers[p.at()].0, expected, "dead {dead:?}, cut off {cut:?}");
         }
         // The survivor is needed most now: nothing of it may become Unknown.
         for (r, region) in fleet.regions.iter().enumerate().filter(|(_, r)| r.provider != dead && r.provider != cut) {
-            assert_eq!(j.regions[r].0, Health::Healthy, "{}", region.name);
+            assert_eq!(result.regions[r].0, Health::Healthy, "{}", region.name);
         }
     }
 }
@@ -227,20 +223,18 @@ fn a_weaker_rule_is_caught() {
     worlds.extend(lies);
     let rule = Quorum::RULE;
     assert!(!caught(rule, &worlds), "the rule itself passes");
-    assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "any fraction of the voters");
+    assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "a rule without a minimum of voters is caught");
     // In the example fleet, half of the voters always span two providers, so put more vantages in one provider.
     let mut lopsided = fleet.clone();
     for v in 2..6 {
         lopsided.vantages[v].region = lopsided.vantages[7].region;
     }
-    let one = Outage { dead: BTreeSet::from([crate::support::provider(&fleet, "aws")]), ..Outage::default() };
-    assert!(check(&lopsided, &one, &evaluate_outage(rule, &lopsided, &one)).is_ok());
-    assert!(
-        check(&lopsided, &one, &evaluate_outage(Quorum { providers: 1, ..rule }, &lopsided, &one)).is_err(),
-        "one provider"
-    );
+    let outage = Outage { dead: BTreeSet::from([provider(&fleet, "aws")]), ..Outage::default() };
+    assert!(check(&lopsided, &outage, &evaluate_outage(rule, &lopsided, &outage)).is_ok());
+    let single = evaluate_outage(Quorum { providers: 1, ..rule }, &lopsided, &outage);
+    assert!(check(&lopsided, &outage, &single).is_err(), "a rule that accepts votes from one provider is caught");
     let weak = Quorum { agreeing: (1, 8), providers: 1, ..rule };
-    assert!(caught(weak, &worlds), "one vote of eight");
+    assert!(caught(weak, &worlds), "a rule that accepts one vote of eight is caught");
 }
 
 #[test]
@@ -248,25 +242,25 @@ fn one_provider_voting_everything_down_changes_nothing() {
     let fleet = payroll();
     for provider in 0..fleet.providers.len() {
         // Worst case: the group still reaches the references, and considers itself reliable.
-        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 4_000, |fleet, now| {
-            crate::support::view_of(fleet, now, |v, _| {
+        let result = Run::healthy(fleet.clone()).evaluate_during(1_000, 4_000, |fleet, now| {
+            view_of(fleet, now, |v, _| {
                 let inside = fleet.provider_of(fleet.vantages[v.at()].region).at() == provider;
-                if inside { TargetState::Failing } else { TargetState::Ok }
+                failing_if(inside)
             })
         });
-        assert!(j.endpoints.iter().all(|e| e.health == Health::Healthy));
-        assert!(j.held_services.is_empty() && j.all_down.is_empty());
+        assert!(result.endpoints.iter().all(|e| e.health == Health::Healthy));
+        assert!(result.held_services.is_empty() && result.all_down.is_empty());
     }
 }
 
 #[test]
 fn global_stall_gives_unknown_and_recovers_immediately() {
     let mut run = Run::healthy(payroll());
-    let old = crate::support::all_healthy(&run.fleet, at(1_000));
+    let old = all_healthy(&run.fleet, at(1_000));
     let stalled = run.evaluate(&old, 6_000);
     assert!(stalled.endpoints.iter().all(|e| e.health == Health::Unknown && e.since == at(6_000)));
     assert!(stalled.all_down.is_empty() && stalled.held_services.is_empty());
-    let back = run.evaluate(&crate::support::all_healthy(&run.fleet, at(6_100)), 6_100);
+    let back = run.evaluate(&all_healthy(&run.fleet, at(6_100)), 6_100);
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
 
@@ -276,12 +270,12 @@ fn global_stall_gives_unknown_and_recovers_immediately() {
 fn restarted_probers_do_not_make_healthy_endpoints_unknown() {
     let fleet = payroll();
     let view = |now| {
-        crate::support::view_of(&fleet, now, |v, _| match fleet.vantages[v.at()].name.as_str() {
+        view_of(&fleet, now, |v, _| match fleet.vantages[v.at()].name.as_str() {
             name if name.starts_with("azure") || name.starts_with("gcp") => TargetState::Unseen,
             _ => TargetState::Ok,
         })
     };
-    let healthy = |j: &HealthAssessment| j.endpoints.iter().filter(|e| e.health == Health::Healthy).count();
+    let healthy = |result: &HealthAssessment| result.endpoints.iter().filter(|e| e.health == Health::Healthy).count();
     let mut run = Run::healthy(fleet.clone());
     assert_eq!(healthy(&run.evaluate(&view(at(1_000)), 1_000)), fleet.endpoints.len());
     let first = evaluate(&fleet, &allow_all(&fleet), &view(at(1_000)), &PlannerState::default(), at(1_000));
@@ -291,21 +285,21 @@ fn restarted_probers_do_not_make_healthy_endpoints_unknown() {
 #[test]
 fn ineligible_vantages_are_named() {
     let fleet = payroll();
-    let mut view = crate::support::all_healthy(&fleet, at(1_000));
+    let mut view = all_healthy(&fleet, at(1_000));
     view.reports[0] = None;
     view.reports[1].as_mut().unwrap().local_health.unreliable = true;
     view.reports[2].as_mut().unwrap().revision = Revision([9; 32]);
     view.reports[3].as_mut().unwrap().local_health.reference_networks = 1;
     view.reports[4].as_mut().unwrap().targets.clear();
-    let j = evaluate(&fleet, &allow_all(&fleet), &view, &PlannerState::default(), at(1_000));
-    let gcp = Subject::Provider(crate::support::provider(&fleet, "gcp"));
-    let verdict = j.verdicts.iter().find(|v| v.subject == gcp).unwrap();
+    let result = evaluate(&fleet, &allow_all(&fleet), &view, &PlannerState::default(), at(1_000));
+    let gcp = Subject::Provider(provider(&fleet, "gcp"));
+    let verdict = result.verdicts.iter().find(|v| v.subject == gcp).unwrap();
     let kinds: Vec<VoteKind> = verdict.votes.iter().map(|v| v.kind).collect();
     use VoteKind::{CutOff, OtherRevision, Stale, Unreliable, Up};
     assert_eq!(kinds, [Stale, Unreliable, OtherRevision, CutOff, Up, Up]);
     assert_eq!((verdict.voters, verdict.eligible, verdict.agreeing, verdict.agreeing_providers), (6, 2, 2, 1));
-    let aws = Subject::Provider(crate::support::provider(&fleet, "aws"));
-    let verdict = j.verdicts.iter().find(|v| v.subject == aws).unwrap();
+    let aws = Subject::Provider(provider(&fleet, "aws"));
+    let verdict = result.verdicts.iter().find(|v| v.subject == aws).unwrap();
     assert_eq!(verdict.votes[2].kind, VoteKind::Unseen);
     assert_eq!(verdict.votes[2].age, Some(Millis(0)));
 }
@@ -313,7 +307,7 @@ fn ineligible_vantages_are_named() {
 #[test]
 fn total_failure_is_down_after_one_probe_period() {
     let mut run = Run::healthy(payroll());
-    let broken = |fleet: &Fleet, now| crate::support::view_of(fleet, now, |_, _| TargetState::Failing);
+    let broken = |fleet: &Fleet, now| view_of(fleet, now, |_, _| TargetState::Failing);
     let first = run.evaluate(&broken(&run.fleet, at(1_000)), 1_000);
     assert!(first.endpoints.iter().all(|e| e.health == Health::Unknown));
     assert_eq!((first.wake, first.held_services.len(), first.all_down.len()), (Some(at(1_500)), 0, 0));
@@ -322,18 +316,18 @@ fn total_failure_is_down_after_one_probe_period() {
     assert_eq!(second.all_down.len(), run.fleet.classes.len());
 }
 
+/// A view in which the cloud vantages see these providers fail, and the two non-cloud vantages do not. That is a
+/// quorum, but not agreement from every provider.
+fn disputed(fleet: &Fleet, now: Mono, providers: &[ProviderIx]) -> Observations {
+    let suspect = |e: EndpointIx| providers.contains(&fleet.provider_of(fleet.endpoints[e.at()].region));
+    view_of(fleet, now, |v, e| failing_if(suspect(e) && v.at() < 6))
+}
+
 #[test]
 fn mass_failure_needs_a_strong_vote() {
     let mut run = Run::healthy(payroll());
-    let two = [crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure")];
-    // Both vantages of one provider see everything healthy, so there is a quorum but not agreement from every provider.
-    let world = |fleet: &Fleet, now: Mono| {
-        crate::support::view_of(fleet, now, |v, e| {
-            let fails = two.contains(&fleet.provider_of(fleet.endpoints[e.at()].region));
-            if fails && v.at() < 6 { TargetState::Failing } else { TargetState::Ok }
-        })
-    };
-    let held = run.evaluate_during(1_000, 3_000, world);
+    let two = [provider(&run.fleet, "aws"), provider(&run.fleet, "azure")];
+    let held = run.evaluate_during(1_000, 3_000, |fleet, now| disputed(fleet, now, &two));
     assert_eq!(held.held_services, [ServiceIx(0)]);
     for (e, h) in run.fleet.endpoints.iter().zip(&held.endpoints) {
         let suspect = two.contains(&run.fleet.provider_of(e.region));
@@ -342,18 +336,13 @@ fn mass_failure_needs_a_strong_vote() {
     }
     // One provider is less than half of the capacity, so the same quorum is enough immediately.
     let mut run = Run::healthy(payroll());
-    let one = run.evaluate_during(1_000, 1_000, |fleet, now| {
-        crate::support::view_of(fleet, now, |v, e| {
-            let fails = fleet.provider_of(fleet.endpoints[e.at()].region) == two[0];
-            if fails && v.at() < 6 { TargetState::Failing } else { TargetState::Ok }
-        })
-    });
+    let one = run.evaluate_during(1_000, 1_000, |fleet, now| disputed(fleet, now, &two[..1]));
     assert_eq!(one.providers[two[0].at()].0, Health::Down);
     // With a strong vote, two providers go Down. One eligible vantage may dissent, and silent ones do not count.
     let mut run = Run::healthy(payroll());
     let both = run.evaluate_during(1_000, 1_500, |fleet, now| {
-        let mut view = crate::support::dead_providers(fleet, now, &two);
-        view.reports[7] = Some(crate::support::report(fleet, VantageIx(7), now, |_| TargetState::Ok));
+        let mut view = dead_providers(fleet, now, &two);
+        view.reports[7] = Some(report(fleet, VantageIx(7), now, |_| TargetState::Ok));
         view
     });
     assert!(two.iter().all(|p| both.providers[p.at()].0 == Health::Down) && both.held_services.is_empty());
@@ -363,18 +352,12 @@ fn mass_failure_needs_a_strong_vote() {
 /// policy denies other jurisdictions, it is more than half of the usable capacity.
 #[test]
 fn mass_failure_threshold_excludes_unusable_regions() {
-    let suspect = |fleet: &Fleet, now: Mono| {
-        let aws = crate::support::provider(fleet, "aws");
-        crate::support::view_of(fleet, now, |v, e| {
-            let fails = fleet.provider_of(fleet.endpoints[e.at()].region) == aws;
-            if fails && v.at() < 6 { TargetState::Failing } else { TargetState::Ok }
-        })
-    };
+    let suspect = |fleet: &Fleet, now: Mono| disputed(fleet, now, &[provider(fleet, "aws")]);
     let health = |change: &dyn Fn(&mut Run)| {
         let mut run = Run::healthy(payroll());
         change(&mut run);
-        let j = run.evaluate_during(1_000, 3_000, suspect);
-        (j.providers[crate::support::provider(&run.fleet, "aws").at()].0, j.held_services)
+        let result = run.evaluate_during(1_000, 3_000, suspect);
+        (result.providers[provider(&run.fleet, "aws").at()].0, result.held_services)
     };
     let (acted, on_hold) = ((Health::Down, vec![]), (Health::Unknown, vec![ServiceIx(0)]));
     let drain = |scope: Scope, service: Option<ServiceIx>, until: Option<Wall>| {
@@ -382,23 +365,22 @@ fn mass_failure_threshold_excludes_unusable_regions() {
         Drain { id: 1, scope, service, until, grace: Millis(0), reason, by, at }
     };
     assert_eq!(health(&|_| ()), acted);
-    let gcp = |run: &Run| Scope::Provider(crate::support::provider(&run.fleet, "gcp"));
+    let gcp = |run: &Run| Scope::Provider(provider(&run.fleet, "gcp"));
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, None)]), on_hold);
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(0)), None)]), on_hold);
     // A drain of another service, or an expired one, has no effect.
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(1)), None)]), acted);
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, Some(Wall(0)))]), acted);
     let deny = |run: &mut Run, jurisdictions: &[&str]| {
-        run.mask
-            .answers
-            .iter_mut()
-            .for_each(|((_, jurisdiction, _), a)| a.allow = !jurisdictions.contains(&jurisdiction.as_str()));
+        for ((_, jurisdiction, _), answer) in &mut run.mask.answers {
+            answer.allow = !jurisdictions.contains(&jurisdiction.as_str());
+        }
     };
     assert_eq!(health(&|run| deny(run, &["US", "NL", "BE"])), on_hold);
     assert_eq!(health(&|run| deny(run, &["SG"])), acted);
     // A drained region may still carry traffic, so losing most of the total capacity is still a mass failure.
     let mut run = Run::healthy(payroll());
-    run.fleet.regions[0].capacity = crate::support::rps(80_000);
+    run.fleet.regions[0].capacity = rps(80_000);
     run.drains = vec![drain(Scope::Region(RegionIx(0)), None, None)];
     assert_eq!(run.evaluate_during(1_000, 3_000, suspect).held_services, [ServiceIx(0)]);
 }
@@ -406,27 +388,19 @@ fn mass_failure_threshold_excludes_unusable_regions() {
 #[test]
 fn region_goes_down_without_its_provider() {
     let mut run = Run::healthy(payroll());
-    let region = crate::support::region(&run.fleet, "aws/us-east-1");
-    let j = run.evaluate_during(1_000, 1_000, |fleet, now| crate::support::dead_regions(fleet, now, &[region]));
-    assert_eq!(j.regions[region.at()].0, Health::Down);
-    assert_eq!(j.regions.iter().filter(|r| r.0 == Health::Down).count(), 1);
-    assert!(j.providers.iter().all(|p| p.0 == Health::Healthy));
+    let region = region(&run.fleet, "aws/us-east-1");
+    let result = run.evaluate_during(1_000, 1_000, |fleet, now| dead_regions(fleet, now, &[region]));
+    assert_eq!(result.regions[region.at()].0, Health::Down);
+    assert_eq!(result.regions.iter().filter(|r| r.0 == Health::Down).count(), 1);
+    assert!(result.providers.iter().all(|p| p.0 == Health::Healthy));
 }
 
 #[test]
 fn healthy_endpoints_go_down_and_recover_with_their_region() {
-    let builder = crate::support::payroll_regions().group("edge-de", "DE", "europe").service("payroll");
+    let builder = payroll_regions().group("edge-de", "DE", "europe").service("payroll");
     let builder = builder.class("open", Permitted::Anywhere, 0, &[("edge-de", 100)]).endpoints_everywhere(5);
-    let mut run = Run::healthy(crate::support::payroll_vantages(builder).build());
-    let failing = |upto: usize| {
-        move |fleet: &Fleet, now| {
-            crate::support::view_of(
-                fleet,
-                now,
-                |_, e| if e.at() < upto { TargetState::Failing } else { TargetState::Ok },
-            )
-        }
-    };
+    let mut run = Run::healthy(payroll_vantages(builder).build());
+    let failing = |upto: usize| move |fleet: &Fleet, now| view_of(fleet, now, |_, e| failing_if(e.at() < upto));
     let two = run.evaluate_during(1_000, 1_000, failing(2));
     assert_eq!(two.regions[0].0, Health::Healthy);
     assert_eq!(two.endpoints.iter().filter(|e| e.health == Health::Down).count(), 2);
@@ -437,9 +411,9 @@ fn healthy_endpoints_go_down_and_recover_with_their_region() {
         assert_eq!(three.endpoints[4].since, at(2_000));
         assert_eq!(three.providers[0].0, Health::Healthy);
     }
-    let waiting = run.evaluate_during(30_000, 34_000, crate::support::all_healthy);
+    let waiting = run.evaluate_during(30_000, 34_000, all_healthy);
     assert!(waiting.endpoints[..5].iter().all(|e| e.health == Health::Down));
-    let back = run.evaluate_during(34_500, 34_500, crate::support::all_healthy);
+    let back = run.evaluate_during(34_500, 34_500, all_healthy);
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
     assert_eq!(back.regions[0], (Health::Healthy, at(34_500)));
 }
@@ -447,14 +421,14 @@ fn healthy_endpoints_go_down_and_recover_with_their_region() {
 #[test]
 fn mass_failure_hold_ends_when_earlier_downs_leave_the_window() {
     let mut run = Run::healthy(payroll());
-    let (aws, azure) = (crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure"));
+    let (aws, azure) = (provider(&run.fleet, "aws"), provider(&run.fleet, "azure"));
     // AWS is dead by a strong vote. Azure is voted down by a quorum, but the non-cloud vantages disagree.
     let world = move |both: bool| {
         move |fleet: &Fleet, now: Mono| {
-            crate::support::view_of(fleet, now, |v, e| {
+            view_of(fleet, now, |v, e| {
                 let p = fleet.provider_of(fleet.endpoints[e.at()].region);
                 let fails = p == aws || (both && p == azure && v.at() < 6);
-                if fails { TargetState::Failing } else { TargetState::Ok }
+                failing_if(fails)
             })
         }
     };
@@ -465,68 +439,69 @@ fn mass_failure_hold_ends_when_earlier_downs_leave_the_window() {
     let view = world(true)(&run.fleet, at(61_000));
     let wake = held.wake.unwrap();
     assert_eq!(wake, Mono(at(61_000).0 + 1), "the window of the first Down ends");
-    let j = evaluate(&run.fleet, &run.mask, &view, &run.state, wake);
-    assert_eq!((j.providers[aws.at()].0, j.providers[azure.at()].0), (Health::Down, Health::Down));
-    assert!(j.held_services.is_empty());
+    let result = evaluate(&run.fleet, &run.mask, &view, &run.state, wake);
+    assert_eq!((result.providers[aws.at()].0, result.providers[azure.at()].0), (Health::Down, Health::Down));
+    assert!(result.held_services.is_empty());
 }
 
 #[test]
 fn slow_is_degraded_at_once_and_healthy_later() {
     let mut run = Run::healthy(payroll());
-    let slow = |fleet: &Fleet, now| {
-        crate::support::view_of(fleet, now, |_, e| if e.at() < 2 { TargetState::Slow } else { TargetState::Ok })
-    };
-    let j = run.evaluate_during(1_000, 1_000, slow);
-    assert_eq!((j.endpoints[0].health, j.regions[0].0), (Health::Degraded, Health::Degraded));
-    let j = run.evaluate_during(1_500, 5_500, crate::support::all_healthy);
-    assert_eq!(j.endpoints[0].health, Health::Degraded);
-    let j = run.evaluate_during(6_000, 6_000, crate::support::all_healthy);
-    assert_eq!((j.endpoints[0].health, j.regions[0].0), (Health::Healthy, Health::Healthy));
+    let slow =
+        |fleet: &Fleet, now| view_of(fleet, now, |_, e| if e.at() < 2 { TargetState::Slow } else { TargetState::Ok });
+    let result = run.evaluate_during(1_000, 1_000, slow);
+    assert_eq!((result.endpoints[0].health, result.regions[0].0), (Health::Degraded, Health::Degraded));
+    let result = run.evaluate_during(1_500, 5_500, all_healthy);
+    assert_eq!(result.endpoints[0].health, Health::Degraded);
+    let result = run.evaluate_during(6_000, 6_000, all_healthy);
+    assert_eq!((result.endpoints[0].health, result.regions[0].0), (Health::Healthy, Health::Healthy));
 }
 
 /// All rules treat a failing user path as slow. Only the evidence message differs.
 #[test]
 fn user_path_failure_counts_as_slow_and_appears_in_evidence() {
-    let by = |gray: fn(VantageIx) -> TargetState| {
+    let evaluate_gray = |gray: fn(VantageIx) -> TargetState| {
         let mut run = Run::healthy(payroll());
         run.evaluate_during(1_000, 3_000, |fleet, now| {
-            crate::support::view_of(fleet, now, |v, e| if e.at() < 2 { gray(v) } else { TargetState::Ok })
+            view_of(fleet, now, |v, e| if e.at() < 2 { gray(v) } else { TargetState::Ok })
         })
     };
-    let slow = by(|_| TargetState::Slow);
+    let slow = evaluate_gray(|_| TargetState::Slow);
     let fleet = payroll();
-    let of =
-        |j: &HealthAssessment, suspect| j.verdicts.iter().find(|v| v.subject == suspect).unwrap().evidence(&fleet, &[]);
+    let evidence_on = |result: &HealthAssessment, suspect| {
+        result.verdicts.iter().find(|v| v.subject == suspect).unwrap().evidence(&fleet, &[])
+    };
     let (endpoint, region) = (Subject::Endpoint(EndpointIx(0)), Subject::Region(RegionIx(0)));
     for (gray, suffix) in [
         ((|_| TargetState::UserPath) as fn(VantageIx) -> TargetState, "at 7 of 7 vantages"),
         (|v| if v.at() < 5 { TargetState::UserPath } else { TargetState::Slow }, "at 4 of 7 vantages"),
     ] {
-        let j = by(gray);
-        assert_eq!((&j.endpoints, &j.regions, &j.providers), (&slow.endpoints, &slow.regions, &slow.providers));
-        assert_eq!(j.endpoints[0].health, Health::Degraded);
+        let result = evaluate_gray(gray);
+        assert_eq!(
+            (&result.endpoints, &result.regions, &result.providers),
+            (&slow.endpoints, &slow.regions, &slow.providers)
+        );
+        assert_eq!(result.endpoints[0].health, Health::Degraded);
         for suspect in [endpoint, region] {
-            let evidence = of(&j, suspect);
+            let evidence = evidence_on(&result, suspect);
             let expected = format!("; the health check passes but the user path fails or is slow {suffix}");
-            assert!(
-                evidence.starts_with("7 of 7 vantages eligible, 7 agree") && evidence.ends_with(&expected),
-                "{evidence}"
-            );
+            assert!(evidence.starts_with("7 of 7 vantages eligible, 7 agree"), "{evidence}");
+            assert!(evidence.ends_with(&expected), "{evidence}");
         }
     }
-    assert_eq!(of(&slow, endpoint), "7 of 7 vantages eligible, 7 agree, from 4 providers");
+    assert_eq!(evidence_on(&slow, endpoint), "7 of 7 vantages eligible, 7 agree, from 4 providers");
 }
 
 #[test]
 fn recovery_is_slower_than_failure() {
     let mut run = Run::healthy(payroll());
-    let aws = crate::support::provider(&run.fleet, "aws");
-    let down = run.evaluate_during(1_000, 1_000, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
+    let aws = provider(&run.fleet, "aws");
+    let down = run.evaluate_during(1_000, 1_000, |fleet, now| dead_providers(fleet, now, &[aws]));
     assert_eq!(down.providers[aws.at()], (Health::Down, at(1_000)));
-    let waiting = run.evaluate_during(2_000, 6_000, crate::support::all_healthy);
+    let waiting = run.evaluate_during(2_000, 6_000, all_healthy);
     assert_eq!(waiting.providers[aws.at()], (Health::Down, at(1_000)), "`since` stays");
     assert_eq!(waiting.wake, Some(at(6_500)));
-    let up = run.evaluate_during(6_500, 6_500, crate::support::all_healthy);
+    let up = run.evaluate_during(6_500, 6_500, all_healthy);
     assert_eq!(up.providers[aws.at()], (Health::Healthy, at(6_500)));
     assert!(up.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
@@ -534,23 +509,25 @@ fn recovery_is_slower_than_failure() {
 #[test]
 fn example_fleet_can_detect_every_single_outage() {
     let fleet = payroll();
-    let can = detectability(&fleet);
-    assert!(can.providers.iter().all(|p| p.1) && can.regions.iter().all(|r| r.1));
-    assert_eq!(can.providers[0].2, "6 vantages of 3 providers outside; any 3 of them may be silent");
+    let detection = detectability(&fleet);
+    assert!(detection.providers.iter().all(|p| p.1) && detection.regions.iter().all(|r| r.1));
+    let expected =
+        "6 vantages in 3 providers probe it from outside; an outage is still detected if any 3 of them stop reporting";
+    assert_eq!(detection.providers[0].2, expected);
     let mut alone = fleet.clone();
-    let aws = crate::support::provider(&fleet, "aws");
+    let aws = provider(&fleet, "aws");
     alone.vantages.retain(|v| fleet.provider_of(v.region) == aws);
-    let can = detectability(&alone);
-    assert!(!can.providers[0].1 && !can.providers[1].1 && !can.regions[0].1);
-    assert_eq!(can.providers[3], (ProviderIx(3), true, "it has no endpoints".to_owned()));
+    let detection = detectability(&alone);
+    assert!(!detection.providers[0].1 && !detection.providers[1].1 && !detection.regions[0].1);
+    assert_eq!(detection.providers[3], (ProviderIx(3), true, "it has no endpoints".to_owned()));
 }
 
 #[test]
 fn large_fleet_is_probed_by_seven_vantages_in_three_providers() {
-    let mut fleet = crate::support::large(1, 12, 1);
+    let mut fleet = large(1, 12, 1);
     for i in 0..12_usize {
         fleet.vantages.push(Vantage {
-            name: crate::support::name(&format!("more-{i}")),
+            name: name(&format!("more-{i}")),
             region: RegionIx::from(i),
             gossip: format!("127.0.0.1:{}", 8000 + i),
         });
@@ -563,11 +540,11 @@ fn large_fleet_is_probed_by_seven_vantages_in_three_providers() {
         assert!(others.iter().filter(|p| **p != fleet.provider_of(r)).count() >= 3);
     }
     assert!(detectability(&fleet).providers.iter().all(|p| p.1));
-    let aws = crate::support::provider(&fleet, "aws");
+    let aws = provider(&fleet, "aws");
     let mut run = Run::healthy(fleet);
-    let j = run.evaluate_during(1_000, 1_500, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
-    assert_eq!(j.providers[aws.at()].0, Health::Down);
-    assert_eq!(j.providers.iter().filter(|p| p.0 == Health::Down).count(), 1);
+    let result = run.evaluate_during(1_000, 1_500, |fleet, now| dead_providers(fleet, now, &[aws]));
+    assert_eq!(result.providers[aws.at()].0, Health::Down);
+    assert_eq!(result.providers.iter().filter(|p| p.0 == Health::Down).count(), 1);
 }
 
 fn any_state() -> impl Strategy<Value = TargetState> {
@@ -591,12 +568,12 @@ proptest! {
             silent: silent.into_iter().map(VantageIx).collect(),
             liar: None,
         };
-        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
+        let result = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
             let mut view = world.view(fleet, now);
-            view.reports[usize::from(liar)] = Some(crate::support::report(fleet, VantageIx(liar), now, |e| lie[e.at()]));
+            view.reports[usize::from(liar)] = Some(report(fleet, VantageIx(liar), now, |e| lie[e.at()]));
             view
         });
-        for (e, h) in fleet.endpoints.iter().zip(&j.endpoints) {
+        for (e, h) in fleet.endpoints.iter().zip(&result.endpoints) {
             let dead = world.dead.contains(&fleet.provider_of(e.region));
             prop_assert!(h.health != if dead { Health::Healthy } else { Health::Down }, "{}", e.name);
         }
@@ -610,7 +587,7 @@ proptest! {
     ) {
         let mut run = Run::healthy(payroll());
         let mut seen = |votes: &[TargetState], now: u64| {
-            let mut view = crate::support::view_of(&run.fleet, at(now), |v, e| votes[v.at() * 18 + e.at()]);
+            let mut view = view_of(&run.fleet, at(now), |v, e| votes[v.at() * 18 + e.at()]);
             for s in &silent {
                 view.reports[*s] = None;
             }
@@ -632,15 +609,15 @@ proptest! {
     #[test]
     fn no_quorum_marks_nothing_unhealthy(a in 0_usize..8, b in 0_usize..8, state in any_state()) {
         let mut run = Run::healthy(payroll());
-        let mut view = crate::support::view_of(&run.fleet, at(1_000), |_, _| state);
+        let mut view = view_of(&run.fleet, at(1_000), |_, _| state);
         for s in (0..8).filter(|s| *s != a && *s != b) {
             view.reports[s] = None;
         }
-        let j = run.evaluate(&view, 1_000);
+        let result = run.evaluate(&view, 1_000);
         // The few remaining voters may keep a responding endpoint Healthy, but cannot mark anything unhealthy.
         let answers = matches!(state, TargetState::Ok | TargetState::Slow | TargetState::UserPath);
-        prop_assert!(answers || j.endpoints.iter().all(|e| e.health == Health::Unknown));
-        prop_assert!(j.endpoints.iter().all(|e| matches!(e.health, Health::Healthy | Health::Unknown)));
-        prop_assert!(j.all_down.is_empty() && j.held_services.is_empty() && j.recent_downs.is_empty());
+        prop_assert!(answers || result.endpoints.iter().all(|e| e.health == Health::Unknown));
+        prop_assert!(result.endpoints.iter().all(|e| matches!(e.health, Health::Healthy | Health::Unknown)));
+        prop_assert!(result.all_down.is_empty() && result.held_services.is_empty() && result.recent_downs.is_empty());
     }
 }

@@ -1,21 +1,17 @@
 //! Recovery from all-down and from a capacity shortage. Recovery must not cause shedding, and shed load must return
 //! promptly, highest priority first.
 
+use crate::fixtures::{runner, shed_bps};
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 use tidegate_planner::{lint, why};
 
 /// The shed share of each split that sheds.
-fn shed(w: &World) -> Vec<(String, u16)> {
-    let part = |s: &ClassSplit| match s.serving {
-        Serving::Routed { shed } => shed.get(),
-        Serving::WrongJurisdiction | Serving::NoRegion => 0,
-    };
-    let all = w.plan().splits.iter().filter(|s| part(s) > 0);
-    all.map(|s| (format!("{} {}", w.fleet.class_name(s.class), s.group.0), part(s))).collect()
+fn shed(w: &World) -> Vec<(String, u64)> {
+    let all = w.plan().splits.iter().filter(|s| shed_bps(s) > 0);
+    all.map(|s| (format!("{} {}", w.fleet.class_name(s.class), s.group.0), shed_bps(s))).collect()
 }
 
 /// All endpoints fail for six seconds. Each then recovers after its entry in `delays`, in ms.
@@ -39,19 +35,14 @@ fn the_end_of_an_all_down_sheds_nothing() {
     schedules.push((0..18).map(|e| (e * 7 % 18) * 17).collect());
     for delays in schedules {
         let mut w = World::settled(shipped());
-        let before = w.plan().splits.clone();
+        let before = w.weights();
         let mut changed = 0;
-        let mut last = before.clone();
         all_down_and_back(&mut w, &delays, |w, violations| {
             assert!(violations.is_empty(), "at {}: {violations:#?}", w.clock);
             assert_eq!(shed(w), Vec::new(), "at {}", w.clock);
-            let weights = |splits: &[ClassSplit]| splits.iter().map(|s| s.weights.clone()).collect::<Vec<_>>();
-            changed += usize::from(weights(&w.plan().splits) != weights(&last));
-            last.clone_from(&w.plan().splits);
+            changed += usize::from(w.weights() != before);
         });
-        for (now, then) in w.plan().splits.iter().zip(&before) {
-            assert_eq!(now.weights, then.weights, "{}", w.fleet.class_name(now.class));
-        }
+        assert_eq!(w.weights(), before);
         assert_eq!(changed, 0, "nothing needs to move when everything comes back at once");
         assert_eq!(w.report().alarms, []);
     }
@@ -60,9 +51,7 @@ fn the_end_of_an_all_down_sheds_nothing() {
 #[test]
 fn the_hold_after_an_all_down_is_bounded() {
     let mut w = World::settled(shipped());
-    for _ in 0..60 {
-        assert_eq!(w.tick_failing(100, |_| true), []);
-    }
+    w.run_failing(6_000, |_| true);
     // Only one region recovers, and it cannot hold everything.
     let back = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
     let dead = |e: usize| !back.contains(&EndpointIx::from(e));
@@ -87,9 +76,7 @@ fn the_hold_after_an_all_down_is_bounded() {
 #[test]
 fn hold_ends_when_live_regions_can_carry_everything() {
     let mut w = World::settled(shipped());
-    for _ in 0..60 {
-        assert_eq!(w.tick_failing(100, |_| true), []);
-    }
+    w.run_failing(6_000, |_| true);
     // Two of three clouds recover, and they can hold everything.
     let gcp = provider(&w.fleet, "gcp");
     let fleet = w.fleet.clone();
@@ -144,11 +131,8 @@ fn shed_load_returns_within_a_settle_period_highest_priority_first() {
     }
     let (healthy_at, high, all) = (healthy_at.unwrap(), high_since.unwrap(), w.clock);
     assert!(high <= all);
-    assert!(
-        all <= healthy_at + w.fleet.rules.settle.0,
-        "shed for {} ms after everything was healthy",
-        all.saturating_sub(healthy_at)
-    );
+    let late = all.saturating_sub(healthy_at);
+    assert!(late <= w.fleet.rules.settle.0, "shed for {late} ms after everything was healthy");
     w.run(60_000);
     assert_eq!(shed(&w), Vec::new());
 }
@@ -158,15 +142,13 @@ fn a_provider_that_comes_back_changes_the_plan_once() {
     let mut w = World::settled(shipped());
     let aws = provider(&w.fleet, "aws");
     let fleet = w.fleet.clone();
-    let ours = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
-    for _ in 0..80 {
-        assert_eq!(w.tick_failing(100, ours), []);
-    }
+    let in_aws = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
+    w.run_failing(8_000, in_aws);
     let mut plan = w.plan().clone();
     let mut messages = Vec::new();
     // Its six endpoints recover one every 150 ms.
     for t in 0..120 {
-        assert_eq!(w.tick_failing(100, |e| ours(e) && 150 * (e as u64) > t * 100), []);
+        assert_eq!(w.tick_failing(100, |e| in_aws(e) && 150 * (e as u64) > t * 100), []);
         if *w.plan() != plan {
             messages.push(why::change_message(&plan, w.plan(), &w.fleet));
             plan = w.plan().clone();
@@ -182,18 +164,14 @@ fn endpoint_is_excluded_only_in_regions_the_plan_uses() {
     let mut w = World::settled(shipped());
     let one = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"))[0];
     let before = w.plan().clone();
-    for _ in 0..20 {
-        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
-    }
+    w.run_failing(2_000, |e| e == one.at());
     assert_eq!(w.plan().excluded_endpoints, [one]);
     let out = why::change_message(&before, w.plan(), &w.fleet);
     assert_eq!(out, "takes out payroll-azure-westeurope-0");
     // A drained region gets no traffic, so its endpoints do not affect the plan.
     let scope = Scope::Region(region(&w.fleet, "azure/westeurope"));
     w.drain(1, scope);
-    for _ in 0..600 {
-        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
-    }
+    w.run_failing(60_000, |e| e == one.at());
     assert_eq!(w.plan().excluded_endpoints, []);
 }
 
@@ -202,9 +180,7 @@ fn excluded_endpoint_stays_excluded_while_unknown() {
     let mut w = World::settled(shipped());
     let pair = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
     let (one, other) = (pair[0], pair[1]);
-    for _ in 0..20 {
-        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
-    }
+    w.run_failing(2_000, |e| e == one.at());
     assert_eq!(w.plan().excluded_endpoints, [one]);
     // It responds to every second prober only, so there is no quorum for a minute.
     for _ in 0..600 {
@@ -216,9 +192,7 @@ fn excluded_endpoint_stays_excluded_while_unknown() {
         assert_eq!(w.tick_failing_per_prober(100, |v, e| e == other.at() || (e == one.at() && v % 2 == 0)), []);
     }
     assert_eq!(w.plan().excluded_endpoints, [other]);
-    for _ in 0..100 {
-        assert_eq!(w.tick_failing(100, |_| false), []);
-    }
+    w.run_failing(10_000, |_| false);
     assert_eq!(w.plan().excluded_endpoints, []);
 }
 
@@ -226,8 +200,6 @@ fn excluded_endpoint_stays_excluded_while_unknown() {
 /// lower-priority one is served, and shedding ends soon after everything is healthy.
 #[test]
 fn recovery_from_all_down_respects_shed_order() {
-    let config = Config { cases: 96, failure_persistence: None, max_shrink_iters: 100, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let demand = prop::collection::vec(0_u64..220, 5);
     let schedules = prop::collection::vec(prop_oneof![0_u64..600, 0_u64..30_000, Just(60_000)], 18);
     let again = prop::collection::vec((0_usize..18, 0_u64..30_000), 0..6);
@@ -260,5 +232,5 @@ fn recovery_from_all_down_respects_shed_order() {
         }
         Ok(())
     };
-    runner.run(&(demand, schedules, again, fails), scenario).unwrap();
+    runner(96, 100).run(&(demand, schedules, again, fails), scenario).unwrap();
 }

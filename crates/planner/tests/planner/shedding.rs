@@ -1,10 +1,10 @@
 //! Shedding on small random fleets: no class is shed if some assignment could serve it and every class of equal or
 //! higher priority. The check is an independent maximum-flow computation.
 
+use crate::fixtures::{runner, shed_bps};
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 
 const JURISDICTIONS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("US", "us"), ("SG", "asia")];
@@ -14,29 +14,26 @@ const JURISDICTIONS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("
 type SmallFleet = (Vec<(u64, i128)>, Vec<(u64, u64, u8, u8)>, u8);
 
 fn fleet((regions, classes, _): &SmallFleet) -> Fleet {
-    let mut b = three_areas();
+    let mut builder = three_areas();
     for (i, (capacity, cost)) in regions.iter().enumerate() {
         let (jurisdiction, area) = JURISDICTIONS[i];
-        b = b.region(&format!("{}/r{i}", ["aws", "azure", "gcp", "oci"][i]), jurisdiction, area, *capacity, *cost);
+        let cloud = ["aws", "azure", "gcp", "oci"][i];
+        builder = builder.region(&format!("{cloud}/r{i}"), jurisdiction, area, *capacity, *cost);
     }
-    b = b.outside("outside/frankfurt", "DE", "europe").outside("elsewhere/zurich", "CH", "europe");
-    b = b.group("de", "DE", "europe").group("us", "US", "us");
+    builder = builder.outside("outside/frankfurt", "DE", "europe").outside("elsewhere/zurich", "CH", "europe");
+    builder = builder.group("de", "DE", "europe").group("us", "US", "us");
     for v in 0..3 {
-        b = b.vantage(&format!("o{v}"), "outside/frankfurt").vantage(&format!("e{v}"), "elsewhere/zurich");
+        builder = builder.vantage(&format!("o{v}"), "outside/frankfurt").vantage(&format!("e{v}"), "elsewhere/zurich");
     }
-    b = b.service("s");
+    builder = builder.service("s");
     for (i, (de, us, countries, priority)) in classes.iter().enumerate() {
         // Both groups' own countries are always permitted, or the class would not be served there at all.
         let mut set = vec!["DE", "US"];
         set.extend((1..4).filter(|l| countries & (1 << l) != 0).map(|l| JURISDICTIONS[l].0));
-        b = b.class(&format!("c{i}"), only(&set), *priority, &[("de", *de), ("us", *us)]);
+        builder = builder.class(&format!("c{i}"), only(&set), *priority, &[("de", *de), ("us", *us)]);
     }
-    let mut fleet = b.endpoints_everywhere(1).build();
     // The test's policy mask narrows the permitted set further.
-    for class in &mut fleet.classes {
-        class.provider_share_max = Bps::FULL;
-    }
-    fleet
+    builder.endpoints_everywhere(1).build()
 }
 
 /// Denies every country that is not in the class's bits.
@@ -54,7 +51,7 @@ fn fits(w: &World, (_, classes, dead): &SmallFleet, priority: u8) -> bool {
     let n = w.fleet.regions.len() - 2;
     let mut headroom: Vec<u64> = (0..n).map(|r| if dead & (1 << r) == 0 { limit(r) } else { 0 }).collect();
     let wanted: Vec<usize> = (0..classes.len()).filter(|c| classes[*c].3 <= priority).collect();
-    let mut on = vec![vec![0_u64; n]; classes.len()];
+    let mut flow = vec![vec![0_u64; n]; classes.len()];
     for c in &wanted {
         let mut left = 1000 * (classes[*c].0 + classes[*c].1);
         while left > 0 {
@@ -72,11 +69,11 @@ fn fits(w: &World, (_, classes, dead): &SmallFleet, priority: u8) -> bool {
                     end = Some(r);
                     break;
                 }
-                for o in wanted.iter().copied().filter(|o| on[*o][r] > 0) {
+                for other in wanted.iter().copied().filter(|other| flow[*other][r] > 0) {
                     for to in 0..n {
-                        if may(o, to) && !seen[to] {
+                        if may(other, to) && !seen[to] {
                             seen[to] = true;
-                            from[to] = Some((r, o));
+                            from[to] = Some((r, other));
                             queue.push(to);
                         }
                     }
@@ -84,18 +81,18 @@ fn fits(w: &World, (_, classes, dead): &SmallFleet, priority: u8) -> bool {
             }
             let Some(end) = end else { return false };
             let (mut amount, mut r) = (left.min(headroom[end]), end);
-            while let Some((before, o)) = from[r] {
-                amount = amount.min(on[o][before]);
+            while let Some((before, other)) = from[r] {
+                amount = amount.min(flow[other][before]);
                 r = before;
             }
             headroom[end] -= amount;
             let mut r = end;
-            while let Some((before, o)) = from[r] {
-                on[o][before] -= amount;
-                on[o][r] += amount;
+            while let Some((before, other)) = from[r] {
+                flow[other][before] -= amount;
+                flow[other][r] += amount;
                 r = before;
             }
-            on[*c][r] += amount;
+            flow[*c][r] += amount;
             left -= amount;
         }
     }
@@ -124,11 +121,10 @@ fn wrongly_shed(small: &SmallFleet) -> Result<Option<Vec<String>>, TestCaseError
     if w.report().alarms.iter().any(inconclusive) || (0..regions).all(dead) {
         return Ok(None);
     }
-    let part = |s: &ClassSplit| if let Serving::Routed { shed } = s.serving { shed.get() } else { 0 };
     let (demand, mut wrong) = (|s: &ClassSplit| w.fleet.demand(s.class, s.group).0, Vec::new());
-    for s in w.plan().splits.iter().filter(|s| part(s) > 60 && demand(s) > 0) {
+    for s in w.plan().splits.iter().filter(|s| shed_bps(s) > 60 && demand(s) > 0) {
         if fits(&w, small, w.fleet.classes[s.class.at()].priority) {
-            wrong.push(format!("{} for {}: {} bps", w.fleet.class_name(s.class), s.group.0, part(s)));
+            wrong.push(format!("{} for {}: {} bps", w.fleet.class_name(s.class), s.group.0, shed_bps(s)));
         }
     }
     Ok(Some(wrong))
@@ -136,10 +132,8 @@ fn wrongly_shed(small: &SmallFleet) -> Result<Option<Vec<String>>, TestCaseError
 
 #[test]
 fn no_class_is_shed_if_some_assignment_would_serve_it() {
-    let config = Config { cases: 600, failure_persistence: None, max_shrink_iters: 300, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let checked = std::cell::Cell::new(0);
-    let result = runner.run(&small_fleets(), |small| {
+    let result = runner(600, 300).run(&small_fleets(), |small| {
         if let Some(wrong) = wrongly_shed(&small)? {
             checked.set(checked.get() + 1);
             if !wrong.is_empty() {

@@ -3,7 +3,7 @@
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
-use tidegate_planner::{cycle, lint, why};
+use tidegate_planner::why;
 
 const AWS: &str = "aws/eu-central-1";
 const AZURE: &str = "azure/westeurope";
@@ -25,7 +25,7 @@ fn row(location: &'static str, slow: u32) -> Row {
 }
 
 fn traffic(fleet: &Fleet, rows: &[Row]) -> Vec<TrafficStats> {
-    let one = |r: &Row| TrafficStats {
+    let stats = |r: &Row| TrafficStats {
         service: ServiceIx(0),
         region: region(fleet, r.region),
         group: group(fleet, r.group),
@@ -40,25 +40,13 @@ fn traffic(fleet: &Fleet, rows: &[Row]) -> Vec<TrafficStats> {
         slow_duration: Millis(u64::from(r.slow) * 410_000),
         slow_baseline: Millis(u64::from(r.slow) * 20_000),
     };
-    rows.iter().map(one).collect()
+    rows.iter().map(stats).collect()
 }
 
 fn tick(w: &mut World, ms: u64, rows: &[Row]) -> CycleOutput {
-    w.clock += ms;
-    let mut input = w.input();
-    input.view.traffic = traffic(&w.fleet, rows);
-    let output = cycle(&input);
-    let violations = lint::check(&input, &output);
-    assert!(violations.is_empty(), "{violations:#?}");
-    let again = cycle(&CycleInput { state: output.state.clone(), ..input });
-    assert_eq!(again.state.plan, output.state.plan, "the same view again changes nothing");
-    w.state = output.state.clone();
+    let output = w.tick_with(ms, |input| input.view.traffic = traffic(&input.fleet, rows)).clone();
+    w.repeat_cycle();
     output
-}
-
-fn health(w: &World, location: &str) -> Health {
-    let e = endpoints_in(&w.fleet, region(&w.fleet, location))[0];
-    w.state.endpoints[e.at()].health
 }
 
 #[test]
@@ -85,31 +73,16 @@ fn region_is_slow_only_if_most_edges_agree_and_a_sibling_is_fast() {
     for (case, rows, expected) in cases {
         let mut w = World::settled(payroll());
         tick(&mut w, 500, &rows);
-        assert_eq!(health(&w, AWS), expected, "{case}");
+        assert_eq!(w.health(AWS), expected, "{case}");
         assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{case}");
     }
 }
 
 #[test]
 fn slow_region_is_drained_in_steps_with_a_reason() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
-    let cap = w.fleet.rules.share_cap.get();
-    let rows = [row(AWS, 3), row(AZURE, 0)];
-    let (mut was, start) = (w.share("payroll/eu", "edge-de", AWS), w.clock);
-    assert!(was > cap, "more than a step");
-    while was > 0 {
-        let out = tick(&mut w, 500, &rows);
-        let is = w.share("payroll/eu", "edge-de", AWS);
-        assert!(is <= was && was - is <= cap, "{was} to {is}");
-        if is < was {
-            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
-            assert_eq!(m.kind, MoveKind::Voluntary);
-            assert_eq!(why::reason_message(&m.cause, &w.fleet), "3 of 3 edges see 410 ms instead of 20 ms there");
-        }
-        was = is;
-        assert!(w.clock - start <= 12_000, "{was} left");
-    }
+    let mut w = World::steady(payroll());
+    let reason = "3 of 3 edges see 410 ms instead of 20 ms there";
+    w.assert_leaves_in_steps(AWS, reason, |w| drop(tick(w, 500, &[row(AWS, 3), row(AZURE, 0)])));
     let found = &why::findings(&w.state, &w.fleet)[0];
     assert_eq!((found.kind, found.name.as_str(), found.status), ("place", "payroll in aws/eu-central-1", "slow"));
     assert_eq!(found.evidence, "3 of 3 edges see 410 ms instead of 20 ms");
@@ -120,7 +93,7 @@ fn slowness_neither_causes_nor_extends_down() {
     let mut w = World::settled(payroll());
     let fails = Row { failing: 3, errors: 3_000, ..row(AWS, 0) };
     tick(&mut w, 500, &[fails, row(AZURE, 0)]);
-    assert_eq!(health(&w, AWS), Health::Down);
+    assert_eq!(w.health(AWS), Health::Down);
     let seen = w.state.passive_failures[0].last_seen;
     for _ in 0..118 {
         tick(&mut w, 500, &[row(AWS, 3), row(AZURE, 0)]);
@@ -139,15 +112,14 @@ fn failing_region_is_left_for_a_slow_one() {
     let mut w = World::settled(payroll());
     let fails = Row { failing: 3, errors: 3_000, ..row(AWS, 0) };
     tick(&mut w, 500, &[fails, row(AZURE, 3)]);
-    assert_eq!(health(&w, AWS), Health::Down);
+    assert_eq!(w.health(AWS), Health::Down);
 }
 
 #[test]
 fn slowness_that_follows_the_traffic_goes_back() {
     // (edges out of three that find the receivers slow after one step, whether the move continues)
     for (slow, continues) in [(3, false), (1, true)] {
-        let mut w = World::settled(payroll());
-        w.run(30_000);
+        let mut w = World::steady(payroll());
         let locations: Vec<&'static str> = w.fleet.regions.iter().map(|r| &*r.name.to_string().leak()).collect();
         let at = |others: u32| -> Vec<Row> {
             locations.iter().map(|p| row(p, if *p == AWS { 3 } else { others })).collect()

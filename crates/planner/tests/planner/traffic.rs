@@ -1,56 +1,36 @@
 //! Passive health checks: when a region fails them, what follows and when it is retried. Also covers draining gray
 //! regions in steps.
 
+use crate::fixtures::{edge_stats, failing_if, paused_until};
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use tidegate_domain::*;
-use tidegate_planner::{cycle, lint, why};
+use tidegate_planner::why;
 
 const ALL: u64 = 1_000;
 
 /// Statistics of a group's three edges: 1,000 requests each, of which `per_mille` failed.
 fn row(fleet: &Fleet, group_name: &str, location: &str, per_mille: [u64; 3]) -> TrafficStats {
-    let rate = |e: u64| e * 10_000 / ALL;
-    let of = |from: u16, to: u16| {
-        per_mille.iter().filter(|e| (u64::from(from)..u64::from(to)).contains(&rate(**e))).count() as u32
-    };
-    TrafficStats {
-        service: ServiceIx(0),
-        region: region(fleet, location),
-        group: group(fleet, group_name),
-        edges: 3,
-        degraded: of(TrafficStats::DEGRADED_RATE.get(), TrafficStats::FAILING_RATE.get()),
-        failing: of(TrafficStats::FAILING_RATE.get(), u16::MAX),
-        succeeding: per_mille.iter().filter(|e| **e < ALL / 2).count() as u32,
-        issued: 3 * ALL,
-        errors: per_mille.iter().sum(),
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
-    }
+    edge_stats(region(fleet, location), group(fleet, group_name), &per_mille.map(|errors| (ALL, errors)))
+}
+
+/// Statistics of `edge-de` with these per-mille error rates in the AWS region and the Azure region.
+fn aws_and_azure(w: &World, aws: u64, azure: u64) -> [TrafficStats; 2] {
+    [row(&w.fleet, "edge-de", AWS, [aws; 3]), row(&w.fleet, "edge-de", AZURE, [azure; 3])]
 }
 
 /// Runs one cycle with these statistics.
 fn tick(w: &mut World, ms: u64, traffic: &[TrafficStats]) -> CycleOutput {
-    w.clock += ms;
-    let mut input = w.input();
-    input.view.traffic = traffic.to_vec();
-    let output = cycle(&input);
-    let violations = lint::check(&input, &output);
-    assert!(violations.is_empty(), "{violations:#?}");
-    let again = cycle(&CycleInput { state: output.state.clone(), ..input });
-    assert_eq!(again.state.plan, output.state.plan, "the same view again changes nothing");
-    assert_eq!(again.state.passive_failures, output.state.passive_failures);
-    w.state = output.state.clone();
+    let output = w.tick_with(ms, |input| input.view.traffic = traffic.to_vec()).clone();
+    assert_eq!(w.repeat_cycle().state.passive_failures, output.state.passive_failures);
     output
 }
 
-fn health(w: &World, location: &str) -> Health {
-    let e = endpoints_in(&w.fleet, region(&w.fleet, location))[0];
-    w.state.endpoints[e.at()].health
+/// Ticks every 500 ms for `ms`, with these statistics.
+fn run(w: &mut World, ms: u64, traffic: &[TrafficStats]) {
+    (0..ms / 500).for_each(|_| drop(tick(w, 500, traffic)));
 }
 
 const AWS: &str = "aws/eu-central-1";
@@ -77,7 +57,7 @@ fn passive_failure_needs_most_edges_and_a_healthy_sibling() {
         let mut w = World::settled(payroll());
         let traffic: Vec<TrafficStats> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
         tick(&mut w, 500, &traffic);
-        assert_eq!(health(&w, AWS), expected, "{case}");
+        assert_eq!(w.health(AWS), expected, "{case}");
         // Only probe votes can take a region or provider down.
         assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{case}");
     }
@@ -90,7 +70,7 @@ fn passive_failure_needs_most_edges_and_a_healthy_sibling() {
         change(&mut suspect);
         let healthy = row(&w.fleet, "edge-de", AZURE, [0; 3]);
         tick(&mut w, 500, &[suspect, healthy]);
-        assert_eq!(health(&w, AWS), Health::Healthy);
+        assert_eq!(w.health(AWS), Health::Healthy);
     }
 }
 
@@ -105,18 +85,8 @@ fn many_groups(count: usize) -> Fleet {
 
 /// Statistics of a group whose edges each sent `requests`, of which `errors` failed.
 fn small_sample(fleet: &Fleet, group: usize, location: &str, requests: u64, errors: &[u64]) -> TrafficStats {
-    let count =
-        |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(TrafficStats::rate(requests, **e))).count() as u32;
-    TrafficStats {
-        group: GroupIx::from(group),
-        edges: count(&|_| true),
-        degraded: count(&|r| r >= TrafficStats::DEGRADED_RATE && r < TrafficStats::FAILING_RATE),
-        failing: count(&|r| r >= TrafficStats::FAILING_RATE),
-        succeeding: count(&|r| r < TrafficStats::FAILING_RATE),
-        issued: requests * errors.len() as u64,
-        errors: errors.iter().sum(),
-        ..row(fleet, "edge-0", location, [0; 3])
-    }
+    let edges: Vec<(u64, u64)> = errors.iter().map(|errors| (requests, *errors)).collect();
+    edge_stats(region(fleet, location), GroupIx::from(group), &edges)
 }
 
 /// Thirty groups of three edges send twenty requests each, and 6% fail. By chance, some group sees almost no errors.
@@ -136,7 +106,7 @@ fn chance_successes_do_not_prevent_a_passive_failure() {
         }
         w.state = settled.clone();
         tick(&mut w, 500, &traffic);
-        found += u32::from(health(&w, AWS) == Health::Degraded);
+        found += u32::from(w.health(AWS) == Health::Degraded);
     }
     println!("found in {found} of 40 windows");
     assert!(found >= 34, "{found} of 40");
@@ -155,7 +125,7 @@ fn significantly_healthier_group_prevents_a_passive_failure() {
             small_sample(&w.fleet, 0, AZURE, 20, &[0; 3]),
         ];
         tick(&mut w, 500, &traffic);
-        assert_eq!(health(&w, AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {healthy}");
+        assert_eq!(w.health(AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {healthy}");
     }
 }
 
@@ -179,12 +149,12 @@ fn failing_region_is_left_at_once_with_a_reason() {
 #[test]
 fn passive_failure_lasts_a_minute_and_doubles_on_relapse() {
     let mut w = World::settled(payroll());
-    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let bad = aws_and_azure(&w, ALL, 0);
     for hold in [60_000, 120_000, 240_000] {
         tick(&mut w, 500, &bad);
         let start = w.clock;
-        assert_eq!(health(&w, AWS), Health::Down);
-        while health(&w, AWS) != Health::Healthy {
+        assert_eq!(w.health(AWS), Health::Down);
+        while w.health(AWS) != Health::Healthy {
             tick(&mut w, 500, &bad[1..]);
             assert!(w.clock < start + 500_000);
         }
@@ -201,15 +171,15 @@ fn passive_failure_lasts_a_minute_and_doubles_on_relapse() {
 #[test]
 fn failure_also_seen_by_probers_ends_when_they_see_it_healthy() {
     let mut w = World::settled(payroll());
-    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let bad = aws_and_azure(&w, ALL, 0);
     tick(&mut w, 500, &bad);
     assert_eq!(w.state.passive_failures.len(), 1);
     w.dead = vec![region(&w.fleet, AWS)];
     tick(&mut w, 500, &bad);
-    assert!(w.state.passive_failures.is_empty() && health(&w, AWS) == Health::Down);
+    assert!(w.state.passive_failures.is_empty() && w.health(AWS) == Health::Down);
     w.dead.clear();
     let start = w.clock;
-    while health(&w, AWS) == Health::Down {
+    while w.health(AWS) == Health::Down {
         tick(&mut w, 500, &bad[1..]);
     }
     assert_eq!(w.clock - start, 5_000, "only the recovery delay applies, not the hold time");
@@ -218,26 +188,19 @@ fn failure_also_seen_by_probers_ends_when_they_see_it_healthy() {
 /// A third of the edges' requests to the AWS region fail, and a varying subset of the probers sees it failing too.
 #[test]
 fn region_with_one_third_errors_is_neither_down_nor_unknown() {
-    let (aws, mut changes) = (AWS, 0);
+    let mut changes = 0;
     let mut w = World::settled(payroll());
-    let third = [row(&w.fleet, "edge-de", aws, [330; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let third = aws_and_azure(&w, 330, 0);
     let mut was = Health::Healthy;
     for round in 0..120_usize {
-        w.clock += 500;
-        let mut input = w.input();
-        input.view.traffic = third.to_vec();
-        // None, half or three quarters of all votes, and never all but one.
+        // None, half or three quarters of the probers see it failing, but never all but one.
         let failing = |v: VantageIx| v.at() % 4 < [0, 2, 3][round % 3];
-        let here = region(&w.fleet, aws);
-        let sees = |v, e: EndpointIx| match w.fleet.endpoints[e.at()].region == here && failing(v) {
-            true => TargetState::Failing,
-            false => TargetState::Ok,
-        };
-        input.view.reports = view_of(&w.fleet, input.now, sees).reports;
-        let output = cycle(&input);
-        assert!(lint::check(&input, &output).is_empty());
-        w.state = output.state.clone();
-        let is = health(&w, aws);
+        let here = region(&w.fleet, AWS);
+        w.tick_with(500, |CycleInput { fleet, view, now, .. }| {
+            let sees = |v, e: EndpointIx| failing_if(fleet.endpoints[e.at()].region == here && failing(v));
+            (view.traffic, view.reports) = (third.to_vec(), view_of(fleet, *now, sees).reports);
+        });
+        let is = w.health(AWS);
         assert!(matches!(is, Health::Healthy | Health::Degraded), "round {round}: {is:?}");
         assert_eq!(w.state.regions[here.at()].0, is, "round {round}");
         changes += u32::from(is != was);
@@ -245,9 +208,9 @@ fn region_with_one_third_errors_is_neither_down_nor_unknown() {
     }
     assert_eq!(changes, 1);
     // A strong vote makes it Down, even though requests got through just before.
-    w.dead = vec![region(&w.fleet, aws)];
+    w.dead = vec![region(&w.fleet, AWS)];
     tick(&mut w, 500, &third);
-    assert_eq!(health(&w, aws), Health::Down);
+    assert_eq!(w.health(AWS), Health::Down);
 }
 
 /// The probers agree that more than half of the service is down, but the edges' requests still succeed.
@@ -263,31 +226,28 @@ fn successful_edge_requests_sustain_the_mass_failure_hold() {
             let out = tick(&mut w, 500, &traffic);
             on_hold |= out.report.alarms.contains(&Alarm::MassFailureHold { service: ServiceIx(0) });
         }
-        let down = lost.iter().filter(|p| health(&w, p) == Health::Down).count();
+        let down = lost.iter().filter(|p| w.health(p) == Health::Down).count();
         assert_eq!((down, on_hold), if held { (0, true) } else { (2, false) }, "{failing} per mille");
         // Once edges stop sending there, they no longer contradict the probers.
-        for _ in 0..6 {
-            tick(&mut w, 500, &[]);
-        }
-        assert!(lost.iter().all(|p| health(&w, p) == Health::Down));
+        run(&mut w, 3_000, &[]);
+        assert!(lost.iter().all(|p| w.health(p) == Health::Down));
     }
 }
 
 /// Two of three equal regions fail every request. Passive checks alone make neither Down; both are drained in steps.
 #[test]
 fn passive_checks_never_remove_most_of_a_service_at_once() {
-    let mut w = World::settled(two_services());
-    w.run(30_000);
+    let mut w = World::steady(two_services());
     let (one, two, healthy) = ("aws/eu-central-1", "azure/germanywest", "gcp/europe-west3");
     let traffic = [(one, ALL), (two, ALL), (healthy, 0)].map(|(p, e)| row(&w.fleet, "edge-de", p, [e; 3]));
-    let on = |w: &World| w.share("a/eu", "edge-de", one) + w.share("a/eu", "edge-de", two);
-    let (cap, start, mut was) = (w.fleet.rules.share_cap.get(), w.clock, on(&w));
+    let remaining = |w: &World| w.share("a/eu", "edge-de", one) + w.share("a/eu", "edge-de", two);
+    let (cap, start, mut was) = (w.fleet.rules.share_cap.get(), w.clock, remaining(&w));
     assert!(was > cap);
     while was > 0 {
         let out = tick(&mut w, 500, &traffic);
         assert!(w.state.endpoints.iter().all(|e| e.health != Health::Down), "two of three at once");
         assert!(out.report.alarms.is_empty(), "nothing is held: {:?}", out.report.alarms);
-        let is = on(&w);
+        let is = remaining(&w);
         assert!(is <= was && was - is <= cap, "{was} to {is}");
         was = is;
         assert!(w.clock - start <= 25_000, "{was} left");
@@ -311,8 +271,7 @@ fn six_to_four() -> World {
         .vantage("elsewhere-1", "elsewhere/paris");
     let mut fleet = builder.build();
     fleet.classes[0].provider_share_max = Bps::clamped(6000);
-    let mut w = World::settled(fleet);
-    w.run(30_000);
+    let w = World::steady(fleet);
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 6_000);
     w
 }
@@ -323,13 +282,13 @@ fn six_to_four() -> World {
 fn region_with_most_of_a_service_is_drained_in_steps() {
     for per_mille in [ALL, 600, 120] {
         let mut w = six_to_four();
-        let bad = [row(&w.fleet, "edge-de", AWS, [per_mille; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+        let bad = aws_and_azure(&w, per_mille, 0);
         let (start, mut steps) = (w.clock, Vec::new());
         while w.clock < start + 40_000 {
             let was = w.share("payroll/eu", "edge-de", AWS);
             let out = tick(&mut w, 500, &bad);
             let is = w.share("payroll/eu", "edge-de", AWS);
-            assert_eq!(health(&w, AWS), Health::Degraded, "{per_mille} per mille");
+            assert_eq!(w.health(AWS), Health::Degraded, "{per_mille} per mille");
             assert!(out.report.alarms.is_empty(), "{per_mille} per mille: {:?}", out.report.alarms);
             if is != was {
                 assert_eq!(out.report.moves[0].kind, MoveKind::Voluntary);
@@ -346,26 +305,22 @@ fn region_with_most_of_a_service_is_drained_in_steps() {
 #[test]
 fn strong_probe_vote_moves_the_remaining_traffic_at_once() {
     let mut w = six_to_four();
-    let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let bad = aws_and_azure(&w, ALL, 0);
     tick(&mut w, 500, &bad);
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 2_600);
     w.dead = vec![region(&w.fleet, AWS)];
-    for _ in 0..2 {
-        tick(&mut w, 500, &bad);
-    }
-    assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
+    run(&mut w, 1_000, &bad);
+    assert_eq!((w.health(AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
 }
 
 /// After the first step, the receiver shows similar errors, so there is no second step.
 #[test]
 fn drain_stops_when_the_receiver_fails_too() {
     let mut w = six_to_four();
-    let at =
-        |w: &World, azure: u64| [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [azure; 3])];
-    let first = at(&w, 0);
+    let first = aws_and_azure(&w, ALL, 0);
     tick(&mut w, 500, &first);
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 2_600);
-    let (follows, mut reported) = (at(&w, 600), false);
+    let (follows, mut reported) = (aws_and_azure(&w, ALL, 600), false);
     for _ in 0..60 {
         let out = tick(&mut w, 500, &follows);
         assert!(w.share("payroll/eu", "edge-de", AWS) >= 2_600, "{:?}", out.report.moves);
@@ -376,27 +331,10 @@ fn drain_stops_when_the_receiver_fails_too() {
 
 #[test]
 fn gray_region_is_drained_in_steps_and_gains_nothing() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
-    let cap = w.fleet.rules.share_cap.get();
-    let bad = [row(&w.fleet, "edge-de", AWS, [120; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
-    let mut was = w.share("payroll/eu", "edge-de", AWS);
-    let start = w.clock;
-    assert!(was > cap, "more than a step");
-    while was > 0 {
-        let out = tick(&mut w, 500, &bad);
-        let is = w.share("payroll/eu", "edge-de", AWS);
-        assert!(is <= was && was - is <= cap, "{was} to {is}");
-        if is < was {
-            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
-            assert_eq!(m.kind, MoveKind::Voluntary);
-            assert_eq!(why::reason_message(&m.cause, &w.fleet), "3 of 3 edges see 12 % of their requests fail there");
-        }
-        was = is;
-        assert!(w.clock - start <= 12_000, "{was} left");
-    }
-    let left = w.clock - start;
-    println!("sixty per cent of a class, gray: left after {left} ms");
+    let mut w = World::steady(payroll());
+    let (bad, start) = (aws_and_azure(&w, 120, 0), w.clock);
+    w.assert_leaves_in_steps(AWS, "3 of 3 edges see 12 % of their requests fail there", |w| run(w, 500, &bad));
+    println!("60 % of a class left the gray region after {} ms", w.clock - start);
     assert!(w.fleet.endpoints.iter().zip(&w.state.endpoints).all(|(e, h)| {
         h.health == Health::Healthy || (e.region == region(&w.fleet, AWS) && h.health == Health::Degraded)
     }));
@@ -404,20 +342,16 @@ fn gray_region_is_drained_in_steps_and_gains_nothing() {
 
 #[test]
 fn safety_pause_stops_draining_a_gray_region() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
-    let bad = [row(&w.fleet, "edge-de", AWS, [120; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
+    let mut w = World::steady(payroll());
+    let bad = aws_and_azure(&w, 120, 0);
     let was = w.share("payroll/eu", "edge-de", AWS);
-    w.intents.automation.safety =
-        AutomationSwitch::Paused { reason: "test".to_owned(), by: Principal::default(), until: None };
+    w.intents.automation.safety = paused_until(None);
     for _ in 0..40 {
         let out = tick(&mut w, 500, &bad);
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), was, "{:?}", out.report.moves);
     }
     w.intents.automation.safety = AutomationSwitch::On;
-    for _ in 0..40 {
-        tick(&mut w, 500, &bad);
-    }
+    run(&mut w, 20_000, &bad);
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0, "the traffic moves once the switch is on again");
 }
 
@@ -434,8 +368,7 @@ fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<TrafficStats>
 /// A world in which the AWS region has 12% errors and has just lost its first step. Also returns the class's earlier
 /// share there, and the current time.
 fn after_a_first_step(baseline: u64) -> (World, u16, u64) {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
+    let mut w = World::steady(payroll());
     let start = w.share("payroll/eu", "edge-de", AWS);
     let (gray, began) = (everywhere(&w, 120, baseline, baseline), w.clock);
     while w.share("payroll/eu", "edge-de", AWS) == start {
@@ -449,8 +382,7 @@ fn after_a_first_step(baseline: u64) -> (World, u16, u64) {
 
 #[test]
 fn no_step_goes_to_a_receiver_with_half_the_error_rate() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
+    let mut w = World::steady(payroll());
     let start = w.share("payroll/eu", "edge-de", AWS);
     // The error rate elsewhere is below the failure threshold, but is half of the rate here.
     let alike = everywhere(&w, 90, 49, 49);
@@ -463,9 +395,7 @@ fn no_step_goes_to_a_receiver_with_half_the_error_rate() {
     }
     assert!(reported);
     let less = everywhere(&w, 90, 40, 40);
-    for _ in 0..4 {
-        tick(&mut w, 500, &less);
-    }
+    run(&mut w, 2_000, &less);
     assert!(w.share("payroll/eu", "edge-de", AWS) < start);
 }
 
@@ -504,12 +434,9 @@ fn followed_failure_moves_traffic_back_in_steps_and_alarms() {
     }
     // Once it ends, its state is dropped.
     let healthy = everywhere(&w, 0, 0, 0);
-    for _ in 0..600 {
-        tick(&mut w, 500, &healthy);
-    }
-    assert!(
-        w.state.followed_failures.is_empty() && w.state.diversions.is_empty() && w.state.passive_failures.is_empty()
-    );
+    run(&mut w, 300_000, &healthy);
+    let PlannerState { followed_failures, diversions, passive_failures, .. } = &w.state;
+    assert!(followed_failures.is_empty() && diversions.is_empty() && passive_failures.is_empty());
 }
 
 #[test]
@@ -538,10 +465,9 @@ fn receivers_are_compared_by_excess_over_baseline() {
 fn new_receiver_has_a_grace_period() {
     let (mut w, _, from) = after_a_first_step(0);
     let hot = everywhere(&w, 120, 900, 0);
-    let azure = |w: &World| health(w, AZURE);
-    while azure(&w) == Health::Healthy {
+    while w.health(AZURE) == Health::Healthy {
         tick(&mut w, 500, &hot);
-        assert!(w.clock <= from + 10_000, "then its failures are its own");
+        assert!(w.clock <= from + 10_000, "after the grace period, its failures must count");
     }
     assert!(w.clock > from + 5_500, "{}", w.clock - from);
 }
@@ -549,12 +475,11 @@ fn new_receiver_has_a_grace_period() {
 /// 80% of requests fail, so the region is Down and all traffic moves at once. The receivers then fail at the same rate.
 #[test]
 fn failure_that_follows_a_safety_move_spreads_no_further() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
+    let mut w = World::steady(payroll());
     let start = w.share("payroll/eu", "edge-de", AWS);
     let bad = everywhere(&w, 800, 0, 0);
     tick(&mut w, 500, &bad);
-    assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
+    assert_eq!((w.health(AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
     let took: Vec<RegionIx> = w.state.diversions.iter().map(|r| r.to).collect();
     let began = w.clock;
     // A region that received nothing is healthy, and would be the next destination.
@@ -585,11 +510,9 @@ fn followed_failure_ends_when_the_origin_is_healthy() {
     }
     // From now on the AWS region is healthy and a receiver is not, so the failure is the receiver's own.
     let own = everywhere(&w, 0, 120, 0);
-    for _ in 0..10 {
-        tick(&mut w, 500, &own);
-    }
+    run(&mut w, 5_000, &own);
     assert!(w.state.followed_failures.is_empty());
-    assert_eq!(health(&w, AZURE), Health::Degraded);
+    assert_eq!(w.health(AZURE), Health::Degraded);
     while w.clock < from + 90_000 {
         tick(&mut w, 500, &own);
     }
@@ -598,22 +521,11 @@ fn followed_failure_ends_when_the_origin_is_healthy() {
 
 #[test]
 fn slow_probes_drain_at_most_half_of_a_service() {
-    let fleet = two_services();
-    let mut w = World::settled(fleet);
-    w.run(30_000);
+    let mut w = World::steady(two_services());
     let healthy = region(&w.fleet, "gcp/europe-west3");
     let before: Vec<RegionIx> = w.plan().splits.iter().flat_map(|s| s.weights.iter().map(|x| x.region)).collect();
     for _ in 0..80 {
-        w.clock += 500;
-        let mut input = w.input();
-        let sees = |_, e: EndpointIx| match w.fleet.endpoints[e.at()].region == healthy {
-            true => TargetState::Ok,
-            false => TargetState::Slow,
-        };
-        input.view.reports = view_of(&w.fleet, input.now, sees).reports;
-        let output = cycle(&input);
-        assert!(lint::check(&input, &output).is_empty());
-        w.state = output.state.clone();
+        w.tick_seeing(500, |_, e| if e.region == healthy { TargetState::Ok } else { TargetState::Slow });
     }
     // Two of three equal regions are slow. One is drained, and the other keeps its traffic.
     let carries = |r: RegionIx| w.plan().splits.iter().any(|s| s.share(r) > Bps::ZERO);
@@ -626,9 +538,9 @@ fn slow_probes_drain_at_most_half_of_a_service() {
 /// Regions with the per-mille error rates at their edges, 20 s after the previous view.
 type Rows = &'static [(usize, [u64; 3])];
 
-/// Regression test from `passive_failure_requires_all_conditions`. A region has recovered and no longer needs a ramp, and some classes
-/// move in the same cycle. A class that stayed in a gray region for lack of healthy receivers must move there in that
-/// cycle too, not only in the next.
+/// Regression test from `passive_failure_requires_all_conditions`. A region has recovered and no longer needs a ramp,
+/// and some classes move there in the same cycle. A class that stayed in a gray region for lack of healthy receivers
+/// must move there in that cycle too, not only in the next.
 #[test]
 fn recovered_region_receives_traffic_in_the_same_cycle() {
     // (views, the region that is drained, the region that takes the last step)
@@ -659,17 +571,17 @@ fn recovered_region_receives_traffic_in_the_same_cycle() {
     for (views, left, receiver) in found {
         let mut w = World::settled(payroll());
         let locations: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
-        let on = |w: &World, location: usize| w.share("payroll/open", "edge-de", &locations[location]);
+        let share = |w: &World, location: usize| w.share("payroll/open", "edge-de", &locations[location]);
         let mut before = (0, 0);
         for view in views {
-            before = (on(&w, left), on(&w, receiver));
+            before = (share(&w, left), share(&w, receiver));
             let traffic: Vec<TrafficStats> =
                 view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &locations[*r], *e)).collect();
             // Each view is evaluated twice, and the second time must change nothing.
             tick(&mut w, 20_000, &traffic);
         }
         assert!(before.0 > 0 && before.1 == 0, "{before:?}");
-        assert_eq!((on(&w, left), on(&w, receiver)), (0, before.0));
+        assert_eq!((share(&w, left), share(&w, receiver)), (0, before.0));
     }
 }
 

@@ -4,24 +4,12 @@
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
-use tidegate_planner::{cycle, lint, why};
 
 const AWS: &str = "aws/eu-central-1";
 
 /// Runs one cycle in which every prober sees the user path of these endpoints fail while their health checks pass.
 fn tick(w: &mut World, ms: u64, gray: impl Fn(&Endpoint) -> bool) -> CycleOutput {
-    w.clock += ms;
-    let mut input = w.input();
-    let seen = view_of(&w.fleet, input.now, |_, e| match gray(&w.fleet.endpoints[e.at()]) {
-        true => TargetState::UserPath,
-        false => TargetState::Ok,
-    });
-    input.view.reports = seen.reports;
-    let output = cycle(&input);
-    let violations = lint::check(&input, &output);
-    assert!(violations.is_empty(), "{violations:#?}");
-    w.state = output.state.clone();
-    output
+    w.tick_seeing(ms, |_, e| if gray(e) { TargetState::UserPath } else { TargetState::Ok }).clone()
 }
 
 fn is_down(w: &World) -> bool {
@@ -31,24 +19,13 @@ fn is_down(w: &World) -> bool {
 
 #[test]
 fn failing_user_path_drains_the_region_in_steps_with_a_reason() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
-    let (location, cap) = (region(&w.fleet, AWS), w.fleet.rules.share_cap.get());
-    let (mut was, start) = (w.share("payroll/eu", "edge-de", AWS), w.clock);
-    assert!(was > cap, "more than a step");
-    while was > 0 {
-        let out = tick(&mut w, 500, |e| e.region == location);
-        let is = w.share("payroll/eu", "edge-de", AWS);
-        assert!(is <= was && was - is <= cap && !is_down(&w), "{was} to {is}");
-        if is < was {
-            let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
-            assert_eq!(m.kind, MoveKind::Voluntary);
-            let expected = "the health check passes but the user path fails or is slow at 7 of 7 vantages";
-            assert_eq!(why::reason_message(&m.cause, &w.fleet), expected);
-        }
-        was = is;
-        assert!(w.clock - start <= 12_000, "{was} left");
-    }
+    let mut w = World::steady(payroll());
+    let location = region(&w.fleet, AWS);
+    let reason = "the health check passes but the user path fails or is slow at 7 of 7 vantages";
+    w.assert_leaves_in_steps(AWS, reason, |w| {
+        tick(w, 500, |e| e.region == location);
+        assert!(!is_down(w));
+    });
 }
 
 /// If the region as a whole is healthy, the reason comes from the affected service's endpoints.
@@ -62,19 +39,14 @@ fn user_path_reason_applies_only_to_the_affected_service() {
         let split = out.report.splits.iter().find(|s| w.fleet.classes[s.class.at()].service == service).unwrap();
         split.regions.iter().find(|r| r.region == location).unwrap().reasons.to_vec()
     };
-    assert!(
-        matches!(reasons(ServiceIx(0))[0], Reason::UserPath { affected: 4, eligible: 4 }),
-        "{:?}",
-        reasons(ServiceIx(0))
-    );
+    assert_eq!(reasons(ServiceIx(0))[0], Reason::UserPath { affected: 4, eligible: 4 });
     assert_eq!(reasons(ServiceIx(1)), [Reason::Chosen]);
 }
 
 /// A mistyped path, or a page that is broken everywhere, moves nothing, because no region is better.
 #[test]
 fn user_path_failing_everywhere_moves_nothing() {
-    let mut w = World::settled(payroll());
-    w.run(30_000);
+    let mut w = World::steady(payroll());
     let before = w.plan().splits.clone();
     for _ in 0..240 {
         tick(&mut w, 500, |_| true);

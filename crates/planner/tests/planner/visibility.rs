@@ -1,6 +1,7 @@
 //! Large fleets, in which only a few vantages probe each region. Their votes count only while most of the fleet is
 //! reporting, and has reported since the failure votes began.
 
+use crate::fixtures::{edge_stats, failing_if};
 use crate::support::{FleetBuilder, allow_all, at, report, three_areas};
 use std::collections::BTreeSet;
 use tidegate_domain::*;
@@ -57,20 +58,24 @@ impl Run {
             self.view.reports[*v] = Some(report(&self.fleet, VantageIx::from(*v), at(ms), sees));
         }
     }
+    /// The provider that hosts the vantage.
+    fn host(&self, vantage: usize) -> ProviderIx {
+        self.fleet.provider_of(self.fleet.vantages[vantage].region)
+    }
     fn silence(&mut self) {
         self.view.reports.fill(None);
     }
     fn evaluate(&mut self, ms: u64) -> HealthAssessment {
-        let j = evaluate(&self.fleet, &self.mask, &self.view, &self.state, at(ms));
-        self.state.endpoints.clone_from(&j.endpoints);
-        self.state.regions.clone_from(&j.regions);
-        self.state.providers.clone_from(&j.providers);
-        self.state.recent_downs.clone_from(&j.recent_downs);
-        self.state.low_visibility.clone_from(&j.low_visibility);
-        self.state.paths.clone_from(&j.paths);
-        self.state.suspected_paths.clone_from(&j.suspected_paths);
-        self.state.passive_failures.clone_from(&j.passive_failures);
-        j
+        let result = evaluate(&self.fleet, &self.mask, &self.view, &self.state, at(ms));
+        self.state.endpoints.clone_from(&result.endpoints);
+        self.state.regions.clone_from(&result.regions);
+        self.state.providers.clone_from(&result.providers);
+        self.state.recent_downs.clone_from(&result.recent_downs);
+        self.state.low_visibility.clone_from(&result.low_visibility);
+        self.state.paths.clone_from(&result.paths);
+        self.state.suspected_paths.clone_from(&result.suspected_paths);
+        self.state.passive_failures.clone_from(&result.passive_failures);
+        result
     }
     /// The probers of a region, and the other vantages outside it, with those of other clouds first.
     fn probers_and_others(&self, region: RegionIx) -> (Vec<usize>, Vec<usize>) {
@@ -78,7 +83,7 @@ impl Run {
         let outside = |v: &usize| self.fleet.vantages[*v].region != region && !probers.contains(v);
         let mut rest: Vec<usize> = (0..self.fleet.vantages.len()).filter(outside).collect();
         let own = self.fleet.provider_of(region);
-        rest.sort_by_key(|v| self.fleet.provider_of(self.fleet.vantages[*v].region) == own);
+        rest.sort_by_key(|v| self.host(*v) == own);
         (probers, rest)
     }
 }
@@ -107,7 +112,7 @@ fn verdict_needs_half_of_a_large_fleet_reporting() {
 /// A region's own vantages and ineligible ones do not count as reporting.
 #[test]
 fn only_eligible_outside_vantages_count_as_reporting() {
-    for (what, inside, unfit) in [("inside", true, false), ("unfit", false, true)] {
+    for (case, inside, unfit) in [("inside", true, false), ("unfit", false, true)] {
         let mut run = Run::healthy();
         let (probers, rest) = run.probers_and_others(REGION);
         run.silence();
@@ -124,9 +129,9 @@ fn only_eligible_outside_vantages_count_as_reporting() {
                 run.view.reports[*v].as_mut().unwrap().local_health.unreliable = true;
             }
         }
-        assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Unknown, "{what}");
+        assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Unknown, "{case}");
         run.submit(&rest[14 - probers.len()..][..1], 1_000, &failing, TargetState::Failing);
-        assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Down, "{what}, and one more");
+        assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Down, "{case}, and one more");
     }
 }
 
@@ -137,25 +142,21 @@ fn provider_down_needs_half_of_outside_vantages_reporting() {
     let own: Vec<RegionIx> = (0..16).map(RegionIx).filter(|r| r.at() / 4 == gone.at()).collect();
     for (reporting, detected) in [(11, false), (12, true)] {
         let mut run = Run::healthy();
-        let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
         let failing = |r: RegionIx| r == own[0] || r == own[1];
         let mut reporters: Vec<usize> =
             run.probers_and_others(own[0]).0.into_iter().chain(run.probers_and_others(own[1]).0).collect();
         reporters.extend(0..32);
         let mut seen = BTreeSet::new();
-        reporters.retain(|v| of(&run, *v) != gone && seen.insert(*v));
+        reporters.retain(|v| run.host(*v) != gone && seen.insert(*v));
         reporters.truncate(reporting);
         // Its own vantages are reporting, which makes half of those outside each of its regions.
-        reporters.extend((0..32).filter(|v| of(&run, *v) == gone));
+        reporters.extend((0..32).filter(|v| run.host(*v) == gone));
         run.silence();
         run.submit(&reporters, 1_000, &failing, TargetState::Failing);
-        let j = run.evaluate(1_000);
-        assert_eq!(j.providers[gone.at()].0 == Health::Down, detected, "{reporting} of 24 reporting");
-        assert!(
-            own[..2].iter().all(|r| (j.regions[r.at()].0 == Health::Down) == detected),
-            "{reporting}: {:?}",
-            j.regions
-        );
+        let result = run.evaluate(1_000);
+        assert_eq!(result.providers[gone.at()].0 == Health::Down, detected, "{reporting} of 24 reporting");
+        let agrees = |r: &RegionIx| (result.regions[r.at()].0 == Health::Down) == detected;
+        assert!(own[..2].iter().all(agrees), "{reporting}: {:?}", result.regions);
     }
 }
 
@@ -163,29 +164,14 @@ fn provider_down_needs_half_of_outside_vantages_reporting() {
 #[test]
 fn passive_failure_does_not_wait_for_probers() {
     let mut run = Run::healthy();
-    let group = GroupIx(0);
-    let row = |region: RegionIx, failing: u32, errors: u64| TrafficStats {
-        service: ServiceIx(0),
-        region,
-        group,
-        edges: 3,
-        degraded: 0,
-        failing,
-        succeeding: 0,
-        issued: 300,
-        errors,
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
-    };
+    let row = |region, errors| TrafficStats { succeeding: 0, ..edge_stats(region, GroupIx(0), &[(100, errors); 3]) };
     let (probers, _) = run.probers_and_others(RegionIx(3));
     // A few probers report another region as failing, while all others have been silent for two seconds.
     run.submit(&probers, 2_500, &|r| r == RegionIx(3), TargetState::Failing);
-    run.view.traffic = vec![row(REGION, 3, 300), row(RegionIx(9), 0, 0)];
-    let j = run.evaluate(2_500);
-    assert_eq!(j.regions[3].0, Health::Unknown, "the probers' Down waits");
-    let there = run.fleet.endpoints.iter().zip(&j.endpoints).filter(|(e, _)| e.region == REGION);
+    run.view.traffic = vec![row(REGION, 100), row(RegionIx(9), 0)];
+    let result = run.evaluate(2_500);
+    assert_eq!(result.regions[3].0, Health::Unknown, "the probers' Down waits");
+    let there = run.fleet.endpoints.iter().zip(&result.endpoints).filter(|(e, _)| e.region == REGION);
     assert!(there.into_iter().all(|(_, h)| h.health == Health::Down), "the edges' Down does not wait");
 }
 
@@ -197,15 +183,15 @@ fn down_waits_for_newer_reports_from_half_the_fleet() {
     // The others' last reports are fresh, but older than the failure votes.
     for ms in [500, 1_000, 1_500] {
         run.submit(&probers, ms, &failing, TargetState::Failing);
-        let j = run.evaluate(ms);
-        assert_eq!(j.regions[REGION.at()].0, Health::Unknown, "{ms} ms");
-        assert!(j.held_services.is_empty(), "this is not a mass-failure hold: {:?}", j.held_services);
+        let result = run.evaluate(ms);
+        assert_eq!(result.regions[REGION.at()].0, Health::Unknown, "{ms} ms");
+        assert!(result.held_services.is_empty(), "this is not a mass-failure hold: {:?}", result.held_services);
     }
     run.submit(&rest[..7], 1_600, &failing, TargetState::Ok);
     assert_eq!(run.evaluate(1_600).regions[REGION.at()].0, Health::Unknown, "fourteen of thirty");
     run.submit(&rest[7..8], 1_700, &failing, TargetState::Ok);
-    let j = run.evaluate(1_700);
-    assert_eq!(j.regions[REGION.at()].0, Health::Down, "fifteen");
+    let result = run.evaluate(1_700);
+    assert_eq!(result.regions[REGION.at()].0, Health::Down, "fifteen");
     // The verdict stays without being confirmed again.
     run.submit(&probers, 2_400, &failing, TargetState::Failing);
     assert_eq!(run.evaluate(2_400).regions[REGION.at()].0, Health::Down);
@@ -219,9 +205,9 @@ fn down_waits_for_newer_reports_from_half_the_fleet() {
 /// Returns the cloud, the regions, the failing probers and the other outside ones. With the cloud's own two probers
 /// disagreeing, three are no quorum for the region, but are one for the cloud.
 fn disputed(run: &Run) -> (ProviderIx, [RegionIx; 2], Vec<usize>, Vec<usize>) {
-    let of = |v: &usize| run.fleet.provider_of(run.fleet.vantages[*v].region);
+    let host = |v: &usize| run.host(*v);
     let foreign = |r: RegionIx| {
-        run.probers_and_others(r).0.into_iter().filter(|v| of(v) != run.fleet.provider_of(r)).collect::<BTreeSet<_>>()
+        run.probers_and_others(r).0.into_iter().filter(|v| host(v) != run.fleet.provider_of(r)).collect::<BTreeSet<_>>()
     };
     let pairs = (0..16).map(RegionIx).flat_map(|a| (a.0 + 1..16).map(move |b| (a, RegionIx(b))));
     for (a, b) in pairs.filter(|(a, b)| run.fleet.provider_of(*a) == run.fleet.provider_of(*b)) {
@@ -231,7 +217,7 @@ fn disputed(run: &Run) -> (ProviderIx, [RegionIx; 2], Vec<usize>, Vec<usize>) {
             let three: BTreeSet<usize> = (0..all.len()).filter(|i| pick >> i & 1 == 1).map(|i| all[i]).collect();
             let fits = |panel: &BTreeSet<usize>| {
                 let own: Vec<usize> = panel.intersection(&three).copied().collect();
-                panel.len() == 5 && own.len() == 3 && own.iter().map(of).collect::<BTreeSet<_>>().len() >= 2
+                panel.len() == 5 && own.len() == 3 && own.iter().map(host).collect::<BTreeSet<_>>().len() >= 2
             };
             if fits(&of_a) && fits(&of_b) {
                 let rest = all.iter().copied().filter(|v| !three.contains(v)).collect();
@@ -248,10 +234,9 @@ fn provider_down_waits_for_newer_outside_reports() {
     for at_once in [false, true] {
         let mut run = Run::healthy();
         let (cloud, locations, three, rest) = disputed(&run);
-        let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
-        let own: Vec<usize> = (0..32).filter(|v| of(&run, *v) == cloud).collect();
+        let own: Vec<usize> = (0..32).filter(|v| run.host(*v) == cloud).collect();
         let others: Vec<usize> =
-            (0..32).filter(|v| of(&run, *v) != cloud && !three.contains(v) && !rest.contains(v)).collect();
+            (0..32).filter(|v| run.host(*v) != cloud && !three.contains(v) && !rest.contains(v)).collect();
         let failing = |r: RegionIx| locations.contains(&r);
         for v in &rest {
             run.view.reports[*v] = None;
@@ -262,8 +247,8 @@ fn provider_down_waits_for_newer_outside_reports() {
             run.submit(&three, ms, &failing, TargetState::Failing);
             run.submit(&own, ms, &|_| false, TargetState::Ok);
             run.submit(&others[..reporting], ms, &|_| false, TargetState::Ok);
-            let j = run.evaluate(ms);
-            let down = j.providers[cloud.at()].0 == Health::Down;
+            let result = run.evaluate(ms);
+            let down = result.providers[cloud.at()].0 == Health::Down;
             assert_eq!(down, reporting == most, "{} of 24 have reported, at once: {at_once}", three.len() + reporting);
         }
     }
@@ -274,16 +259,15 @@ fn provider_down_waits_for_newer_outside_reports() {
 fn down_regions_do_not_take_provider_down_during_low_visibility() {
     let mut run = Run::healthy();
     let (cloud, locations, three, rest) = disputed(&run);
-    let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
-    let own: Vec<usize> = (0..32).filter(|v| of(&run, *v) == cloud).collect();
+    let own: Vec<usize> = (0..32).filter(|v| run.host(*v) == cloud).collect();
     let failing = |r: RegionIx| locations.contains(&r);
     let all: Vec<usize> = (0..32).collect();
     // The cloud's own probers see it too, so the regions are Down. Outside the cloud, it is three votes of five.
     run.submit(&all, 500, &|_| false, TargetState::Ok);
     run.submit(&[three.clone(), own.clone()].concat(), 500, &failing, TargetState::Failing);
-    let j = run.evaluate(500);
-    assert!(locations.iter().all(|r| j.regions[r.at()].0 == Health::Down), "{:?}", j.regions);
-    assert_ne!(j.providers[cloud.at()].0, Health::Down);
+    let result = run.evaluate(500);
+    assert!(locations.iter().all(|r| result.regions[r.at()].0 == Health::Down), "{:?}", result.regions);
+    assert_ne!(result.providers[cloud.at()].0, Health::Down);
     // Now the other two are silent, along with most of the fleet.
     run.silence();
     run.submit(&[three.clone(), own].concat(), 900, &failing, TargetState::Failing);
@@ -303,17 +287,16 @@ fn minority_side_of_a_partition_marks_nothing_unhealthy() {
         // From the first failures, through the others' silence, until after their reports go stale.
         for ms in (500..8_000).step_by(500) {
             run.submit(&here, ms, &away, TargetState::Failing);
-            let j = run.evaluate(ms);
+            let result = run.evaluate(ms);
             let is_unhealthy = |h: &&EndpointHealth| matches!(h.health, Health::Down | Health::Degraded);
-            assert_eq!(j.endpoints.iter().filter(is_unhealthy).count(), 0, "{side:?}, {ms} ms");
-            assert!(j.regions.iter().chain(&j.providers).all(|h| h.0 != Health::Down), "{side:?}, {ms} ms");
+            assert_eq!(result.endpoints.iter().filter(is_unhealthy).count(), 0, "{side:?}, {ms} ms");
+            assert!(result.regions.iter().chain(&result.providers).all(|h| h.0 != Health::Down), "{side:?}, {ms} ms");
         }
         sides += 1;
         // Count the cases that need the rule: half of some region's voters, from two providers, are on this side.
         outvoted += usize::from((0..16).map(RegionIx).filter(|r| away(*r)).any(|r| {
             let votes: Vec<usize> = run.probers_and_others(r).0.into_iter().filter(|v| here.contains(v)).collect();
-            let clouds: BTreeSet<ProviderIx> =
-                votes.iter().map(|v| run.fleet.provider_of(run.fleet.vantages[*v].region)).collect();
+            let clouds: BTreeSet<ProviderIx> = votes.iter().map(|v| run.host(*v)).collect();
             votes.len() >= 4 && clouds.len() >= 2
         }));
     }
@@ -338,16 +321,16 @@ fn minority_side_of_a_partition_finds_no_path_failure() {
         let away = |r: RegionIx| !side.contains(&r);
         // One cloud's probers notice first. All have noticed within one probe interval plus its timeout.
         let cloud = sides % 4;
-        let own = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region).at() == cloud;
+        let own = |run: &Run, v: usize| run.host(v).at() == cloud;
         for ms in (5_100..9_000).step_by(100) {
             for v in &here {
                 let late = if own(&run, *v) { 0 } else { 300 + *v as u64 * 97 % 550 };
-                let state = if ms >= 6_000 + late { TargetState::Failing } else { TargetState::Ok };
+                let state = failing_if(ms >= 6_000 + late);
                 run.submit(&[*v], ms, &away, state);
             }
-            let j = run.evaluate(ms);
-            assert_eq!(j.paths, [], "{side:?}, {ms} ms");
-            suspicions += j.suspected_paths.len();
+            let result = run.evaluate(ms);
+            assert_eq!(result.paths, [], "{side:?}, {ms} ms");
+            suspicions += result.suspected_paths.len();
         }
         sides += 1;
     }
@@ -395,10 +378,9 @@ fn low_visibility_starts_after_two_seconds_without_reports() {
 fn no_path_failure_starts_during_or_just_after_low_visibility() {
     let mut run = Run::healthy();
     // Pick one cloud's probers of a region in another cloud: at least two, but not a quorum.
-    let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
     let pairs = (0..16).map(RegionIx).flat_map(|r| (0..4).map(move |p| (r, ProviderIx(p))));
     let lose = |run: &Run, (r, p): (RegionIx, ProviderIx)| -> Vec<usize> {
-        run.probers_and_others(r).0.into_iter().filter(|v| of(run, *v) == p).collect()
+        run.probers_and_others(r).0.into_iter().filter(|v| run.host(*v) == p).collect()
     };
     let (location, cloud) =
         pairs.filter(|(r, p)| run.fleet.provider_of(*r) != *p).find(|pair| lose(&run, *pair).len() == 2).unwrap();
@@ -406,7 +388,7 @@ fn no_path_failure_starts_during_or_just_after_low_visibility() {
     let others: Vec<usize> = (0..32).filter(|v| !blind.contains(v)).collect();
     let extra: Vec<usize> = run.probers_and_others(location).0.into_iter().filter(|v| !blind.contains(v)).collect();
     let (failing, nothing) = (|r: RegionIx| r == location, |_: RegionIx| false);
-    let paths = |j: &HealthAssessment| j.paths.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>();
+    let paths = |result: &HealthAssessment| result.paths.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>();
     // Stay healthy for long enough that a path to it may fail, then go silent.
     for ms in (500..=6_000).step_by(500) {
         run.submit(&(0..32).collect::<Vec<_>>(), ms, &nothing, TargetState::Ok);
@@ -438,29 +420,22 @@ fn no_path_failure_starts_during_or_just_after_low_visibility() {
 #[test]
 fn low_visibility_applies_per_provider() {
     let mut run = Run::healthy();
-    let of = |run: &Run, v: usize| run.fleet.provider_of(run.fleet.vantages[v].region);
     let (near, far, some, to) = (ProviderIx(0), ProviderIx(1), ProviderIx(2), ProviderIx(3));
     let of_cloud = |run: &Run, r: RegionIx, p: ProviderIx| -> Vec<usize> {
-        run.probers_and_others(r).0.into_iter().filter(|v| of(run, *v) == p).collect()
+        run.probers_and_others(r).0.into_iter().filter(|v| run.host(*v) == p).collect()
     };
     // Two probers lose it, while two in another cloud and one in a third see it healthy. The rest of the third cloud
     // and all of its own are silent.
-    let locations = (0..16).map(RegionIx).filter(|r| run.fleet.provider_of(*r) == to);
-    let (location, blind, seeing) = locations
-        .filter_map(|r| {
-            let (near, far, some) = (of_cloud(&run, r, near), of_cloud(&run, r, far), of_cloud(&run, r, some));
-            (near.len() >= 2 && far.len() + some.len() >= 3 && !some.is_empty()).then_some((
-                r,
-                near,
-                [far, some].concat(),
-            ))
-        })
-        .next()
-        .unwrap();
-    let mut probers: Vec<usize> = seeing.iter().copied().filter(|v| of(&run, *v) == some).collect();
-    probers.extend((0..32).filter(|v| of(&run, *v) == some && !seeing.contains(v)));
+    let mut locations = (0..16).map(RegionIx).filter(|r| run.fleet.provider_of(*r) == to);
+    let suitable = |r: RegionIx| {
+        let (near, far, some) = (of_cloud(&run, r, near), of_cloud(&run, r, far), of_cloud(&run, r, some));
+        (near.len() >= 2 && far.len() + some.len() >= 3 && !some.is_empty()).then(|| (r, near, [far, some].concat()))
+    };
+    let (location, blind, seeing) = locations.find_map(suitable).unwrap();
+    let mut probers: Vec<usize> = seeing.iter().copied().filter(|v| run.host(*v) == some).collect();
+    probers.extend((0..32).filter(|v| run.host(*v) == some && !seeing.contains(v)));
     probers.truncate(3);
-    let mut reporting: Vec<usize> = (0..32).filter(|v| of(&run, *v) == near || of(&run, *v) == far).collect();
+    let mut reporting: Vec<usize> = (0..32).filter(|v| run.host(*v) == near || run.host(*v) == far).collect();
     reporting.extend(probers);
     let all: Vec<usize> = (0..32).collect();
     for ms in (500..=5_000).step_by(500) {
@@ -472,10 +447,10 @@ fn low_visibility_applies_per_provider() {
     for ms in (5_500..=9_000).step_by(500) {
         run.submit(&reporting, ms, &|_| false, TargetState::Ok);
         run.submit(&blind, ms, &|r| r == location, TargetState::Failing);
-        let j = run.evaluate(ms);
-        let low_visibility: Vec<ProviderIx> = j.low_visibility.iter().map(|u| u.provider).collect();
+        let result = run.evaluate(ms);
+        let low_visibility: Vec<ProviderIx> = result.low_visibility.iter().map(|u| u.provider).collect();
         assert_eq!(low_visibility, [near, far], "eleven of twenty-four are reporting outside these");
-        found |= j.paths.iter().any(|p| (p.from, p.to) == (PathFrom::Provider(near), location));
+        found |= result.paths.iter().any(|p| (p.from, p.to) == (PathFrom::Provider(near), location));
     }
     assert!(found, "nineteen are reporting outside {to:?}");
 }
@@ -487,10 +462,10 @@ fn cloud_that_dies_with_its_vantages_is_detected() {
     let gone = |r: RegionIx| r.at() / 4 == dead.at();
     let alive: Vec<usize> = (0..32).filter(|v| !gone(run.fleet.vantages[*v].region)).collect();
     run.submit(&alive, 1_000, &gone, TargetState::Failing);
-    let j = run.evaluate(1_000);
-    assert_eq!(j.providers.iter().map(|p| p.0 == Health::Down).collect::<Vec<_>>(), [false, true, false, false]);
+    let result = run.evaluate(1_000);
+    assert_eq!(result.providers.iter().map(|p| p.0 == Health::Down).collect::<Vec<_>>(), [false, true, false, false]);
     // A vantage that probes only one of its regions votes on the cloud by that region, and so agrees with the verdict.
-    let verdict = j.verdicts.iter().find(|v| v.subject == Subject::Provider(dead)).unwrap();
+    let verdict = result.verdicts.iter().find(|v| v.subject == Subject::Provider(dead)).unwrap();
     let probed = |v: &Vote| run.probers[4..8].iter().filter(|probers| probers.contains(&v.vantage)).count();
     assert!(verdict.votes.iter().any(|v| probed(v) == 1) && verdict.votes.iter().any(|v| probed(v) > 1));
     assert!(verdict.votes.iter().all(|v| v.kind == VoteKind::Down), "{:?}", verdict.votes);
@@ -503,9 +478,9 @@ fn vote_on_a_cloud_covers_only_the_probed_regions() {
     let mut run = Run::healthy();
     let cloud = run.fleet.provider_of(REGION);
     run.submit(&(0..32).collect::<Vec<_>>(), 1_000, &|r| r == REGION, TargetState::Failing);
-    let j = run.evaluate(1_000);
-    assert_eq!((j.regions[REGION.at()].0, j.providers[cloud.at()].0), (Health::Down, Health::Healthy));
-    let verdict = j.verdicts.iter().find(|v| v.subject == Subject::Provider(cloud)).unwrap();
+    let result = run.evaluate(1_000);
+    assert_eq!((result.regions[REGION.at()].0, result.providers[cloud.at()].0), (Health::Down, Health::Healthy));
+    let verdict = result.verdicts.iter().find(|v| v.subject == Subject::Provider(cloud)).unwrap();
     for vote in &verdict.votes {
         let probed: Vec<usize> = (4..8).filter(|r| run.probers[*r].contains(&vote.vantage)).collect();
         assert_eq!(vote.kind == VoteKind::Down, probed == [REGION.at()], "{vote:?} of {probed:?}");

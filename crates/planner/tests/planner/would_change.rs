@@ -1,5 +1,6 @@
 //! The messages in which `explain` describes what would change a verdict.
 
+use crate::fixtures::edge_stats;
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
@@ -7,7 +8,7 @@ use tidegate_planner::health::evaluate;
 use tidegate_planner::why::would_change;
 
 fn conditions(w: &World, subject: Subject) -> Vec<String> {
-    let (_, output) = w.last.as_ref().unwrap();
+    let output = w.output();
     let verdict = output.verdicts.iter().find(|v| v.subject == subject).unwrap();
     would_change(verdict, &output.state, &w.fleet, at(w.clock))
 }
@@ -17,19 +18,19 @@ fn every_health_state_explains_what_would_change_it() {
     let mut w = World::settled(payroll());
     let aws = provider(&w.fleet, "aws");
     let location = region(&w.fleet, "aws/us-east-1");
-    let one = Subject::Endpoint(endpoints_in(&w.fleet, location)[0]);
+    let endpoint = Subject::Endpoint(endpoints_in(&w.fleet, location)[0]);
     assert_eq!(
         conditions(&w, Subject::Provider(aws)),
         [
             "it is down when 4 of its 6 eligible vantages, from at least two providers, see it failing",
-            "a provider is down when two of its regions are",
+            "a provider is down when two of its regions are down",
         ]
     );
-    assert_eq!(conditions(&w, one)[1], "it is also down when its region, aws/us-east-1, is down");
+    assert_eq!(conditions(&w, endpoint)[1], "it is also down when its region, aws/us-east-1, is down");
     w.dead = vec![location];
     w.run(2_000);
     assert_eq!(
-        conditions(&w, one),
+        conditions(&w, endpoint),
         [
             "it is healthy when 5 of its 7 eligible vantages, from at least two providers, have seen it healthy for 4.5 s \
           without a break"
@@ -37,8 +38,8 @@ fn every_health_state_explains_what_would_change_it() {
     );
     w.dead.clear();
     w.run(1_500);
-    let back = conditions(&w, one);
-    assert!(back[0].ends_with("; they do, and must for 3.5 s more"), "{back:?}");
+    let back = conditions(&w, endpoint);
+    assert!(back[0].ends_with("; that takes another 3.5 s"), "{back:?}");
     // Nearly every vantage is silent.
     let mut input = w.input();
     input.view.reports.iter_mut().skip(2).for_each(|r| *r = None);
@@ -74,8 +75,8 @@ fn of_two_clouds(vantages: usize, silent: usize) -> Vec<String> {
 
 #[test]
 fn too_few_vantages_for_any_verdict_are_reported() {
-    let lacks = "too few probers for a verdict: the only vantage outside is in azure: place one in another \
-                 provider; `tidegate config check DIR` shows which outages can be detected";
+    let lacks = "too few probers for a verdict: it is probed from outside only by vantages in azure; add a vantage \
+                 in another provider; `tidegate config check DIR` shows which outages can be detected";
     assert_eq!(of_two_clouds(2, 0), [lacks]);
     let silent =
         "any other verdict needs 2 of its 2 vantages to be eligible, but only 1 are: `tidegate members` says why";
@@ -89,32 +90,18 @@ fn too_few_vantages_for_any_verdict_are_reported() {
 fn passive_failure_reports_its_expiry() {
     let mut w = World::settled(payroll());
     let location = region(&w.fleet, "aws/us-east-1");
-    let row = |region, failing: u32| TrafficStats {
-        service: ServiceIx(0),
-        region,
-        group: GroupIx(0),
-        edges: 3,
-        degraded: 0,
-        failing,
-        succeeding: 3 - failing,
-        issued: 3_000,
-        errors: u64::from(failing) * 1_000,
-        slow: 0,
-        slow_requests: 0,
-        slow_duration: Millis(0),
-        slow_baseline: Millis(0),
-    };
-    w.traffic = vec![row(location, 3), row(region(&w.fleet, "azure/eastus"), 0)];
+    let row = |region, errors| edge_stats(region, GroupIx(0), &[(1_000, errors); 3]);
+    w.traffic = vec![row(location, 1_000), row(region(&w.fleet, "azure/eastus"), 0)];
     w.tick(500);
-    let one = Subject::Endpoint(endpoints_in(&w.fleet, location)[0]);
+    let endpoint = Subject::Endpoint(endpoints_in(&w.fleet, location)[0]);
     let ends = "the passive health check failure of payroll in aws/us-east-1 ends in 60.0 s unless edges see it again";
-    assert_eq!(conditions(&w, one), [ends]);
+    assert_eq!(conditions(&w, endpoint), [ends]);
     assert_eq!(conditions(&w, Subject::Region(location))[0], ends);
     // One agreeing prober of seven does not make it a probe verdict, so recovery does not wait for the probers.
     w.blind = vec![(vantage(&w.fleet, "outside-1"), location)];
     w.tick(500);
-    let (_, output) = w.last.as_ref().unwrap();
-    let verdict = output.verdicts.iter().find(|v| v.subject == one).unwrap();
+    let output = w.output();
+    let verdict = output.verdicts.iter().find(|v| v.subject == endpoint).unwrap();
     assert_eq!((verdict.health, verdict.agreeing, verdict.eligible), (Health::Down, 1, 7));
-    assert_eq!(conditions(&w, one), [ends]);
+    assert_eq!(conditions(&w, endpoint), [ends]);
 }

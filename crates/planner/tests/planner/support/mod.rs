@@ -36,24 +36,16 @@ impl FleetBuilder {
     pub fn new() -> Self {
         let mut fleet = Fleet { revision: Revision([1; 32]), ..Fleet::default() };
         for i in 1..=3 {
-            fleet.references.push(ReferenceHost {
-                name: name(&format!("reference-{i}")),
-                address: format!("192.0.2.{i}:443"),
-                network: name(&format!("network-{i}")),
-            });
+            let (address, network) = (format!("192.0.2.{i}:443"), name(&format!("network-{i}")));
+            fleet.references.push(ReferenceHost { name: name(&format!("reference-{i}")), address, network });
         }
         Self { fleet }
     }
     /// Areas with their rings, nearest first: `&[("europe", &[&["europe"], &["us"], &["asia"]])]`.
     pub fn areas(mut self, areas: &[(&str, &[&[&str]])]) -> Self {
         let ix = |n: &str| AreaIx::from(areas.iter().position(|a| a.0 == n).unwrap());
-        self.fleet.areas = areas
-            .iter()
-            .map(|(n, rings)| Area {
-                name: name(n),
-                rings: rings.iter().map(|ring| ring.iter().map(|a| ix(a)).collect()).collect(),
-            })
-            .collect();
+        let indexes = |rings: &[&[&str]]| rings.iter().map(|ring| ring.iter().map(|a| ix(a)).collect()).collect();
+        self.fleet.areas = areas.iter().map(|(n, rings)| Area { name: name(n), rings: indexes(rings) }).collect();
         self
     }
     /// Adds a region, and its provider if that is new. Capacity is in requests per second, and cost in pico-dollars per
@@ -91,16 +83,12 @@ impl FleetBuilder {
     }
     /// A service without classes or endpoints; 500 ms probes.
     pub fn service(mut self, service: &str) -> Self {
+        let route = Route { prefix: "/".to_owned(), timeout: Millis(10_000), per_try_timeout: Millis(500), retries: 2 };
         self.fleet.services.push(Service {
             name: name(service),
             listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443 },
             domains: vec![format!("{service}.example")],
-            routes: vec![Route {
-                prefix: "/".to_owned(),
-                timeout: Millis(10_000),
-                per_try_timeout: Millis(500),
-                retries: 2,
-            }],
+            routes: vec![route],
             classes: Vec::new(),
             unmatched: None,
             check: HealthCheck {
@@ -116,10 +104,7 @@ impl FleetBuilder {
     }
     /// A class of the last service, matched by the header `x-class`; `demand` in requests per second per group.
     pub fn class(mut self, class: &str, permitted: Permitted, priority: u8, demand: &[(&str, u64)]) -> Self {
-        let demand = demand
-            .iter()
-            .map(|(g, load)| Demand { group: self.fleet.group(&name(g)).unwrap(), load: rps(*load) })
-            .collect();
+        let demand = demand.iter().map(|(g, load)| Demand { group: group(&self.fleet, g), load: rps(*load) }).collect();
         let service = ServiceIx::from(self.fleet.services.len() - 1);
         let ix = ClassIx::from(self.fleet.classes.len());
         self.fleet.classes.push(Class {
@@ -171,11 +156,11 @@ impl FleetBuilder {
     }
     /// Adds a probe of the provider's API.
     pub fn api(mut self, provider: &str) -> Self {
-        let of = self.fleet.provider(&name(provider)).unwrap();
+        let (host, provider) = (format!("api.{provider}.example"), self.fleet.provider(&name(provider)).unwrap());
         let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
         let (interval, timeout) = (Millis(5_000), Millis(2_000));
         let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
-        self.fleet.apis.push(ProviderApi { provider: of, host: format!("api.{provider}.example"), port: 443, check });
+        self.fleet.apis.push(ProviderApi { provider, host, port: 443, check });
         self
     }
     pub fn build(self) -> Fleet {
@@ -225,15 +210,20 @@ pub fn payroll_vantages(builder: FleetBuilder) -> FleetBuilder {
 /// The shape of the example fleet: three clouds, nine regions, one service with five classes, two endpoints per
 /// region, eight vantages, two client groups; a class carries at most 60 % in one provider.
 pub fn payroll() -> Fleet {
+    payroll_with(1, [300, 150, 100, 150, 100, 50, 100, 50])
+}
+
+/// The example fleet with this `priority` for the classes `us` and `apac`, and these demands in requests per second.
+fn payroll_with(priority: u8, [eu, us_ca, us_de, us_us, apac_de, apac_us, open_de, open_us]: [u64; 8]) -> Fleet {
     let builder = payroll_regions()
         .group("edge-de", "DE", "europe")
         .group("edge-us", "US", "us")
         .service("payroll")
-        .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 300)])
-        .class("us-ca", only(&["US"]), 0, &[("edge-us", 150)])
-        .class("us", only(&["US", "DE", "NL"]), 1, &[("edge-de", 100), ("edge-us", 150)])
-        .class("apac", only(&["SG", "US", "DE", "NL"]), 1, &[("edge-de", 100), ("edge-us", 50)])
-        .class("open", Permitted::Anywhere, 2, &[("edge-de", 100), ("edge-us", 50)])
+        .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", eu)])
+        .class("us-ca", only(&["US"]), 0, &[("edge-us", us_ca)])
+        .class("us", only(&["US", "DE", "NL"]), priority, &[("edge-de", us_de), ("edge-us", us_us)])
+        .class("apac", only(&["SG", "US", "DE", "NL"]), priority, &[("edge-de", apac_de), ("edge-us", apac_us)])
+        .class("open", Permitted::Anywhere, 2, &[("edge-de", open_de), ("edge-us", open_us)])
         .endpoints_everywhere(2);
     let mut fleet = payroll_vantages(builder).build();
     for class in &mut fleet.classes {
@@ -244,20 +234,7 @@ pub fn payroll() -> Fleet {
 
 /// The example fleet with the capacities and demands that it ships with.
 pub fn shipped() -> Fleet {
-    let builder = payroll_regions()
-        .group("edge-de", "DE", "europe")
-        .group("edge-us", "US", "us")
-        .service("payroll")
-        .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 90)])
-        .class("us-ca", only(&["US"]), 0, &[("edge-us", 70)])
-        .class("us", only(&["US", "DE", "NL"]), 0, &[("edge-de", 45), ("edge-us", 65)])
-        .class("apac", only(&["SG", "US", "DE", "NL"]), 0, &[("edge-de", 45), ("edge-us", 45)])
-        .class("open", Permitted::Anywhere, 2, &[("edge-de", 20), ("edge-us", 20)])
-        .endpoints_everywhere(2);
-    let mut fleet = payroll_vantages(builder).build();
-    for class in &mut fleet.classes {
-        class.provider_share_max = Bps::clamped(6000);
-    }
+    let mut fleet = payroll_with(0, [90, 70, 45, 65, 45, 45, 20, 20]);
     let capacity = [240, 240, 160, 240, 240, 120, 240, 240, 160];
     for (r, whole) in capacity.into_iter().enumerate() {
         fleet.regions[r].capacity = rps(whole);
@@ -340,10 +317,8 @@ pub fn view_of(
     mut sees: impl FnMut(VantageIx, EndpointIx) -> TargetState,
 ) -> Observations {
     let all = (0..fleet.vantages.len()).map(VantageIx::from);
-    Observations {
-        reports: all.map(|v| Some(report(fleet, v, arrived, |e| sees(v, e)))).collect(),
-        ..Observations::default()
-    }
+    let reports = all.map(|v| Some(report(fleet, v, arrived, |e| sees(v, e)))).collect();
+    Observations { reports, ..Observations::default() }
 }
 
 /// A view in which everything is healthy.
@@ -389,42 +364,40 @@ pub fn allow_all(fleet: &Fleet) -> PolicyMask {
 pub fn large(services: usize, regions: usize, endpoints: usize) -> Fleet {
     let clouds = ["aws", "azure", "gcp", "oci", "ovh", "ibm"];
     let locations = [("DE", "europe"), ("US", "us"), ("SG", "asia"), ("NL", "europe")];
-    let mut b = three_areas();
+    let mut builder = three_areas();
     for i in 0..regions {
         let (jurisdiction, area) = locations[i % locations.len()];
-        b = b.region(
-            &format!("{}/r{i}", clouds[i % clouds.len()]),
-            jurisdiction,
-            area,
-            1_000_000,
-            100 + (i as i128 % 7),
-        );
+        let region = format!("{}/r{i}", clouds[i % clouds.len()]);
+        builder = builder.region(&region, jurisdiction, area, 1_000_000, 100 + (i as i128 % 7));
     }
-    b = b.outside("outside/frankfurt", "DE", "europe").group("edge-de", "DE", "europe").group("edge-us", "US", "us");
+    builder = builder
+        .outside("outside/frankfurt", "DE", "europe")
+        .group("edge-de", "DE", "europe")
+        .group("edge-us", "US", "us");
     for v in 0..7 {
         let i = v % clouds.len().min(regions);
-        b = b.vantage(&format!("v{v}"), &format!("{}/r{i}", clouds[i]));
+        builder = builder.vantage(&format!("v{v}"), &format!("{}/r{i}", clouds[i]));
     }
-    b = b.vantage("outside-1", "outside/frankfurt").vantage("outside-2", "outside/frankfurt");
+    builder = builder.vantage("outside-1", "outside/frankfurt").vantage("outside-2", "outside/frankfurt");
     for s in 0..services {
-        b = b
+        builder = builder
             .service(&format!("s{s}"))
             .class("eu", only(&["DE", "NL"]), 0, &[("edge-de", 100)])
             .class("open", Permitted::Anywhere, 1, &[("edge-de", 50), ("edge-us", 100)])
             .endpoints_everywhere(endpoints);
     }
-    b.build()
+    builder.build()
 }
 
 /// As [`large`], with one class that may be anywhere, one client group and one endpoint per service and region.
 pub fn large_and_plain(services: usize, regions: usize) -> Fleet {
-    let mut b = FleetBuilder { fleet: large(0, regions, 1) };
-    b.fleet.groups.truncate(1);
+    let mut builder = FleetBuilder { fleet: large(0, regions, 1) };
+    builder.fleet.groups.truncate(1);
     for s in 0..services {
-        b = b
+        builder = builder
             .service(&format!("s{s}"))
             .class("open", Permitted::Anywhere, 0, &[("edge-de", 100)])
             .endpoints_everywhere(1);
     }
-    b.build()
+    builder.build()
 }
