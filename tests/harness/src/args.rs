@@ -4,12 +4,15 @@ use crate::bench::BenchOptions;
 use crate::demo::DemoOptions;
 use crate::deployment::{DeploymentOptions, LinkEmulation};
 use crate::scenarios::{FailureMode, PROVIDER_FAILURE_MODES};
+use crate::timeline::Timeline;
 use crate::topology::ControlPlane;
+use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -35,42 +38,13 @@ enum Subcommands {
         json: Option<PathBuf>,
     },
     /// Run a benchmark.
-    Bench {
-        /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
-        name: String,
-        /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills
-        /// per loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`:
-        /// instance kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3).
-        #[arg(long)]
-        runs: Option<u32>,
-        /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
-        #[arg(long)]
-        runs_dir: Option<PathBuf>,
-        #[arg(long)]
-        json: Option<PathBuf>,
-        /// Write plots to this directory.
-        #[arg(long)]
-        plots: Option<PathBuf>,
-        /// File of benchmark targets.
-        #[arg(long, default_value = "benches/targets.toml")]
-        targets: PathBuf,
-        /// Run only this part; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
-        /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
-        /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row
-        /// id.
-        #[arg(long = "only", alias = "part", value_name = "SECTION")]
-        part: Vec<String>,
-        /// Provider failure mode in `outlive`. By default, rotates through all four.
-        #[arg(long = "failure-mode", alias = "way", value_name = "MODE", value_parser = parse_failure_mode)]
-        way: Option<FailureMode>,
-        /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
-        #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
-        scale_down: u32,
-    },
+    Bench(BenchOptions),
     /// Run only the static Envoy through the four outages, to validate the harness and measure the baseline.
     Rehearse {
+        /// Directory for the raw records.
         #[arg(long)]
         runs: PathBuf,
+        /// Use loopback addresses even if network namespaces are available.
         #[arg(long)]
         loopback: bool,
     },
@@ -93,26 +67,26 @@ struct DemoArgs {
     /// Run every scenario.
     #[arg(long)]
     all: bool,
-    /// Four short scenarios without Kubernetes: an outage, the recovery, a drain, and a forbidden region that is cheapest.
-    /// Implied by `--anchor`, `--links`, `--rate` and `--way` when no scenario is named.
-    #[arg(long, conflicts_with_all = ["all", "story"])]
+    /// Run four short scenarios without Kubernetes: an outage, the recovery, a drain, and a forbidden region that is
+    /// cheapest. Implied by `--anchor`, `--links`, `--rate` and `--failure-mode` when no scenario is named.
+    #[arg(long, conflicts_with_all = ["all", "scenarios"])]
     short: bool,
     /// Run only this scenario; may be repeated.
     #[arg(long = "scenario", alias = "story", value_name = "SCENARIO")]
-    story: Vec<String>,
+    scenarios: Vec<String>,
     /// Provider failure mode in `server-in-dead-cloud`. Defaults to black-holed if packets can be dropped.
     #[arg(long = "failure-mode", alias = "way", value_name = "MODE", value_parser = parse_failure_mode)]
-    way: Option<FailureMode>,
+    failure_mode: Option<FailureMode>,
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
     stay: bool,
     /// Print only the results, without the timeline.
     #[arg(long)]
     headless: bool,
-    /// Write the measurements here.
+    /// Write the results to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Keep the raw files here.
+    /// Keep the raw records in this directory, for `verify-run`.
     #[arg(long)]
     runs: Option<PathBuf>,
     /// Use loopback addresses even if network namespaces are available.
@@ -130,7 +104,7 @@ struct DemoArgs {
     /// Also run a statically configured Envoy as a baseline, under the same load and faults.
     #[arg(long)]
     anchor: bool,
-    /// Run without Tidegate's edge proxies, so that only Envoy is steered.
+    /// Run without Tidegate's edge proxies, so that Envoy is the only proxy.
     #[arg(long)]
     no_edge: bool,
     /// Number of synthetic xDS subscribers. Each records every response it receives.
@@ -146,21 +120,17 @@ fn link_name(text: &str) -> Result<(String, String), String> {
     Ok((region.to_owned(), row.to_owned()))
 }
 
-/// Parses a provider failure mode by name.
-fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
-    let known = PROVIDER_FAILURE_MODES.map(FailureMode::name);
-    PROVIDER_FAILURE_MODES
-        .into_iter()
-        .find(|w| w.name() == text)
-        .ok_or_else(|| format!("expected one of {}", known.join(", ")))
+pub(crate) fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+    let mode = PROVIDER_FAILURE_MODES.into_iter().find(|mode| mode.name() == text);
+    mode.ok_or_else(|| format!("expected one of {}", PROVIDER_FAILURE_MODES.map(FailureMode::name).join(", ")))
 }
 
 /// Parses a percentage into basis points.
 fn parse_percent(text: &str) -> Result<u32, String> {
-    let share = text.parse().ok().filter(|share: &f64| (0.0..=100.0).contains(share));
-    share
-        .map(|share| (share * 100.0).round() as u32)
-        .ok_or_else(|| format!("`{text}` is not a percentage from 0 to 100"))
+    match text.parse::<f64>() {
+        Ok(percent) if (0.0..=100.0).contains(&percent) => Ok((percent * 100.0).round() as u32),
+        _ => Err(format!("`{text}` is not a percentage from 0 to 100")),
+    }
 }
 
 /// Runs the program. Exits with 0 on success, 1 on an invariant violation or other failure, and 2 on a usage error.
@@ -173,20 +143,13 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let done = runtime.block_on(async {
-        let is_helper = matches!(
-            cli.verb,
-            Subcommands::Backend { .. }
-                | Subcommands::Load { .. }
-                | Subcommands::Subscribers { .. }
-                | Subcommands::Reference { .. }
-        );
+        use Subcommands::{Backend, Load, Reference, Subscribers};
+        let is_helper = matches!(cli.verb, Backend { .. } | Load { .. } | Subscribers { .. } | Reference { .. });
         tokio::select! {
-            // Ctrl-C reaches the whole process group at once. Helper processes ignore it so that the harness can stop
-            // them in order.
-            stop = interrupted(), if !is_helper => match crate::demo::STAY_RESULT.get() {
-                Some(held) => Ok(*held),
-                None => Err(anyhow::anyhow!("interrupted ({stop}); shutting everything down")),
-            },
+            // Only the main process has children to stop, so the hidden subcommands do not wait for a signal here.
+            Ok(()) = interrupted(), if !is_helper => {
+                crate::demo::STAY_RESULT.get().copied().context("interrupted; shutting everything down")
+            }
             done = run(cli.verb) => done,
         }
     });
@@ -200,41 +163,20 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn interrupted() -> &'static str {
-    use tokio::signal::unix::{SignalKind, signal};
-    let Ok(mut term) = signal(SignalKind::terminate()) else { return std::future::pending().await };
-    let Ok(mut hup) = signal(SignalKind::hangup()) else { return std::future::pending().await };
+/// Completes on Ctrl-C, SIGTERM or SIGHUP. The last arrives when the terminal is closed.
+async fn interrupted() -> std::io::Result<()> {
+    let (shutdown, mut hangup) = (tidegate_process::shutdown_signal()?, signal(SignalKind::hangup())?);
     tokio::select! {
-        _ = tokio::signal::ctrl_c() => "Ctrl-C",
-        _ = term.recv() => "SIGTERM",
-        _ = hup.recv() => "SIGHUP",
+        () = shutdown => Ok(()),
+        _ = hangup.recv() => Ok(()),
     }
 }
 
-async fn run(verb: Subcommands) -> anyhow::Result<bool> {
+async fn run(verb: Subcommands) -> Result<bool> {
     match verb {
         Subcommands::Demo(demo) => crate::demo::demo(demo_options(demo)).await,
-        Subcommands::VerifyRun { dir, json } => crate::demo::verify_run(&dir, json.as_deref()),
-        Subcommands::Bench { name, runs, runs_dir, json, plots, targets, part, way: failure_mode, scale_down } => {
-            let runs = runs.unwrap_or(match name.as_str() {
-                "stories" | "kubernetes" => 3,
-                "detection" => 12,
-                _ => 20,
-            });
-            let (keep, is_helper) = (runs_dir, part);
-            crate::bench::bench(BenchOptions {
-                name,
-                runs,
-                json,
-                targets,
-                plots,
-                keep,
-                parts: is_helper,
-                failure_mode,
-                scale_down,
-            })
-            .await
-        }
+        Subcommands::VerifyRun { dir, json } => crate::demo::report(&Timeline::new(false), &dir, json.as_deref()),
+        Subcommands::Bench(options) => crate::bench::bench(options).await,
         Subcommands::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
         Subcommands::Backend { spec } => crate::backend::serve(read_spec(&spec)?).await.map(|()| true),
         Subcommands::Load { spec } => crate::load::run(read_spec(&spec)?).await.map(|()| true),
@@ -243,15 +185,15 @@ async fn run(verb: Subcommands) -> anyhow::Result<bool> {
     }
 }
 
-fn read_spec<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
-    let text = std::fs::read(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?;
-    serde_json::from_slice(&text).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))
+fn read_spec<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    let text = std::fs::read(path).with_context(|| path.display().to_string())?;
+    serde_json::from_slice(&text).with_context(|| path.display().to_string())
 }
 
 fn demo_options(mut demo: DemoArgs) -> DemoOptions {
-    let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.way.is_some();
-    if demo.story.is_empty() && !demo.all && !short {
-        demo.story.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
+    let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.failure_mode.is_some();
+    if demo.scenarios.is_empty() && !demo.all && !short {
+        demo.scenarios.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
     }
     let keep_runs = demo.runs.is_some();
     let runs = demo.runs.unwrap_or_else(|| crate::ledger::home().join(format!("run-{}", std::process::id())));
@@ -261,21 +203,18 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
         deployment: DeploymentOptions {
             runs,
             loopback: demo.loopback,
-            control: true,
-            // Each scenario chooses its own control plane, which determines the request rate.
-            servers: ControlPlane::Single,
-            same_first_server: false,
             baseline: demo.anchor,
             edges: !demo.no_edge,
             subscribers: demo.subscribers,
             rate: demo.rate.unwrap_or(ControlPlane::Single.rate()),
             links,
-            fast_recovery: false,
+            // Each scenario chooses its own control plane, which determines the request rate.
+            ..DeploymentOptions::default()
         },
         rate: demo.rate,
         all: demo.all,
-        scenarios: demo.story,
-        failure_mode: demo.way,
+        scenarios: demo.scenarios,
+        failure_mode: demo.failure_mode,
         stay: demo.stay,
         headless: demo.headless,
         json: demo.json,

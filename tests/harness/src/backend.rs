@@ -32,7 +32,7 @@ use tokio::sync::Semaphore;
 pub(crate) const CLASS_HEADER: &str = "x-residency-class";
 /// Request header with the unique request id.
 pub(crate) const ID_HEADER: &str = "x-stage-id";
-/// Request header naming the proxy that forwarded the request. Baseline (`anchor`) proxies have their own workers.
+/// Request header naming the proxy that forwarded the request. See also [`BASELINE_PROXY`].
 pub(crate) const PROXY_HEADER: &str = "x-stage-proxy";
 /// Response header naming the endpoint.
 pub(crate) const ENDPOINT_HEADER: &str = "x-stage-endpoint";
@@ -52,7 +52,7 @@ const QUEUE_WAIT: Duration = Duration::from_millis(500);
 pub(crate) const BASELINE_PROXY: &str = "anchor";
 
 /// Configuration of a backend process, passed as a JSON file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackendSpec {
     /// For example `aws/us-east-1`.
     pub region: String,
@@ -68,7 +68,7 @@ pub(crate) struct BackendSpec {
     pub service_ms: u64,
     /// Raw output file.
     pub raw: PathBuf,
-    /// Control socket.
+    /// Unix socket that accepts the commands of [`send_command`].
     pub control: PathBuf,
     /// Makes this a cluster's fake gateway: it answers 503 while the Service has no ready pod.
     pub gateway_of: Option<ServiceRef>,
@@ -82,11 +82,13 @@ impl BackendSpec {
     }
 }
 
+#[derive(Debug)]
 struct WorkerPool {
     workers: Semaphore,
     waiting: AtomicU64,
 }
 
+#[derive(Debug)]
 struct BackendState {
     spec: BackendSpec,
     lines: LineWriter,
@@ -106,13 +108,12 @@ struct BackendState {
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Serves until SIGTERM.
+/// Serves until SIGTERM or SIGINT.
 pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
     let Backend { shared, mut tasks } = start(spec).await?;
-    let mut term = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let shutdown = tidegate_process::shutdown_signal()?;
     tokio::select! {
-        _ = term.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
+        () = shutdown => {}
         _ = tasks.join_next() => {}
     }
     write_counts(&shared, &mut BTreeMap::new());
@@ -120,15 +121,10 @@ pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
 }
 
 /// A backend inside this process. Dropping it closes its listeners and connections.
+#[derive(Debug)]
 pub(crate) struct Backend {
     shared: Arc<BackendState>,
     tasks: tokio::task::JoinSet<()>,
-}
-
-impl std::fmt::Debug for Backend {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.shared.spec.fmt(f)
-    }
 }
 
 impl Backend {
@@ -141,12 +137,8 @@ impl Backend {
 /// Starts serving in this process.
 pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     let lines = LineWriter::append(&spec.raw)?;
-    lines.write(&BackendLine::Started {
-        t_ns: now_ns(),
-        region: spec.region.clone(),
-        jurisdiction: spec.jurisdiction.clone(),
-        pid: std::process::id(),
-    });
+    let (region, jurisdiction) = (spec.region.clone(), spec.jurisdiction.clone());
+    lines.write(&BackendLine::Started { t_ns: now_ns(), region, jurisdiction, pid: std::process::id() });
     let counters = || spec.endpoints.keys().map(|k| (k.clone(), AtomicU64::new(0))).collect::<BTreeMap<_, _>>();
     let worker_pool = || WorkerPool { workers: Semaphore::new(spec.workers.max(1)), waiting: AtomicU64::new(0) };
     let shared = Arc::new(BackendState {
@@ -215,7 +207,7 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
         if let Some(n) = shared.health_checks.get(endpoint) {
             n.fetch_add(1, Ordering::Relaxed);
         }
-        let known = *shared.health.lock().unwrap_or_else(std::sync::PoisonError::into_inner) == path;
+        let known = *crate::lock(&shared.health) == path;
         let status = match (returns_errors, known) {
             (true, _) => StatusCode::SERVICE_UNAVAILABLE,
             (false, true) => StatusCode::OK,
@@ -272,22 +264,22 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
     finish(StatusCode::OK, "ok\n")
 }
 
-/// Status and delay injected by a gray failure, or `None` if the request is unaffected. Only `bounded` requests are
-/// delayed.
-fn gray(shared: &BackendState, bounded: bool) -> Option<(StatusCode, Duration)> {
+/// Status and delay injected by a gray failure, or `None` if the request is unaffected. A request is delayed only if
+/// `may_delay` is set.
+fn gray(shared: &BackendState, may_delay: bool) -> Option<(StatusCode, Duration)> {
     if !shared.gray.load(Ordering::Relaxed) {
         return None;
     }
     let n = shared.gray_requests.fetch_add(1, Ordering::Relaxed);
     let status = if fails_when_gray(n) { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };
-    let wait = if bounded && is_slow_when_gray(n) { GRAY_SLOW } else { Duration::ZERO };
+    let wait = if may_delay && is_slow_when_gray(n) { GRAY_SLOW } else { Duration::ZERO };
     (status != StatusCode::OK || !wait.is_zero()).then_some((status, wait))
 }
 
 /// Whether the `n`-th data request fails during a gray failure. [`GRAY_FAILURE_PERCENT`] in each hundred do.
 fn fails_when_gray(n: u64) -> bool {
-    let mut of_hundred = StdRng::seed_from_u64(n / 100);
-    sample(&mut of_hundred, 100, GRAY_FAILURE_PERCENT as usize).iter().any(|failing| failing as u64 == n % 100)
+    let mut rng = StdRng::seed_from_u64(n / 100);
+    sample(&mut rng, 100, GRAY_FAILURE_PERCENT as usize).iter().any(|failing| failing as u64 == n % 100)
 }
 
 fn is_slow_when_gray(n: u64) -> bool {
@@ -312,16 +304,16 @@ async fn work(shared: &BackendState, proxy: &str) -> bool {
 }
 
 fn text_response(status: StatusCode, endpoint: &str, text: &'static str) -> Response<Body> {
-    let mut response = Response::new(Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync());
-    *response.status_mut() = status;
-    set_endpoint_header(&mut response, endpoint);
-    response
+    response(status, endpoint, Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync())
 }
 
-fn set_endpoint_header(response: &mut Response<Body>, endpoint: &str) {
+fn response(status: StatusCode, endpoint: &str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
     if let Ok(value) = http::HeaderValue::from_str(endpoint) {
         response.headers_mut().insert(ENDPOINT_HEADER, value);
     }
+    response
 }
 
 /// Streams one byte per second until the peer disconnects.
@@ -331,9 +323,7 @@ fn stream(endpoint: &str) -> Response<Body> {
         ticks.tick().await;
         Some((Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"."))), ticks))
     });
-    let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(bytes)));
-    set_endpoint_header(&mut response, endpoint);
-    response
+    response(StatusCode::OK, endpoint, BodyExt::boxed_unsync(StreamBody::new(bytes)))
 }
 
 async fn count_connections(shared: Arc<BackendState>) {
@@ -378,9 +368,7 @@ fn apply_command(shared: &BackendState, command: &str) -> &'static str {
         Some(("erring", on)) => shared.returns_errors.store(on == "on", Ordering::Relaxed),
         Some(("shallow", on)) => shared.shallow.store(on == "on", Ordering::Relaxed),
         Some(("gray", on)) => shared.gray.store(on == "on", Ordering::Relaxed),
-        Some(("health", path)) => {
-            path.clone_into(&mut shared.health.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
-        }
+        Some(("health", path)) => path.clone_into(&mut crate::lock(&shared.health)),
         _ => return "unknown\n",
     }
     "done\n"

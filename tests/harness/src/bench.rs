@@ -1,4 +1,4 @@
-//! Runs the benchmarks and checks their rows against targets, using only what `summary` counted.
+//! Runs the benchmarks and checks their rows against targets, using the counts from `summary`.
 //!
 //! - `failover`: the four outages, repeated, alongside the baseline Envoy.
 //! - `stories`: the effect on requests of operator actions and of a server failure.
@@ -13,14 +13,13 @@ mod promotion;
 
 use crate::backend::BASELINE_PROXY;
 use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::fleet_dir;
 use crate::runner::ScenarioRunner;
 use crate::scenarios::{self, DemoScenario, FailureMode};
 use crate::schema::{BenchHost, BenchJson, BenchRow, DegradedMeasures, Measures, ProxyCount, ScenarioRow};
 use crate::summary::RunRecords;
-use crate::timeline::{Icon, Timeline};
-use crate::topology::ControlPlane;
-use std::collections::BTreeMap;
+use crate::timeline::{Icon, Timeline, plain_table};
+use anyhow::{Context, Result, bail, ensure};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Number of synthetic subscribers in addition to the proxies.
@@ -33,44 +32,67 @@ const COMPARABLE_PROXIES: [&str; 2] = ["envoy", "edge"];
 const BENCH_SCENARIOS: [&str; 6] =
     ["operator-drain", "forbidden-cheapest", "gray", "shallow-check", "two-providers", "control-plane-death"];
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
-    pub name: String,
-    /// Runs per scenario.
-    pub runs: u32,
-    /// Output file for the rows.
-    pub json: Option<PathBuf>,
-    /// File of targets.
-    pub targets: PathBuf,
-    /// Output directory for plots, if the benchmark draws any.
-    pub plots: Option<PathBuf>,
-    /// Directory in which to keep every run's raw files. If unset, they are removed once summarised.
-    pub keep: Option<PathBuf>,
-    /// Parts of `outlive`, `promotion` or `kubernetes` to run. Empty means all.
-    pub parts: Vec<String>,
-    /// Provider failure mode in `outlive`. If unset, rotates through all four.
-    pub failure_mode: Option<FailureMode>,
-    /// Divisor of every size in `kubernetes`.
-    pub scale_down: u32,
+    name: String,
+    /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
+    /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
+    /// kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3).
+    #[arg(long)]
+    runs: Option<u32>,
+    /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
+    #[arg(long)]
+    runs_dir: Option<PathBuf>,
+    /// Write the results to this file as JSON.
+    #[arg(long)]
+    json: Option<PathBuf>,
+    /// Write plots to this directory.
+    #[arg(long)]
+    plots: Option<PathBuf>,
+    /// File of benchmark targets.
+    #[arg(long, default_value = "benches/targets.toml")]
+    targets: PathBuf,
+    /// Run only this section; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
+    /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
+    /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row id.
+    #[arg(long = "only", alias = "part", value_name = "SECTION")]
+    parts: Vec<String>,
+    /// Provider failure mode in `outlive`. By default, rotates through all four.
+    #[arg(long, alias = "way", value_name = "MODE", value_parser = crate::args::parse_failure_mode)]
+    failure_mode: Option<FailureMode>,
+    /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
+    scale_down: u32,
+}
+
+impl BenchOptions {
+    fn runs(&self) -> u32 {
+        self.runs.unwrap_or(match self.name.as_str() {
+            "stories" | "kubernetes" => 3,
+            "detection" => 12,
+            _ => 20,
+        })
+    }
+
+    fn includes(&self, part: &str) -> bool {
+        self.parts.is_empty() || self.parts.iter().any(|wanted| wanted == part)
+    }
 }
 
 /// Runs a benchmark and reports its rows. Returns true if every target was met.
-pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
-    anyhow::ensure!(
-        options.failure_mode.is_none() || options.name == "outlive",
-        "`--failure-mode` only applies to `bench outlive`"
-    );
-    let kubernetes = options.name == "kubernetes";
-    anyhow::ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
+pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
+    let (outlive, kubernetes) = (options.name == "outlive", options.name == "kubernetes");
+    ensure!(options.failure_mode.is_none() || outlive, "`--failure-mode` only applies to `bench outlive`");
+    ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
             "outlive" => &outlive::PARTS,
             "promotion" => &promotion::PARTS,
             "kubernetes" => &kubernetes::ROWS,
-            _ => anyhow::bail!("`--only` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
+            _ => bail!("`--only` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
         };
-        anyhow::ensure!(known.contains(&part.as_str()), "unknown part `{part}`; expected one of: {}", known.join(", "));
+        ensure!(known.contains(&part.as_str()), "unknown section `{part}`; expected one of: {}", known.join(", "));
     }
     if options.name == "detection" {
         return detection::bench(&options).await;
@@ -83,48 +105,30 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
                 baseline: true,
                 subscribers: SUBSCRIBERS,
                 fast_recovery: true,
-                ..default_options()
+                ..DeploymentOptions::default()
             };
-            measure(&runner.repeat(&deployment, &scenarios::outages(), options.runs).await?)
+            measure(&runner.repeat(&deployment, &scenarios::outages(), options.runs()).await?)
         }
         "stories" => {
             let selected =
                 scenarios::all(false).into_iter().filter(|s| BENCH_SCENARIOS.contains(&s.name)).collect::<Vec<_>>();
-            measure_scenarios(&runner.repeat(&default_options(), &selected, options.runs).await?)
+            measure_scenarios(&runner.repeat(&DeploymentOptions::default(), &selected, options.runs()).await?)
         }
         "outlive" => outlive::run(&mut runner, &options).await?,
         "promotion" => promotion::run(&mut runner, &options).await?,
         "kubernetes" => kubernetes::run(&mut runner, &options).await?,
-        other => {
-            anyhow::bail!(
-                "unknown benchmark `{other}`; expected `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`"
-            )
-        }
+        other => bail!("unknown benchmark `{other}`; `tidegate-stage bench --help` lists the names"),
     };
-    let machine = runner.machine.clone().ok_or_else(|| anyhow::anyhow!("no runs were requested"))?;
+    let machine = runner.machine.clone().context("no runs were requested")?;
     let bench = BenchJson { bench: options.name.clone(), machine, rows: check_targets(measured, &targets) };
-    runner.timeline.always(&table(&bench));
-    if let Some(path) = &options.json {
-        std::fs::write(path, serde_json::to_string_pretty(&bench)? + "\n")?;
-    }
-    Ok(bench.rows.iter().all(|r| r.met != Some(false)) && runner.invariants_held)
+    Ok(report(&bench, &options, &runner.timeline)? && runner.invariants_held)
 }
 
-/// Default deployment options for benchmarks.
-fn default_options() -> DeploymentOptions {
-    DeploymentOptions {
-        runs: PathBuf::new(),
-        loopback: false,
-        control: true,
-        servers: ControlPlane::Single,
-        baseline: false,
-        edges: true,
-        subscribers: 2,
-        same_first_server: false,
-        rate: ControlPlane::Single.rate(),
-        links: None,
-        fast_recovery: false,
-    }
+/// Prints the rows and writes the JSON file, if one was requested. Returns true if every target was met.
+fn report(bench: &BenchJson, options: &BenchOptions, timeline: &Timeline) -> Result<bool> {
+    timeline.always(&table(bench));
+    crate::raw::write_json(options.json.as_deref(), bench)?;
+    Ok(bench.rows.iter().all(|row| row.met != Some(false)))
 }
 
 /// Runs scenarios repeatedly and summarises each run's raw files.
@@ -145,9 +149,9 @@ impl BenchRunner {
         let temp_dir = crate::ledger::home().join(format!("bench-{}", std::process::id()));
         Self {
             timeline: Timeline::new(true),
-            base: options.keep.clone().unwrap_or_else(|| temp_dir.clone()),
+            base: options.runs_dir.clone().unwrap_or_else(|| temp_dir.clone()),
             temp_dir,
-            keep: options.keep.is_some(),
+            keep: options.runs_dir.is_some(),
             runs: 0,
             machine: None,
             invariants_held: true,
@@ -159,7 +163,7 @@ impl BenchRunner {
         deployment: &DeploymentOptions,
         selected: &[DemoScenario],
         runs: u32,
-    ) -> anyhow::Result<Vec<ScenarioRow>> {
+    ) -> Result<Vec<ScenarioRow>> {
         let mut rows = Vec::new();
         for n in 0..runs {
             self.timeline.always(&format!("run {} of {runs}", n + 1));
@@ -173,28 +177,20 @@ impl BenchRunner {
         &mut self,
         deployment: &DeploymentOptions,
         selected: &[DemoScenario],
-    ) -> anyhow::Result<Vec<ScenarioRow>> {
+    ) -> Result<Vec<ScenarioRow>> {
         let dir = self.base.join(format!("run-{:02}", self.runs));
         self.runs += 1;
         let load = load_average();
         let deployment = DeploymentOptions { runs: dir.clone(), ..deployment.clone() };
-        let mut deployment = TestDeployment::open(deployment, fleet_dir::example()?, &self.timeline).await?;
-        anyhow::ensure!(deployment.envoy.is_some(), "Envoy not found: run `cargo xtask setup` or set TIDEGATE_ENVOY");
-        deployment.write_metadata(&selected.iter().map(|s| s.name).collect::<Vec<_>>())?;
+        let deployment = TestDeployment::open(deployment, &self.timeline).await?;
+        ensure!(deployment.envoy.is_some(), "Envoy not found: run `cargo xtask setup` or set TIDEGATE_ENVOY");
         self.machine.get_or_insert_with(|| host_info(load, deployment.network.name()));
-        let mut runner = ScenarioRunner::new(deployment, &self.timeline).await?;
-        for scenario in selected {
-            runner.run(scenario).await;
-        }
-        runner.deployment.close().await;
+        ScenarioRunner::run_all(deployment, selected, &self.timeline).await?.close().await;
         let found = RunRecords::read(&dir)?.summarise();
-        anyhow::ensure!(
-            found.inconsistencies.is_empty(),
-            "the run's files are inconsistent: {}",
-            found.inconsistencies.join("; ")
-        );
+        let inconsistencies = found.inconsistencies.join("; ");
+        ensure!(inconsistencies.is_empty(), "the run's files are inconsistent: {inconsistencies}");
         for row in &found.scenarios {
-            anyhow::ensure!(row.skipped.is_none(), "{} cannot run on this host, so nothing was measured", row.name);
+            ensure!(row.skipped.is_none(), "{} cannot run on this host, so nothing was measured", row.name);
             for violation in &row.violations {
                 self.invariants_held = false;
                 self.timeline.log(Icon::Failed, &format!("{}: {violation}", row.name));
@@ -217,32 +213,23 @@ impl Drop for BenchRunner {
 /// Aggregates scenario results into benchmark rows, without targets.
 fn measure(rows: &[ScenarioRow]) -> Vec<BenchRow> {
     let mut out = Vec::new();
-    let mut names: Vec<&str> = Vec::new();
-    for row in rows.iter().filter(|r| r.skipped.is_none()) {
-        if !names.contains(&row.name.as_str()) {
-            names.push(&row.name);
-        }
-    }
-    for name in &names {
-        let of: Vec<&ScenarioRow> = rows.iter().filter(|r| r.name == *name && r.skipped.is_none()).collect();
-        out.push(worst(name, "fault_to_verdict_ms", &of, |m| m.fault_to_verdict_ms));
-        out.push(worst(name, "fault_to_all_acked_ms", &of, |m| m.fault_to_all_acked_ms));
-        let share = of.iter().map(|r| percent(r.measures.failed_get_10s, r.measures.get_10s));
+    let mut seen = BTreeSet::new();
+    let names = rows.iter().filter(|row| row.skipped.is_none()).map(|row| &row.name).filter(|name| seen.insert(*name));
+    for name in names {
+        let runs: Vec<&ScenarioRow> = rows.iter().filter(|r| r.name == *name && r.skipped.is_none()).collect();
+        out.push(worst(name, "fault_to_verdict_ms", &runs, |m| m.fault_to_verdict_ms));
+        out.push(worst(name, "fault_to_all_acked_ms", &runs, |m| m.fault_to_all_acked_ms));
+        let share = runs.iter().map(|r| percent(r.measures.failed_get_10s, r.measures.get_10s));
         out.push(row(format!("{name}.failed_get_share.max"), share.collect(), "%", None));
-        let share = of.iter().map(|r| percent(r.measures.over_200ms_get_10s, r.measures.get_10s));
+        let share = runs.iter().map(|r| percent(r.measures.over_200ms_get_10s, r.measures.get_10s));
         out.push(row(format!("{name}.over_200ms_get_share.max"), share.collect(), "%", None));
-        out.push(compare_with_baseline(name, "failed_get_share.sum", &of, |p| {
-            (p.failed_get_10s, p.answerable_get_10s)
-        }));
-        out.push(compare_with_baseline(name, "over_200ms_get_share.sum", &of, |p| {
-            (p.over_200ms_get_10s, p.answerable_get_10s)
-        }));
-        out.push(compare_with_baseline(name, "reached_dead_before_ack_share.sum", &of, |p| {
-            (p.reached_dead_before_ack, p.answerable)
-        }));
-        let shed = of.iter().map(|r| r.measures.shed as f64);
+        let compare = |metric, get: CountAndTotal| compare_with_baseline(name, metric, &runs, get);
+        out.push(compare("failed_get_share.sum", |p| (p.failed_get_10s, p.answerable_get_10s)));
+        out.push(compare("over_200ms_get_share.sum", |p| (p.over_200ms_get_10s, p.answerable_get_10s)));
+        out.push(compare("reached_dead_before_ack_share.sum", |p| (p.reached_dead_before_ack, p.answerable)));
+        let shed = runs.iter().map(|r| r.measures.shed as f64);
         out.push(row(format!("{name}.shed.max"), shed.collect(), "requests", None));
-        let after = of.iter().map(|r| r.measures.reached_dead_after_ack as f64);
+        let after = runs.iter().map(|r| r.measures.reached_dead_after_ack as f64);
         out.push(row(format!("{name}.reached_dead_after_ack.max"), after.collect(), "tries", None));
     }
     for (id, get) in [
@@ -258,47 +245,45 @@ fn measure(rows: &[ScenarioRow]) -> Vec<BenchRow> {
 
 /// Rows of `bench stories`.
 fn measure_scenarios(rows: &[ScenarioRow]) -> Vec<BenchRow> {
-    let of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| r.measures.clone()).collect::<Vec<_>>();
+    let runs_of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| r.measures.clone()).collect::<Vec<_>>();
     let max_row = |id: &str, unit: &str, samples: Vec<f64>| row(id.to_owned(), samples, unit, None);
     let count = |m: &[Measures], get: fn(&Measures) -> u64| m.iter().map(|m| get(m) as f64).collect::<Vec<_>>();
     let failed = |m: &Measures| m.failed_get + m.failed_post;
-    let share = |part: &Option<ProxyCount>| part.as_ref().map_or(100.0, |p| percent(p.failed, p.requests));
-    let (drain, reload) = (of("operator-drain"), of("forbidden-cheapest"));
-    let (two, dead) = (of("two-providers"), of("control-plane-death"));
+    let shares = |runs: &[Measures], get: fn(&Measures) -> f64| runs.iter().map(get).collect::<Vec<_>>();
+    let (drain, reload) = (runs_of("operator-drain"), runs_of("forbidden-cheapest"));
+    let (two, dead) = (runs_of("two-providers"), runs_of("control-plane-death"));
+    let both_dead = shares(&dead, |m| failed_share(&m.server_dead_and_fault));
     let mut out = vec![
         max_row("operator-drain.failed.max", "requests", count(&drain, failed)),
         max_row("operator-drain.reached_drained.max", "requests", count(&drain, |m| m.reached_drained)),
         max_row("config-reload.failed.max", "requests", count(&reload, failed)),
         max_row("config-reload.forbidden.max", "requests", count(&reload, |m| m.forbidden_requests)),
-        max_row(
-            "two-providers.failed_share.max",
-            "%",
-            two.iter().map(|m| percent(m.failed_10s, m.requests_10s)).collect(),
-        ),
+        max_row("two-providers.failed_share.max", "%", shares(&two, |m| percent(m.failed_10s, m.requests_10s))),
         max_row("two-providers.failed_high_get.max", "requests", count(&two, |m| m.failed_high_get + m.shed_high)),
         max_row("two-providers.failed_high_post.max", "requests", count(&two, |m| m.failed_high_post)),
         max_row("two-providers.failed_high_after_ack.max", "requests", count(&two, |m| m.failed_high_after_ack)),
         max_row("two-providers.over_limit_ms.max", "ms", count(&two, |m| m.over_limit_ms)),
-        max_row("server-dead.failed_share.max", "%", dead.iter().map(|m| share(&m.server_dead_alone)).collect()),
-        max_row(
-            "server-and-provider-dead.failed_share.max",
-            "%",
-            dead.iter().map(|m| share(&m.server_dead_and_fault)).collect(),
-        ),
+        max_row("server-dead.failed_share.max", "%", shares(&dead, |m| failed_share(&m.server_dead_alone))),
+        max_row("server-and-provider-dead.failed_share.max", "%", both_dead),
         max_row("server-and-provider-dead.forbidden.max", "requests", count(&dead, |m| m.forbidden_requests)),
         max_row("server-back.empty_or_older.max", "responses", count(&dead, |m| m.empty_or_older)),
     ];
     for name in ["gray", "shallow-check"] {
-        out.extend(measure_degraded(name, &of(name)));
+        out.extend(measure_degraded(name, &runs_of(name)));
     }
     out
 }
 
+/// The percentage of requests that failed, or 100 if they were not counted.
+fn failed_share(count: &Option<ProxyCount>) -> f64 {
+    count.as_ref().map_or(100.0, |count| percent(count.failed, count.requests))
+}
+
 /// Rows for a degraded region that passes health checks. A missing value counts as infinite.
-fn measure_degraded(name: &str, of: &[Measures]) -> Vec<BenchRow> {
+fn measure_degraded(name: &str, runs: &[Measures]) -> Vec<BenchRow> {
     let max_row = |metric: &str, unit: &str, get: &dyn Fn(&DegradedMeasures) -> Option<f64>| {
         let value = |m: &Measures| m.degraded.as_ref().and_then(get).unwrap_or(f64::from(u32::MAX));
-        row(format!("{name}.{metric}.max"), of.iter().map(value).collect(), unit, None)
+        row(format!("{name}.{metric}.max"), runs.iter().map(value).collect(), unit, None)
     };
     vec![
         max_row("weight_falls_ms", "ms", &|a| a.weight_falls_ms.map(|ms| ms as f64)),
@@ -312,33 +297,27 @@ fn measure_degraded(name: &str, of: &[Measures]) -> Vec<BenchRow> {
 }
 
 /// Maximum over all runs. A missing value counts as infinite.
-fn worst(name: &str, metric: &str, of: &[&ScenarioRow], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
-    let samples = of.iter().map(|r| get(&r.measures).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
+fn worst(name: &str, metric: &str, runs: &[&ScenarioRow], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
+    let samples = runs.iter().map(|r| get(&r.measures).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
     row(format!("{name}.{metric}.max"), samples, "ms", None)
 }
 
-/// Compares the comparable Tidegate proxies with the baseline over all runs, each as a percentage of the requests it
-/// received and was permitted to serve.
-fn compare_with_baseline(
-    name: &str,
-    metric: &str,
-    of: &[&ScenarioRow],
-    get: impl Fn(&ProxyCount) -> (u64, u64),
-) -> BenchRow {
-    let counts = |m: &Measures, proxies: &[&str]| {
-        let found: Vec<(u64, u64)> = proxies.iter().filter_map(|p| m.by_proxy.get(*p)).map(&get).collect();
-        found.into_iter().fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1))
-    };
-    let all = of.iter().map(|r| counts(&r.measures, &COMPARABLE_PROXIES));
-    let temp_dir = all.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-    let all = of.iter().filter_map(|r| r.baseline.as_ref()).map(|m| counts(m, &[BASELINE_PROXY]));
-    let theirs = all.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-    let peer = (theirs.1 > 0).then(|| percent(theirs.0, theirs.1));
-    let mut r = row(format!("{name}.{metric}"), vec![percent(temp_dir.0, temp_dir.1)], "%", peer);
-    r.samples = of.len() as u64;
-    r
+/// Selects a count of requests, and the total that it is a share of.
+type CountAndTotal = fn(&ProxyCount) -> (u64, u64);
+
+/// Compares [`COMPARABLE_PROXIES`] with the baseline over all runs, each as a percentage of the requests it received
+/// and was permitted to serve.
+fn compare_with_baseline(name: &str, metric: &str, runs: &[&ScenarioRow], get: CountAndTotal) -> BenchRow {
+    let add = |a: (u64, u64), b: (u64, u64)| (a.0 + b.0, a.1 + b.1);
+    let ours = runs.iter().flat_map(|run| COMPARABLE_PROXIES.map(|proxy| run.measures.by_proxy.get(proxy)));
+    let ours = ours.flatten().map(get).fold((0, 0), add);
+    let baseline = runs.iter().filter_map(|run| run.baseline.as_ref()?.by_proxy.get(BASELINE_PROXY));
+    let baseline = baseline.map(get).fold((0, 0), add);
+    let peer = (baseline.1 > 0).then(|| percent(baseline.0, baseline.1));
+    row(format!("{name}.{metric}"), vec![percent(ours.0, ours.1)], "%", peer).with_samples(runs.len())
 }
 
+/// A row whose value is the largest sample. `peer` is the value of the baseline Envoy, which rows call `E-t`.
 fn row(id: String, mut samples: Vec<f64>, unit: &str, peer: Option<f64>) -> BenchRow {
     samples.sort_by(f64::total_cmp);
     let at = |q: f64| samples.get(((samples.len() as f64 * q).ceil() as usize).saturating_sub(1)).copied();
@@ -347,14 +326,13 @@ fn row(id: String, mut samples: Vec<f64>, unit: &str, peer: Option<f64>) -> Benc
         id,
         value,
         unit: unit.to_owned(),
-        target: None,
-        met: None,
         peer: peer.map(|_| "E-t".to_owned()),
         peer_value: peer,
         ratio: peer.filter(|p| *p > 0.0).map(|p| value / p),
         samples: samples.len() as u64,
         p50: if samples.len() > 1 { at(0.5) } else { None },
         p99: if samples.len() > 1 { at(0.99) } else { None },
+        ..BenchRow::default()
     }
 }
 
@@ -388,8 +366,8 @@ fn check_targets(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Ve
 }
 
 /// Reads one table from a TOML file of plain numbers: `[section]` and `"key" = 1.5`.
-fn read_targets(path: &Path, section: &str) -> anyhow::Result<BTreeMap<String, f64>> {
-    let text = std::fs::read_to_string(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?;
+fn read_targets(path: &Path, section: &str) -> Result<BTreeMap<String, f64>> {
+    let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let mut out = BTreeMap::new();
     let mut in_section = false;
     for (n, line) in text.lines().enumerate() {
@@ -421,7 +399,7 @@ impl StealTime {
     fn read() -> [f64; 2] {
         let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         let all: Vec<f64> = text.lines().next().unwrap_or("").split_whitespace().skip(1).flat_map(str::parse).collect();
-        // The last two fields, guest time, are already included in the first two.
+        // The last two fields count guest time, which is already included in the first two.
         [all.get(7).copied().unwrap_or(0.0), all.iter().take(8).sum()]
     }
     fn percent(&self) -> f64 {
@@ -444,9 +422,7 @@ fn host_info(load: f64, network: &str) -> BenchHost {
 }
 
 fn table(bench: &BenchJson) -> String {
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
-    table.set_header(vec!["row", "value", "p50", "p99", "target", "met", "peer", "ratio", "n"]);
+    let mut table = plain_table(["row", "value", "p50", "p99", "target", "met", "peer", "ratio", "samples"]);
     let number = |v: Option<f64>| v.map_or_else(|| "-".to_owned(), |v| format!("{v:.3}"));
     for r in &bench.rows {
         table.add_row(vec![
@@ -480,13 +456,8 @@ mod tests {
                 ..Measures::default()
             }
         };
-        ScenarioRow {
-            name: "provider-hung".into(),
-            measures: m(failed),
-            baseline: Some(m(baseline_failed)),
-            skipped: None,
-            violations: Vec::new(),
-        }
+        let (measures, baseline) = (m(failed), Some(m(baseline_failed)));
+        ScenarioRow { name: "provider-hung".into(), measures, baseline, ..Default::default() }
     }
 
     #[test]

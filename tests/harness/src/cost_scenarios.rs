@@ -28,7 +28,7 @@ pub(crate) const CLASS: &str = "payroll/eu";
 pub(crate) const POOL: &str = "azure/westeurope";
 pub(crate) const BELGIUM: &str = "gcp/europe-west1";
 /// Regions of the database members. The first hosts the primary and fails.
-pub(crate) const AMERICA: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
+pub(crate) const US_REGIONS: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
 /// Requests per second per proxy. The scenarios' savings and capacity thresholds are tuned to this rate.
 const RATE: u64 = 100;
 /// Made-up spot prices, in cents per instance-hour.
@@ -48,7 +48,7 @@ const SPOT: [(&str, u64); 8] = [
 pub(crate) enum CostStep {
     /// Waits until every pool has fresh data.
     AwaitPrices,
-    /// Sets Azure's spot prices to this multiple of normal.
+    /// Sets Azure's spot prices to this multiple of their normal value.
     AzurePrice(u64),
     /// Waits until [`CLASS`] has left [`POOL`].
     AwaitMove,
@@ -56,7 +56,7 @@ pub(crate) enum CostStep {
     Show(&'static str),
     /// Sends eviction notices to instances of [`POOL`] at these seconds, and kills each when its notice expires.
     Storm(&'static [u64]),
-    /// Kills everything in the first region of [`AMERICA`] and waits for traffic to leave.
+    /// Kills everything in the first region of [`US_REGIONS`] and waits for traffic to leave.
     KillRegion,
     /// Waits until another database member accepts writes.
     AwaitPromotion,
@@ -78,10 +78,10 @@ fn scenario(name: &'static str) -> DemoScenario {
     let watch = |seconds| Step::Watch(Duration::from_secs(seconds));
     let (headline, steps) = match name {
         SPIKE => (
-            "Azure's spot price triples: no forbidden or premature move, then one move that pays off",
+            "Azure's spot price triples: traffic stays during a short spike, and moves once moving pays off",
             vec![
                 Cost(CostStep::Show("cost feeds")),
-                Act("first, a ten-minute spike"),
+                Act("the first spike lasts ten simulated minutes"),
                 Cost(CostStep::AzurePrice(3)),
                 watch(10),
                 Cost(CostStep::AzurePrice(1)),
@@ -127,12 +127,7 @@ fn scenario(name: &'static str) -> DemoScenario {
             ],
         ),
     };
-    DemoScenario {
-        name,
-        headline,
-        short: false,
-        steps: [vec![Cost(CostStep::AwaitPrices), Before, watch(3)], steps].concat(),
-    }
+    DemoScenario::new(name, headline, [vec![Cost(CostStep::AwaitPrices), Before, watch(3)], steps].concat())
 }
 
 /// Runs one of [`NAMES`] and leaves its deployment running.
@@ -141,49 +136,41 @@ pub(crate) async fn run<'a>(
     defaults: &DeploymentOptions,
     timeline: &'a Timeline,
 ) -> Result<ScenarioRunner<'a>> {
-    timeline.title("Tidegate", "real proxies, real load; the provider feeds are fakes with made-up prices");
+    timeline.title("Tidegate", "The proxies and requests are real. The clouds and their prices are simulated.");
     let (feeds, runs) = (FakeFeeds::start().await?, defaults.runs.join(name));
-    let mut shipped = fleet(name)?;
-    shipped.server_flags.push(format!("--signals={}", populate_feeds(&feeds, &shipped.fleet, &runs.join("feeds"))?));
+    let mut config = fleet(name)?;
+    config.server_flags.push(format!("--signals={}", populate_feeds(&feeds, &config.fleet, &runs.join("feeds"))?));
     let mut db = None;
     if has_database(name) {
         ensure!(TestDatabase::is_available(), "`{name}` needs PostgreSQL and etcd: run `cargo xtask setup`");
         let (regions, class) = match name {
-            PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
+            PAYROLL => (US_REGIONS.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
             _ => (payroll::DATABASE_REGIONS, "payroll/us"),
         };
         let spec = TestDatabaseSpec { regions: regions.to_vec(), ..TestDatabaseSpec::default() };
         let started = db.insert(TestDatabase::start_unmanaged(DatabaseTestbed::on_loopback()?, &spec, class).await?);
-        shipped.server_flags.extend(started.coordinator_flags());
-        timeline.log(
-            Icon::Note,
-            "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible",
-        );
+        config.server_flags.extend(started.coordinator_flags());
+        timeline.note("Belgium is configured as free and carbon-free; a feed that reported this would be rejected");
     }
     if name != STORM {
-        timeline.log(
-            Icon::Note,
-            "ONE MINUTE SIMULATES ONE HOUR: each second is a minute of prices, and the dwell time is 30 s",
-        );
+        timeline.note("prices run 60 times faster than real time, and a workload stays at least 30 s after each move");
     }
     let servers = ControlPlane::Single;
     let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
     let options =
         DeploymentOptions { runs, servers, loopback: true, baseline: false, links: None, rate, ..defaults.clone() };
-    let mut deployment = TestDeployment::prepare(options, shipped.clone(), timeline)?;
+    let mut deployment = TestDeployment::prepare(options, config.clone(), timeline)?;
     let clusters =
         if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut deployment, timeline).await? } else { vec![] };
-    deployment.start_all(&shipped, timeline).await?;
+    deployment.start_all(&config, timeline).await?;
     if name == STORM {
         deployment.start_watchers(POOL, |machine| feeds.notices_url(FeedKind::AzureNotices, machine)).await?;
-        timeline.log(
-            Icon::Note,
-            "this scenario runs in real time; each instance of the pool runs a notice watcher with its own token",
-        );
+        timeline.note("this scenario runs in real time, and each spot instance watches for its own eviction notice");
     }
     if let Some(db) = &mut db {
         db.managed_by(deployment.server.clone()).await?;
-        timeline.log(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", AMERICA[0]));
+        timeline
+            .log(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", US_REGIONS[0]));
     }
     deployment.write_metadata(&[name])?;
     let mut runner = ScenarioRunner::new(deployment, timeline).await?;
@@ -202,7 +189,7 @@ pub(crate) fn has_database(name: &str) -> bool {
 /// The priced example, starting from its cheapest placement. Except in [`PAYROLL`], cost is evaluated only for
 /// [`CLASS`].
 fn fleet(name: &str) -> Result<FleetConfig> {
-    let (mut shipped, prices) = match name {
+    let (mut config, prices) = match name {
         PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
         _ => (fleet_dir::example()?, tidegate_config::EXAMPLE_PRICES),
     };
@@ -218,7 +205,7 @@ fn fleet(name: &str) -> Result<FleetConfig> {
         edit("listPrice: $0.10", "listPrice: $0")?;
         edit("110 g/kWh", "0 g/kWh")?;
     }
-    let fleet = &mut shipped.fleet;
+    let fleet = &mut config.fleet;
     let pool = fleet.region(&RegionName::new(POOL)?).context("the example has no such pool")?;
     fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.mul_div(25, 100);
     if name == STORM {
@@ -226,17 +213,14 @@ fn fleet(name: &str) -> Result<FleetConfig> {
         let template = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
         fleet.endpoints.retain(|e| e.region != pool);
         for n in 0..10 {
-            fleet.endpoints.push(Endpoint {
-                name: Name::new(&format!("spot-{n}"))?,
-                port: template.port + n,
-                ..template.clone()
-            });
+            let name = Name::new(&format!("spot-{n}"))?;
+            fleet.endpoints.push(Endpoint { name, port: template.port + n, ..template.clone() });
         }
-        shipped.machines = Some(POOL);
+        config.machines = Some(POOL);
     } else {
         (fleet.rules.min_dwell, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
     }
-    shipped.with_file("prices.yaml", prices)
+    config.with_file("prices.yaml", prices)
 }
 
 /// Loads prices into the fake feeds and writes the server's feed settings. Returns the path of that file.
@@ -249,8 +233,8 @@ fn populate_feeds(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String
     set_spot(feeds, "", 1);
     let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
     let serving = || SPOT.iter().map(|spot| spot.0).filter(serves);
-    let of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
-    let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(of);
+    let regions_of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
+    let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(regions_of);
     let all = [
         (FeedKind::AwsSpot, &aws[..]),
         (FeedKind::AzurePrices, &azure),

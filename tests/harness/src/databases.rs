@@ -54,12 +54,10 @@ where
     }
 }
 
-/// Reports that a test is skipped because `want` is missing, or fails if real dependencies are required.
+/// Reports that a test is skipped for the reason `missing`, or fails if real dependencies are required.
 pub fn skip(missing: &str) -> Result<()> {
-    if crate::real_dependencies_required() {
-        bail!("{missing}");
-    }
-    eprintln!("LEFT OUT: {missing}");
+    ensure!(!crate::real_dependencies_required(), "{missing}; TIDEGATE_REAL_PARTS=required forbids skipping");
+    eprintln!("skipped: {missing}");
     Ok(())
 }
 

@@ -6,6 +6,7 @@ mod control;
 mod machines;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
+use crate::databases::output;
 use crate::envoy;
 use crate::etcd::Etcd;
 use crate::fleet_dir::{self, FleetConfig};
@@ -21,8 +22,10 @@ use crate::subscribers::SubscriberSpec;
 use crate::summary::{RUN_FILE, RunMetadata};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
-use std::collections::BTreeMap;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +44,7 @@ pub(crate) struct DeploymentOptions {
     pub runs: PathBuf,
     /// Use loopback addresses even if namespaces are available.
     pub loopback: bool,
-    /// Run servers, probers and steered proxies. Without them only the baseline Envoy runs.
+    /// Run servers, probers and the proxies that they configure. Without them only the baseline Envoy runs.
     pub control: bool,
     /// Placement of the servers.
     pub servers: ControlPlane,
@@ -61,6 +64,25 @@ pub(crate) struct DeploymentOptions {
     pub fast_recovery: bool,
 }
 
+impl Default for DeploymentOptions {
+    /// One server with its probers, an Envoy, edges and two subscribers, in namespaces if they are available.
+    fn default() -> Self {
+        Self {
+            runs: PathBuf::new(),
+            loopback: false,
+            control: true,
+            servers: ControlPlane::Single,
+            baseline: false,
+            edges: true,
+            subscribers: 2,
+            same_first_server: false,
+            rate: ControlPlane::Single.rate(),
+            links: None,
+            fast_recovery: false,
+        }
+    }
+}
+
 /// Emulated link latency and loss.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct LinkEmulation {
@@ -77,18 +99,18 @@ const JITTER_PERCENT: u32 = 5;
 
 impl LinkEmulation {
     /// One-way delays between all pairs of `sites`, indexed in their order.
-    fn delays(&self, sites: &[Site], topology: &Topology, fleet: &Fleet) -> anyhow::Result<Delays> {
+    fn delays(&self, sites: &[Site], topology: &Topology, fleet: &Fleet) -> Result<Delays> {
         let matrix = LatencyMatrix::read(&self.matrix)?;
         let row = |site: &str| {
             let region = topology.row_of(site, fleet);
-            let region = region.ok_or_else(|| anyhow::anyhow!("no region of the fleet is located at `{site}`"))?;
+            let region = region.with_context(|| format!("no region of the fleet is located at `{site}`"))?;
             Ok::<_, anyhow::Error>(self.names.get(&region).cloned().unwrap_or(region))
         };
         for name in self.names.keys() {
             let known = fleet.regions.iter().any(|r| r.name.to_string() == *name);
-            anyhow::ensure!(known, "--link-name: the fleet has no region `{name}`");
+            ensure!(known, "--link-name: the fleet has no region `{name}`");
         }
-        let rows = sites.iter().map(|(site, _)| row(site)).collect::<anyhow::Result<Vec<String>>>()?;
+        let rows = sites.iter().map(|(site, _)| row(site)).collect::<Result<Vec<String>>>()?;
         let mut delays = Delays { jitter_percent: JITTER_PERCENT, ..Delays::default() };
         for (a, from) in rows.iter().enumerate() {
             for (b, to) in rows.iter().enumerate().filter(|(b, _)| *b != a) {
@@ -99,7 +121,6 @@ impl LinkEmulation {
     }
 }
 
-/// A running deployment.
 #[derive(Debug)]
 pub(crate) struct TestDeployment {
     pub topology: Topology,
@@ -112,7 +133,7 @@ pub(crate) struct TestDeployment {
     pub server: ApiClient,
     /// Present when there are several servers.
     pub etcd: Option<Etcd>,
-    pub feed: Arc<EventLog>,
+    pub event_log: Arc<EventLog>,
     pub secrets: Secrets,
     pub envoy: Option<PathBuf>,
     running: BTreeMap<String, ChildProcess>,
@@ -126,33 +147,26 @@ pub(crate) struct TestDeployment {
 }
 
 impl TestDeployment {
-    /// Sets up the network, starts everything in order and waits until it responds.
-    pub(crate) async fn open(
-        options: DeploymentOptions,
-        shipped: FleetConfig,
-        timeline: &Timeline,
-    ) -> anyhow::Result<Self> {
-        let mut deployment = Self::prepare(options, shipped.clone(), timeline)?;
-        deployment.start_all(&shipped, timeline).await?;
+    /// Starts the shipped example fleet and waits until it responds.
+    pub(crate) async fn open(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
+        let config = fleet_dir::example()?;
+        let mut deployment = Self::prepare(options, config.clone(), timeline)?;
+        deployment.start_all(&config, timeline).await?;
         Ok(deployment)
     }
 
     /// Sets up the network without starting any process.
-    pub(crate) fn prepare(
-        options: DeploymentOptions,
-        shipped: FleetConfig,
-        timeline: &Timeline,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn prepare(options: DeploymentOptions, config: FleetConfig, timeline: &Timeline) -> Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let paths = create_directories(&slot, &options)?;
-        let by = if options.links.is_some() { Sites::Region } else { Sites::Provider };
-        let layout = Layout { groups: Groups::of(&shipped.fleet)?, by, control: options.servers };
+        let site_per = if options.links.is_some() { Sites::Region } else { Sites::Provider };
+        let layout = Layout { groups: Groups::of(&config.fleet)?, site_per, control: options.servers };
         // Sites do not depend on the kind of network; only addresses do.
-        let draft = lay_out(&shipped.fleet, &Network::Loopback { slot: slot.number }, &layout)?;
+        let draft = lay_out(&config.fleet, &Network::Loopback { slot: slot.number }, &layout)?;
         let sites: Vec<Site> = draft.sites().into_iter().collect();
         let interconnect = match &options.links {
             Some(links) => Interconnect::Relay {
-                delays: links.delays(&sites, &draft, &shipped.fleet)?,
+                delays: links.delays(&sites, &draft, &config.fleet)?,
                 loss_bps: links.loss_bps,
                 seed: SEED,
             },
@@ -160,10 +174,8 @@ impl TestDeployment {
             None => Interconnect::Bridge,
         };
         let (network, why) = Network::open(&slot, &sites, interconnect)?;
-        let topology = lay_out(&shipped.fleet, &network, &layout)?;
-        for (site, octets) in topology.sites() {
-            network.assign_addresses(&site, &octets)?;
-        }
+        let topology = lay_out(&config.fleet, &network, &layout)?;
+        network.assign_addresses(&topology.sites().into_iter().collect::<Vec<_>>())?;
         timeline.log(Icon::Note, &describe_network(&options, sites.len(), why.as_deref()));
         let envoy = envoy::find(std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from).as_deref());
         let enabled = |p: &&Proxy| match p.name.as_str() {
@@ -173,10 +185,10 @@ impl TestDeployment {
         };
         let steered = topology.proxies.iter().filter(enabled);
         let mut loads: BTreeMap<String, u64> = BTreeMap::new();
-        for proxy in steered.filter(|_| !shipped.keep_demand) {
+        for proxy in steered.filter(|_| !config.keep_demand) {
             *loads.entry(proxy.group.clone()).or_default() += options.rate;
         }
-        let mut fleet = fleet_dir::adapt_to_topology(shipped.fleet, &topology, &loads);
+        let mut fleet = fleet_dir::adapt_to_topology(config.fleet, &topology, &loads);
         if options.fast_recovery {
             fleet_dir::shorten_recovery(&mut fleet);
             fleet_dir::concentrate(&mut fleet, &topology);
@@ -184,17 +196,17 @@ impl TestDeployment {
         let secrets = programs::secrets(&paths)?;
         let apis: Vec<_> = topology.servers.iter().map(|s| s.api).collect();
         let server = ApiClient::new(&apis, &secrets.token)?;
-        let feed = EventLog::create(&options.runs.join("server.jsonl"), topology.providers())?;
+        let event_log = EventLog::create(&options.runs.join("server.jsonl"), topology.providers())?;
         Ok(Self {
             topology,
             network: Arc::new(network),
             fleet,
-            policy: shipped.policy,
+            policy: config.policy,
             paths,
             options,
             server,
             etcd: None,
-            feed: Arc::new(feed),
+            event_log: Arc::new(event_log),
             secrets,
             envoy,
             running: BTreeMap::new(),
@@ -206,13 +218,13 @@ impl TestDeployment {
     }
 
     /// Starts everything in order and waits until it responds.
-    pub(crate) async fn start_all(&mut self, shipped: &FleetConfig, timeline: &Timeline) -> anyhow::Result<()> {
-        self.start_backends(shipped.machines)?;
+    pub(crate) async fn start_all(&mut self, config: &FleetConfig, timeline: &Timeline) -> Result<()> {
+        self.start_backends(config.machines)?;
         for (name, at) in self.topology.references.clone() {
             self.start_helper(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
         }
         if self.options.control {
-            self.start_control(&shipped.server_flags, timeline).await?;
+            self.start_control(&config.server_flags, timeline).await?;
         }
         self.start_proxies(timeline).await?;
         if self.options.control && self.options.subscribers > 0 {
@@ -224,7 +236,7 @@ impl TestDeployment {
                 raw: self.options.runs.join("subscribers.jsonl"),
                 traffic: self.options.runs.join("traffic.jsonl"),
             };
-            self.start_helper_with_spec("subscribers", OUTSIDE, "subscribers", &spec)?;
+            self.start_with_spec("subscribers", OUTSIDE, "subscribers", &spec)?;
             self.await_edges().await?;
         }
         self.start_load().await?;
@@ -232,13 +244,11 @@ impl TestDeployment {
     }
 
     fn groups(&self) -> Vec<String> {
-        let mut out: Vec<String> = self.topology.proxies.iter().map(|p| p.group.clone()).collect();
-        out.sort();
-        out.dedup();
-        out
+        let groups: BTreeSet<String> = self.topology.proxies.iter().map(|proxy| proxy.group.clone()).collect();
+        groups.into_iter().collect()
     }
 
-    fn start_backends(&mut self, machines: Option<&str>) -> anyhow::Result<()> {
+    fn start_backends(&mut self, machines: Option<&str>) -> Result<()> {
         for region in self.topology.regions.clone() {
             let mut spec = self.backend_spec(&region);
             let listed =
@@ -247,7 +257,7 @@ impl TestDeployment {
             if machines == Some(&region.name) {
                 self.start_machines(&region.site, &spec)?;
             } else if !spec.endpoints.is_empty() {
-                self.start_helper_with_spec(&format!("backend {}", region.name), &region.site, "backend", &spec)?;
+                self.start_with_spec(&format!("backend {}", region.name), &region.site, "backend", &spec)?;
             }
         }
         Ok(())
@@ -273,7 +283,7 @@ impl TestDeployment {
         self.paths.file(&format!("{}.sock", region.replace('/', "-")))
     }
 
-    async fn start_proxies(&mut self, timeline: &Timeline) -> anyhow::Result<()> {
+    async fn start_proxies(&mut self, timeline: &Timeline) -> Result<()> {
         for proxy in self.proxies() {
             match (proxy.name.as_str(), self.envoy.clone()) {
                 (BASELINE_PROXY, Some(envoy)) => {
@@ -287,10 +297,8 @@ impl TestDeployment {
                     let path = self.paths.file("envoy.yaml");
                     let argv = programs::bootstrap(&self.topology, &proxy);
                     let program = self.paths.program("tidegate")?;
-                    let out = tokio::process::Command::new(program).args(argv).output().await?;
-                    let stderr = String::from_utf8_lossy(&out.stderr);
-                    anyhow::ensure!(out.status.success(), "tidegate bootstrap envoy: {stderr}");
-                    std::fs::write(&path, out.stdout)?;
+                    let bootstrap = output(tokio::process::Command::new(program).args(argv)).await?;
+                    std::fs::write(&path, bootstrap)?;
                     self.start_envoy(&envoy, &proxy, &path, 1)?;
                 }
                 ("envoy" | BASELINE_PROXY, None) => continue,
@@ -298,25 +306,18 @@ impl TestDeployment {
             }
             let what = format!("{} on {}", proxy.name, proxy.address);
             if let Err(e) = wait_for_listener(&what, proxy.address, Duration::from_secs(60)).await {
-                anyhow::bail!("{e}\n{}", self.log_tail(&proxy.name));
+                bail!("{e}\n{}", self.log_tail(&proxy.name));
             }
         }
         if self.envoy.is_none() {
-            timeline.log(Icon::Note, "Envoy not found: running without the steered and the baseline Envoy");
+            timeline.log(Icon::Note, "Envoy was not found, so it is left out. `cargo xtask setup` installs it");
         }
         Ok(())
     }
 
-    fn start_envoy(&mut self, envoy: &Path, proxy: &Proxy, bootstrap: &Path, base_id: u32) -> anyhow::Result<()> {
+    fn start_envoy(&mut self, envoy: &Path, proxy: &Proxy, bootstrap: &Path, base_id: u32) -> Result<()> {
         let id = base_id + u32::from(self.slot.number) * 10;
-        self.start(&ProcessSpec {
-            name: proxy.name.clone(),
-            site: proxy.name.clone(),
-            program: envoy.to_path_buf(),
-            args: envoy::arguments(bootstrap, id),
-            env: Vec::new(),
-            log: self.paths.log(&proxy.name),
-        })
+        self.start(&self.paths.process(&proxy.name, &proxy.name, envoy.to_owned(), envoy::arguments(bootstrap, id)))
     }
 
     /// The proxies that run in this deployment.
@@ -344,7 +345,7 @@ impl TestDeployment {
     }
 
     /// Writes the run's metadata. Call before the first scenario.
-    pub(crate) fn write_metadata(&mut self, scenarios: &[&str]) -> anyhow::Result<()> {
+    pub(crate) fn write_metadata(&self, scenarios: &[&str]) -> Result<()> {
         let metadata = RunMetadata {
             version: 2,
             envoy_version: self.envoy.as_deref().and_then(envoy::version).unwrap_or_default(),
@@ -357,7 +358,7 @@ impl TestDeployment {
         Ok(())
     }
 
-    async fn start_load(&mut self) -> anyhow::Result<()> {
+    async fn start_load(&mut self) -> Result<()> {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = self.proxies().into_iter().map(|p| {
             let parts = self.topology.class_shares(&p);
@@ -375,31 +376,26 @@ impl TestDeployment {
             }
         });
         let spec = LoadSpec { proxies: targets.collect(), raw: self.options.runs.join("load.jsonl") };
-        self.start_helper_with_spec("load", OUTSIDE, "load", &spec)?;
-        let raw = self.options.runs.join("load.jsonl");
-        let flows = || {
-            let raw = raw.clone();
-            async move { std::fs::metadata(&raw).is_ok_and(|m| m.len() > 2_000).then_some(()) }
-        };
-        until("the first requests", Duration::from_secs(10), flows).await
+        self.start_with_spec("load", OUTSIDE, "load", &spec)?;
+        let has_requests = || async { std::fs::metadata(&spec.raw).is_ok_and(|file| file.len() > 2_000).then_some(()) };
+        until("the first requests", Duration::from_secs(10), has_requests).await
     }
 
     /// Polls each proxy's upstream attempt counters five times a second.
-    fn watch_attempts(&mut self) -> anyhow::Result<()> {
+    fn watch_attempts(&mut self) -> Result<()> {
         // Attempts to pod addresses cannot be attributed to a provider, and listing thousands of hosts would stall
         // Envoy.
         if self.fleet.kubernetes.clusters.iter().any(|cluster| cluster.reach == Reach::Pods) {
             return Ok(());
         }
         let lines = Arc::new(LineWriter::append(&self.options.runs.join("proxies.jsonl"))?);
-        let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
+        let http = crate::http_client(Duration::from_millis(800))?;
         for proxy in self.proxies() {
             let (topology, lines, http) = (self.topology.clone(), Arc::clone(&lines), http.clone());
             let counts = SharedHostCounts::default();
             self.counts.insert(proxy.name.clone(), Arc::clone(&counts));
             self.tasks.spawn(async move {
-                let mut ticks = tokio::time::interval(Duration::from_millis(200));
-                ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+                let mut ticks = crate::clock::ticks(Duration::from_millis(200));
                 loop {
                     ticks.tick().await;
                     read_attempts(&http, &topology, &proxy, &counts, &lines).await;
@@ -409,38 +405,26 @@ impl TestDeployment {
         Ok(())
     }
 
-    fn start_helper(&mut self, name: &str, location: &str, args: &[&str]) -> anyhow::Result<()> {
-        let program = std::env::current_exe()?;
-        self.start(&ProcessSpec {
-            name: name.to_owned(),
-            site: location.to_owned(),
-            program,
-            args: args.iter().map(|a| (*a).to_owned()).collect(),
-            env: Vec::new(),
-            log: self.paths.log(name),
-        })
+    /// Runs a hidden subcommand of `tidegate-stage` itself, such as a backend or the load generator.
+    fn start_helper(&mut self, name: &str, location: &str, args: &[&str]) -> Result<()> {
+        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
+        self.start(&self.paths.process(name, location, std::env::current_exe()?, args))
     }
 
-    fn start_helper_with_spec<T: serde::Serialize>(
-        &mut self,
-        name: &str,
-        location: &str,
-        verb: &str,
-        spec: &T,
-    ) -> anyhow::Result<()> {
+    fn start_with_spec(&mut self, name: &str, location: &str, verb: &str, spec: &impl Serialize) -> Result<()> {
         let path = self.paths.file(&format!("{}.json", name.replace(['/', ' '], "-")));
         std::fs::write(&path, serde_json::to_vec_pretty(spec)?)?;
         self.start_helper(name, location, &[verb, &path.display().to_string()])
     }
 
-    fn start(&mut self, process_spec: &ProcessSpec) -> anyhow::Result<()> {
+    fn start(&mut self, process_spec: &ProcessSpec) -> Result<()> {
         let running = process_spec.start(&self.network, &self.slot)?;
         self.running.insert(process_spec.name.clone(), running);
         Ok(())
     }
 
     /// Waits until all edges and subscribers have acknowledged the newest plan.
-    pub(crate) async fn await_edges(&self) -> anyhow::Result<()> {
+    pub(crate) async fn await_edges(&self) -> Result<()> {
         let expected = self.subscribers();
         until("all edges and subscribers synced", Duration::from_secs(30), || async {
             let s = self.server.status().await.ok()?;
@@ -459,14 +443,12 @@ impl TestDeployment {
         self.running.get(name).map(ChildProcess::log_tail).unwrap_or_default()
     }
 
-    /// Names of the processes at `place`.
+    /// Names of the processes at `location`.
     pub(crate) fn processes_at(&self, location: &str) -> Vec<String> {
         self.running.values().filter(|r| is_within(&r.spec.site, location)).map(|r| r.spec.name.clone()).collect()
     }
-    pub(crate) fn signal(&self, name: &str, signal: Signal) {
-        if let Some(running) = self.running.get(name) {
-            running.signal(signal);
-        }
+    pub(crate) fn signal(&self, names: &[String], signal: Signal) {
+        names.iter().filter_map(|name| self.running.get(name)).for_each(|process| process.signal(signal));
     }
     /// Signals every process, including the load generator, to simulate a pause of the whole host.
     pub(crate) fn signal_all(&self, signal: Signal) {
@@ -474,9 +456,7 @@ impl TestDeployment {
     }
     /// Sends SIGKILL to all of `names` before waiting for any of them.
     pub(crate) async fn kill(&mut self, names: &[String]) {
-        for name in names {
-            self.signal(name, Signal::SIGKILL);
-        }
+        self.signal(names, Signal::SIGKILL);
         for name in names {
             if let Some(running) = self.running.get_mut(name) {
                 running.kill().await;
@@ -485,7 +465,7 @@ impl TestDeployment {
     }
     /// Sends SIGTERM and starts the replacement immediately, as in an upgrade. The old process drains its streams
     /// meanwhile.
-    pub(crate) fn replace(&mut self, name: &str, grace: Duration) -> anyhow::Result<()> {
+    pub(crate) fn replace(&mut self, name: &str, grace: Duration) -> Result<()> {
         let Some(mut old) = self.running.remove(name) else { return Ok(()) };
         let process_spec = old.spec.clone();
         old.signal(Signal::SIGTERM);
@@ -494,9 +474,7 @@ impl TestDeployment {
     }
     /// Sends SIGTERM to all of `names` and waits for them to exit.
     pub(crate) async fn stop(&mut self, names: &[String], grace: Duration) {
-        for name in names {
-            self.signal(name, Signal::SIGTERM);
-        }
+        self.signal(names, Signal::SIGTERM);
         for name in names {
             if let Some(running) = self.running.get_mut(name) {
                 running.stop(grace).await;
@@ -504,7 +482,7 @@ impl TestDeployment {
         }
     }
     /// Restarts processes that were killed or have exited.
-    pub(crate) fn restart(&mut self, names: &[String]) -> anyhow::Result<()> {
+    pub(crate) fn restart(&mut self, names: &[String]) -> Result<()> {
         for name in names {
             if let Some(process_spec) = self.running.get(name).map(|r| r.spec.clone()) {
                 self.start(&process_spec)?;
@@ -513,16 +491,16 @@ impl TestDeployment {
         Ok(())
     }
     /// Sends a command to every backend of a provider or region.
-    pub(crate) async fn send_command(&self, location: &str, text: &str) -> anyhow::Result<()> {
+    pub(crate) async fn send_command(&self, location: &str, text: &str) -> Result<()> {
         for region in self.topology.regions.iter().filter(|r| r.provider == location || r.name == location) {
             backend::send_command(&self.control_socket(&region.name), text).await?;
         }
         Ok(())
     }
     /// Sets the request rate of one proxy, or of `all`.
-    pub(crate) async fn set_rate(&mut self, target: &str, rate: u64) -> anyhow::Result<()> {
+    pub(crate) async fn set_rate(&mut self, target: &str, rate: u64) -> Result<()> {
         let stdin = self.running.get_mut("load").and_then(|r| r.stdin.as_mut());
-        let stdin = stdin.ok_or_else(|| anyhow::anyhow!("the load generator is not running"))?;
+        let stdin = stdin.context("the load generator is not running")?;
         stdin.write_all(format!("rate {target} {rate}\n").as_bytes()).await?;
         Ok(stdin.flush().await?)
     }
@@ -560,17 +538,17 @@ impl TestDeployment {
 
 fn describe_network(options: &DeploymentOptions, sites: usize, loopback: Option<&str>) -> String {
     match (loopback, &options.links) {
-        (Some(why), _) => format!("loopback addresses ({why}); packets cannot be dropped here"),
-        (None, None) => format!("{sites} network namespaces, joined by a bridge"),
+        (Some(why), _) => format!("running on loopback addresses ({why})"),
+        (None, None) => format!("running in {sites} network namespaces, joined by a bridge"),
         (None, Some(links)) => {
             let (file, loss) = (links.matrix.display(), f64::from(links.loss_bps) / 100.0);
-            format!("{sites} network namespaces, link delays from {file}, {loss} % UDP packet loss")
+            format!("running in {sites} network namespaces, link delays from {file}, {loss} % UDP packet loss")
         }
     }
 }
 
 /// Creates the slot's empty work directory and the directory for run records.
-fn create_directories(slot: &Slot, options: &DeploymentOptions) -> anyhow::Result<Paths> {
+fn create_directories(slot: &Slot, options: &DeploymentOptions) -> Result<Paths> {
     let work = home().join(format!("slot-{}.d", slot.number));
     let _ = std::fs::remove_dir_all(&work);
     std::fs::create_dir_all(work.join("logs"))?;

@@ -41,6 +41,7 @@ impl SmallDisk {
     pub fn fill(&self, name: &str, limit: u64) -> Result<u64> {
         let mut file = fs::File::create(self.at.join(name))?;
         let mut written = 0;
+        // Small blocks fill the space that large ones leave.
         for block in [vec![7_u8; 64 * 1024], vec![7_u8; 512]] {
             while written < limit {
                 match file.write(&block) {

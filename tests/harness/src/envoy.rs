@@ -1,6 +1,6 @@
 //! Locates Envoy, builds the baseline's static configuration, and reads Envoy's statistics.
 //!
-//! The steered Envoy is configured by `tidegate bootstrap envoy` instead.
+//! The Envoy that Tidegate controls is configured by `tidegate bootstrap envoy` instead.
 
 use crate::network::on_path;
 use crate::raw::AttemptCounts;
@@ -67,11 +67,11 @@ pub(crate) type Shares = BTreeMap<String, BTreeMap<String, u64>>;
 
 /// Shares by capacity alone, over the permitted regions.
 pub(crate) fn shares_by_capacity(topology: &Topology) -> Shares {
-    let of = |class: &Class| {
+    let capacities = |class: &Class| {
         let permitted = topology.regions.iter().filter(|r| class.is_permitted_in(&r.jurisdiction));
         permitted.map(|r| (r.name.clone(), r.capacity_milli_rps / 1000)).collect()
     };
-    topology.classes.iter().map(|c| (c.name.clone(), of(c))).collect()
+    topology.classes.iter().map(|c| (c.name.clone(), capacities(c))).collect()
 }
 
 /// Bootstrap of the baseline (`E-t` in benchmark rows): one cluster per class, with every outage defence of a static
@@ -173,15 +173,12 @@ pub(crate) struct HostCounts {
 
 impl HostCounts {
     /// Parses `/clusters` and returns attempts per provider: requests plus failed connections, since `rq_total`
-    /// excludes refused connections. Envoy has no counter for started attempts, so opened connections stand in for
-    /// those that may still fail.
+    /// excludes refused connections. Envoy has no counter for started attempts, so `begun` counts opened
+    /// connections, any of which may still fail.
     pub(crate) fn read(&mut self, clusters: &str, topology: &Topology) -> BTreeMap<String, AttemptCounts> {
-        let mut of_address: BTreeMap<String, &str> = BTreeMap::new();
-        for region in &topology.regions {
-            for at in region.endpoints.values() {
-                of_address.insert(at.to_string(), &region.provider);
-            }
-        }
+        let regions = topology.regions.iter();
+        let provider_at: BTreeMap<String, &str> =
+            regions.flat_map(|r| r.endpoints.values().map(|at| (at.to_string(), r.provider.as_str()))).collect();
         for provider in topology.providers() {
             self.total.entry(provider).or_default();
         }
@@ -191,7 +188,7 @@ impl HostCounts {
             let mut tokens = name.split("::");
             let (_cluster, at, key) = (tokens.next(), tokens.next(), tokens.next());
             let (Some(at), Some(key @ ("rq_total" | "cx_connect_fail" | "cx_total"))) = (at, key) else { continue };
-            let (Some(provider), Ok(now)) = (of_address.get(at), value.parse::<u64>()) else { continue };
+            let (Some(provider), Ok(now)) = (provider_at.get(at), value.parse::<u64>()) else { continue };
             let was = self.last.get(name).copied().unwrap_or(0);
             if let Some(sum) = self.total.get_mut(*provider) {
                 let added = if now >= was { now - was } else { now };

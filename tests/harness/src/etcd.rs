@@ -30,7 +30,6 @@ pub struct EtcdTls {
     pub ca: PathBuf,
     /// The members' certificate, valid for all their addresses and for both server and client use.
     pub certificate: PathBuf,
-    /// Private key of the certificate.
     pub key: PathBuf,
 }
 
@@ -105,7 +104,7 @@ impl Etcd {
         let peers: Vec<String> =
             addresses.iter().enumerate().map(|(i, (_, peer))| format!("m{i}=http://{peer}")).collect();
         let mut members = Vec::new();
-        for (i, ((place, _), (client, peer))) in sites.iter().zip(&addresses).enumerate() {
+        for (i, ((site, _), (client, peer))) in sites.iter().zip(&addresses).enumerate() {
             let mut args = vec![
                 format!("--name=m{i}"),
                 format!("--data-dir={}", dir.join(format!("etcd-{i}")).display()),
@@ -121,18 +120,12 @@ impl Etcd {
                 args.push(format!("--key-file={}", key.display()));
                 args.push("--client-cert-auth".to_owned());
             }
-            let spec = ProcessSpec {
-                name: format!("etcd {place}"),
-                site: place.clone(),
-                program: program.clone(),
-                args,
-                env: Vec::new(),
-                log: dir.join(format!("etcd-{i}.log")),
-            };
+            let (name, log) = (format!("etcd {site}"), dir.join(format!("etcd-{i}.log")));
+            let spec = ProcessSpec { name, site: site.clone(), program: program.clone(), args, env: Vec::new(), log };
             members.push(Member { client: *client, spec, running: None });
         }
         crate::install_crypto();
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(1)).no_proxy().build()?;
+        let http = crate::http_client(Duration::from_secs(1))?;
         Ok(Self { members, uses_tls: tls.is_some(), http, slot })
     }
 
@@ -195,13 +188,9 @@ impl Etcd {
         }
         let (id, _) = self.status(self.members[i].client).await.context("the intended leader does not respond")?;
         let program = on_path("etcdctl").context("no `etcdctl` on PATH: run `cargo xtask setup`")?;
-        let output = tokio::process::Command::new(program)
-            .env("ETCDCTL_API", "3")
-            .arg(format!("--endpoints={}", self.members[leader].client))
-            .args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])
-            .output()
-            .await?;
-        ensure!(output.status.success(), "etcdctl move-leader: {}", String::from_utf8_lossy(&output.stderr));
+        let mut etcdctl = tokio::process::Command::new(program);
+        etcdctl.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.members[leader].client));
+        crate::databases::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;
         until("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) }).await
     }
 
@@ -227,12 +216,7 @@ impl Etcd {
     }
     /// Resumes member `i`.
     pub fn thaw(&self, i: usize) {
-        self.signal(i, Signal::SIGCONT);
-    }
-    fn signal(&self, i: usize, signal: Signal) {
-        if let Some(running) = &self.members[i].running {
-            running.signal(signal);
-        }
+        self.members[i].running.iter().for_each(|process| process.signal(Signal::SIGCONT));
     }
 
     /// The tail of every member's log, for diagnostics.

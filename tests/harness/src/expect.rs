@@ -33,21 +33,16 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
             out.push(format!("{value} {what}"));
         }
     };
-    // The runner having waited for these is not proof: they must appear in the server's recorded events.
-    expect_zero(
-        u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()),
-        "verdict is missing from the server's events",
-    );
-    expect_zero(
-        u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()),
-        "acknowledgement by all proxies is missing from the record",
-    );
+    // The runner has waited for these two, but they must also appear in the server's recorded events.
+    let missing = |time: Option<i64>| u64::from(row.is_outage() && time.is_none());
+    expect_zero(missing(m.fault_to_verdict_ms), "verdict is missing from the server's events");
+    expect_zero(missing(m.fault_to_all_acked_ms), "acknowledgement by all proxies is missing from the record");
     expect_zero(m.forbidden_requests, "requests reached a region forbidden for their class");
     expect_zero(m.double_posts, "POSTs were executed twice");
     let failed = m.failed_get + m.failed_post;
     if row.name != "all-down" {
         // Counted from when new weights apply. In `all-down` the old weights are kept, whatever load they cause.
-        expect_zero(m.over_limit_ms, "ms during which our weights put a region over its limit");
+        expect_zero(m.over_limit_ms, "ms during which Tidegate's weights put a region over its limit");
     }
     if !matches!(row.name.as_str(), "capacity-cascade" | "two-providers" | "control-plane-death") {
         expect_zero(m.shed, "requests were shed despite sufficient capacity");
@@ -58,7 +53,10 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
             expect_zero(failed, "requests failed while only weights moved");
             expect_zero(m.failed_in_flight, "in-flight requests failed while only weights moved");
             expect_zero(m.reached_drained, "requests reached a drained region after it was reported empty");
-            expect_zero(m.idle_forbidden_s, "seconds in which Belgium served nothing of its own class");
+            expect_zero(
+                m.idle_forbidden_s,
+                "seconds in which Belgium served none of the class that is permitted there",
+            );
         }
         "all-down" => expect_zero(failed, "requests failed although every backend was healthy"),
         "machine-stall" => {
@@ -141,31 +139,37 @@ fn rollout(row: &ScenarioRow) -> Vec<String> {
 /// Invariants for a degraded region that passes health checks.
 fn degraded(row: &ScenarioRow) -> Vec<String> {
     let named = matches!(row.name.as_str(), "gray" | "shallow-check");
-    let Some(a) = row.measures.degraded.as_ref() else {
+    let Some(degraded) = row.measures.degraded.as_ref() else {
         return if named { vec!["no region was degraded: nothing was measured".to_owned()] } else { Vec::new() };
     };
     let mut out = Vec::new();
-    match a.weight_falls_ms {
-        None => out.push(format!("the weight of {} did not fall", a.region)),
+    match degraded.weight_falls_ms {
+        None => out.push(format!("the weight of {} did not fall", degraded.region)),
         Some(ms) if ms > WEIGHT_DROP_DEADLINE_MS => {
-            out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.region))
+            out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", degraded.region))
         }
         Some(_) => {}
     }
-    if a.weight_gone_ms.is_none() {
-        out.push(format!("the weight of {} never reached zero", a.region));
+    if degraded.weight_gone_ms.is_none() {
+        out.push(format!("the weight of {} never reached zero", degraded.region));
     }
-    if a.reached_after_15s > 0 {
-        out.push(format!("{} requests reached {} later than 15 s after the fault", a.reached_after_15s, a.region));
+    if degraded.reached_after_15s > 0 {
+        out.push(format!(
+            "{} requests reached {} later than 15 s after the fault",
+            degraded.reached_after_15s, degraded.region
+        ));
     }
-    if a.errors_there == 0 {
-        out.push(format!("{} returned no errors: the fault had no effect", a.region));
+    if degraded.errors_there == 0 {
+        out.push(format!("{} returned no errors: the fault had no effect", degraded.region));
     }
-    if a.back_after_repair_ms.is_none() {
-        out.push(format!("{} did not get its weight back", a.region));
+    if degraded.back_after_repair_ms.is_none() {
+        out.push(format!("{} did not get its weight back", degraded.region));
     }
-    if a.falls_after_repair > 0 {
-        out.push(format!("the weight of {} fell {} times after the repair: it flaps", a.region, a.falls_after_repair));
+    if degraded.falls_after_repair > 0 {
+        out.push(format!(
+            "the weight of {} fell {} times after the repair: it flaps",
+            degraded.region, degraded.falls_after_repair
+        ));
     }
     out
 }
@@ -174,13 +178,13 @@ fn degraded(row: &ScenarioRow) -> Vec<String> {
 fn shares(row: &ScenarioRow) -> Vec<String> {
     let m = &row.measures;
     let mut out = Vec::new();
-    let mut share = |failed: u64, of: u64, thousandths: u64, what: &str| {
-        if failed * 1000 > of * thousandths {
+    let mut share = |failed: u64, total: u64, thousandths: u64, what: &str| {
+        if failed * 1000 > total * thousandths {
             let (whole, tenths) = (thousandths / 10, thousandths % 10);
-            out.push(format!("{failed} of {of} requests failed {what}: more than {whole}.{tenths} %"));
+            out.push(format!("{failed} of {total} requests failed {what}: more than {whole}.{tenths} %"));
         }
     };
-    let part = |of: &Option<ProxyCount>| of.as_ref().map_or((0, 0), |c| (c.failed, c.requests));
+    let part = |count: &Option<ProxyCount>| count.as_ref().map_or((0, 0), |c| (c.failed, c.requests));
     match row.name.as_str() {
         "two-providers" => share(m.failed_10s, m.requests_10s, TWO_PROVIDERS_MAX_FAILED, "within 10 s"),
         "control-plane-death" => {
@@ -190,13 +194,9 @@ fn shares(row: &ScenarioRow) -> Vec<String> {
         }
         _ => {}
     }
-    if let Some(a) = &m.degraded {
-        share(
-            a.failed_get,
-            a.get,
-            DEGRADED_MAX_FAILED_GETS,
-            "among GETs, until 30 s after the degraded region was empty",
-        );
+    if let Some(degraded) = &m.degraded {
+        let window = "among GETs, until 30 s after the degraded region was empty";
+        share(degraded.failed_get, degraded.get, DEGRADED_MAX_FAILED_GETS, window);
     }
     // Pausing the whole host also pauses the generator.
     if row.name != "machine-stall" {
@@ -211,7 +211,7 @@ mod tests {
     use crate::schema::{Measures, RolloutMeasures, ServerMeasures};
 
     fn row(name: &str, measures: Measures) -> ScenarioRow {
-        ScenarioRow { name: name.into(), measures, baseline: None, skipped: None, violations: Vec::new() }
+        ScenarioRow { name: name.into(), measures, ..Default::default() }
     }
 
     fn lost(failed: u64, requests: u64) -> Option<ProxyCount> {
@@ -235,11 +235,8 @@ mod tests {
             assert_eq!(count(with(None)), 1, "{name}");
             assert_eq!(count(with(Some(ServerMeasures { takeover_ms: None, ..servers.clone() }))), 1, "{name}");
             let outage = usize::from(name == DEAD_CLOUD);
-            assert_eq!(
-                count(with(Some(ServerMeasures { dead_share_bps: 4_900, ..servers.clone() }))),
-                outage,
-                "{name}"
-            );
+            let small_share = with(Some(ServerMeasures { dead_share_bps: 4_900, ..servers.clone() }));
+            assert_eq!(count(small_share), outage, "{name}");
             let changed = with(Some(ServerMeasures { changed_resources: 1, ..servers.clone() }));
             for m in [Measures { failed_get: 1, ..good.clone() }, Measures { failed_in_flight: 1, ..good }, changed] {
                 assert_eq!(count(m), 1 - outage, "{name}");

@@ -2,10 +2,10 @@
 //! addresses, and the prices and rules that a scenario changes, differ from the example.
 
 use crate::topology::Topology;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
-use tidegate_domain::{Bps, CheckKind, ClassMatch, Fleet, Millis, Permitted, PicoDollars, Service};
+use tidegate_domain::{Bps, CheckKind, ClassMatch, Endpoint, Fleet, Millis, Permitted, PicoDollars, Service};
 
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
@@ -13,7 +13,6 @@ pub(crate) struct FleetConfig {
     pub fleet: Fleet,
     /// Policy and price documents as (path, text), passed through unchanged.
     pub policy: Vec<(String, String)>,
-    /// Extra server flags.
     pub server_flags: Vec<String>,
     /// A region that runs one process per endpoint, so that endpoints can be killed individually.
     pub machines: Option<&'static str>,
@@ -47,7 +46,7 @@ fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<FleetConfig>
     let loaded = tidegate_config::load_documents(documents).map_err(|e| anyhow::anyhow!("the shipped example: {e}"))?;
     let names = |texts: &[(String, String)]| texts.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>();
     let spec = json!({"files": names(&loaded.policy), "tests": names(&loaded.policy_tests)});
-    let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])?];
+    let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])];
     policy.extend(loaded.policy);
     policy.extend(loaded.policy_tests);
     Ok(FleetConfig { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
@@ -73,16 +72,15 @@ pub(crate) fn adapt_to_topology(mut fleet: Fleet, topology: &Topology, loads: &B
         }
     }
     for (group, rps) in loads {
-        let of = |d: &tidegate_domain::Demand| fleet.groups[d.group.at()].name.as_str() == group;
-        let declared: u64 = fleet.classes.iter().flat_map(|c| &c.demand).filter(|d| of(d)).map(|d| d.load.0).sum();
-        let groups = fleet.groups.clone();
-        for demand in fleet.classes.iter_mut().flat_map(|c| c.demand.iter_mut()) {
-            if declared > 0 && groups[demand.group.at()].name.as_str() == group {
-                demand.load.0 = demand.load.0 * rps * 1000 / declared;
-            }
+        let in_group = |d: &tidegate_domain::Demand| fleet.groups[d.group.at()].name.as_str() == group;
+        let declared: u64 =
+            fleet.classes.iter().flat_map(|c| &c.demand).filter(|d| in_group(d)).map(|d| d.load.0).sum();
+        for demand in fleet.classes.iter_mut().flat_map(|c| c.demand.iter_mut()).filter(|d| declared > 0 && in_group(d))
+        {
+            demand.load.0 = demand.load.0 * rps * 1000 / declared;
         }
     }
-    // Without namespaces all proxies share the host's ports. The steered Envoy gets its own address here; edges get
+    // Without namespaces all proxies share the host's ports. Envoy gets its own address here; edges get
     // theirs from a flag.
     if topology.network == "loopback"
         && let Some(envoy) = topology.proxy("envoy")
@@ -155,10 +153,10 @@ pub(crate) fn scale_demand(fleet: &mut Fleet, percent: u64) {
 pub(crate) fn documents(fleet: &Fleet, policy: &[(String, String)]) -> anyhow::Result<Vec<(String, String)>> {
     anyhow::ensure!(fleet.rules.freeze.is_empty(), "the harness cannot write freeze windows");
     let mut out = vec![
-        file("places.yaml", &locations(fleet))?,
-        file("senses.yaml", &probing(fleet))?,
-        file("clients.yaml", &clients(fleet))?,
-        file("service.yaml", &fleet.services.iter().map(|s| service(fleet, s)).collect::<Vec<_>>())?,
+        file("places.yaml", &locations(fleet)),
+        file("senses.yaml", &probing(fleet)),
+        file("clients.yaml", &clients(fleet)),
+        file("service.yaml", &fleet.services.iter().map(|s| service(fleet, s)).collect::<Vec<_>>()),
     ];
     out.extend(policy.iter().cloned());
     Ok(out)
@@ -177,8 +175,8 @@ pub(crate) fn write(dir: &Path, documents: &[(String, String)]) -> anyhow::Resul
 }
 
 /// Joins documents into one file.
-fn file(name: &str, documents: &[String]) -> anyhow::Result<(String, String)> {
-    Ok((name.to_owned(), documents.join("---\n")))
+fn file(name: &str, documents: &[String]) -> (String, String) {
+    (name.to_owned(), documents.join("---\n"))
 }
 
 /// Writes the header as YAML and the spec as JSON, which is valid YAML.
@@ -250,14 +248,11 @@ fn clients(fleet: &Fleet) -> Vec<String> {
 
 fn service(fleet: &Fleet, service: &Service) -> String {
     let limit = |m: Millis| if m.0 == 0 { "none".to_owned() } else { time(m) };
-    let routes: Vec<Value> = service
-        .routes
-        .iter()
-        .map(|r| {
-            json!({"prefix": r.prefix, "timeout": limit(r.timeout), "perTryTimeout": limit(r.per_try_timeout),
-                "retries": r.retries})
-        })
-        .collect();
+    let route = |route: &tidegate_domain::Route| {
+        let (timeout, per_try) = (limit(route.timeout), limit(route.per_try_timeout));
+        json!({"prefix": route.prefix, "timeout": timeout, "perTryTimeout": per_try, "retries": route.retries})
+    };
+    let routes: Vec<Value> = service.routes.iter().map(route).collect();
     let mut check = json!({"interval": time(service.check.interval), "timeout": time(service.check.timeout),
         "unhealthyAfter": service.check.unhealthy_after, "healthyAfter": service.check.healthy_after});
     match &service.check.kind {
@@ -276,17 +271,12 @@ fn service(fleet: &Fleet, service: &Service) -> String {
         }
     }
     let classes: Vec<Value> = service.classes.iter().map(|c| class(fleet, &fleet.classes[c.at()])).collect();
-    let own =
-        |e: &&tidegate_domain::Endpoint| fleet.services[e.service.at()].name == service.name && !e.is_discovered();
-    let endpoints: Vec<Value> = fleet
-        .endpoints
-        .iter()
-        .filter(own)
-        .map(|e| {
-            json!({"name": e.name.as_str(), "region": fleet.regions[e.region.at()].name.to_string(), "host": e.host,
-                "port": e.port})
-        })
-        .collect();
+    let own = |e: &&Endpoint| fleet.services[e.service.at()].name == service.name && !e.is_discovered();
+    let endpoint = |endpoint: &Endpoint| {
+        let region = fleet.regions[endpoint.region.at()].name.to_string();
+        json!({"name": endpoint.name.as_str(), "region": region, "host": endpoint.host, "port": endpoint.port})
+    };
+    let endpoints: Vec<Value> = fleet.endpoints.iter().filter(own).map(endpoint).collect();
     let mut spec = json!({
         "listener": {"name": service.listener.name.as_str(), "address": service.listener.address,
             "port": service.listener.port},
@@ -321,16 +311,13 @@ fn class(fleet: &Fleet, class: &tidegate_domain::Class) -> Value {
         }
         ClassMatch::Host(host) => spec["match"] = json!({ "host": host }),
     }
-    let mut demand = Map::new();
-    for d in &class.demand {
-        demand.insert(fleet.groups[d.group.at()].name.to_string(), json!(load(d.load.0)));
-    }
-    spec["demand"] = Value::Object(demand);
+    let demand = class.demand.iter().map(|d| (fleet.groups[d.group.at()].name.to_string(), json!(load(d.load.0))));
+    spec["demand"] = Value::Object(demand.collect());
     spec
 }
 
-fn time(m: Millis) -> String {
-    format!("{}ms", m.0)
+fn time(duration: Millis) -> String {
+    format!("{}ms", duration.0)
 }
 fn share(bps: u16) -> String {
     format!("{}.{:02} %", bps / 100, bps % 100)
@@ -350,38 +337,38 @@ mod tests {
 
     #[test]
     fn written_fleet_round_trips() {
-        let shipped = example().expect("example");
-        let groups = Groups::of(&shipped.fleet).expect("groups");
-        let layout = Layout { groups, by: Sites::Provider, control: ControlPlane::Single };
-        let topology = lay_out(&shipped.fleet, &Network::Loopback { slot: 3 }, &layout).expect("topology");
+        let config = example().expect("example");
+        let groups = Groups::of(&config.fleet).expect("groups");
+        let layout = Layout { groups, site_per: Sites::Provider, control: ControlPlane::Single };
+        let topology = lay_out(&config.fleet, &Network::Loopback { slot: 3 }, &layout).expect("topology");
         let loads = BTreeMap::from([("edge-de".to_owned(), 400), ("edge-us".to_owned(), 200)]);
-        let fleet = adapt_to_topology(shipped.fleet, &topology, &loads);
+        let fleet = adapt_to_topology(config.fleet, &topology, &loads);
         let total: u64 = fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
         assert_eq!(total, 600_000, "declared demand equals the load sent");
-        let documents = documents(&fleet, &shipped.policy).expect("documents");
+        let documents = documents(&fleet, &config.policy).expect("documents");
         let mut back = tidegate_config::load_documents(documents).expect("loads").fleet;
         back.revision = fleet.revision;
         assert_eq!(back, fleet);
     }
     #[test]
     fn removing_the_client_domain_passes_all_static_checks() {
-        let shipped = example().expect("example");
-        let mut fleet = shipped.fleet.clone();
+        let config = example().expect("example");
+        let mut fleet = config.fleet.clone();
         add_domain(&mut fleet, "pay.example", true);
-        let sent = documents(&fleet, &shipped.policy).expect("documents");
+        let sent = documents(&fleet, &config.policy).expect("documents");
         let sent = tidegate_config::load_documents(sent).expect("loads").fleet;
-        let change = tidegate_config::compare(&shipped.fleet, &sent);
+        let change = tidegate_config::compare(&config.fleet, &sent);
         assert!(change.changes.iter().any(|c| c.contains("pay.example")), "{change}");
         assert!(tidegate_config::guard(&change, false).is_ok() && change.widenings.is_empty(), "{change}");
     }
     #[test]
     fn example_has_the_layout_scenarios_expect() {
-        let shipped = example().expect("example");
-        assert_eq!(shipped.fleet.regions.iter().filter(|r| !r.vantage_only).count(), 9);
-        assert_eq!(shipped.fleet.vantages.len(), 8);
-        assert!(shipped.fleet.references.len() >= 3);
-        assert!(Groups::of(&shipped.fleet).is_ok());
-        let names: Vec<String> = shipped.fleet.providers.iter().map(|p| p.name.to_string()).collect();
+        let config = example().expect("example");
+        assert_eq!(config.fleet.regions.iter().filter(|r| !r.vantage_only).count(), 9);
+        assert_eq!(config.fleet.vantages.len(), 8);
+        assert!(config.fleet.references.len() >= 3);
+        assert!(Groups::of(&config.fleet).is_ok());
+        let names: Vec<String> = config.fleet.providers.iter().map(|p| p.name.to_string()).collect();
         assert!(["aws", "azure", "gcp"].iter().all(|p| names.iter().any(|n| n == p)), "{names:?}");
     }
 }

@@ -45,7 +45,7 @@ impl Slot {
         anyhow::bail!("all {SLOTS} slots in {} are in use by other runs", dir.display())
     }
     fn record(&self, line: &str) {
-        let mut file = self.file.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut file = crate::lock(&self.file);
         // A lost line only means that a later run cannot clean it up.
         let _ = file.write_all(format!("{line}\n").as_bytes());
     }
@@ -68,7 +68,7 @@ impl Slot {
 impl Drop for Slot {
     /// Removes all recorded resources, including on panic.
     fn drop(&mut self) {
-        let mut file = self.file.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut file = crate::lock(&self.file);
         let mut left = String::new();
         if file.seek(SeekFrom::Start(0)).is_ok() && file.read_to_string(&mut left).is_ok() {
             remove(&left);
@@ -86,34 +86,21 @@ pub(crate) fn home() -> PathBuf {
     std::env::temp_dir().join(format!("tidegate-stage-{}", nix::unistd::geteuid()))
 }
 
+/// Removes the resources listed in a slot's file: processes first, then their cgroups and networks.
 fn remove(record: &str) {
-    let tokens = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let lines: Vec<Vec<String>> = record.lines().map(tokens).collect();
-    for line in &lines {
-        if let [kind, pid, start] = &line[..]
-            && kind == "pid"
-            && let Ok(pid) = pid.parse::<u32>()
-            // The pid may have been reused, so compare start times.
+    let entries = || record.lines().filter_map(|line| line.split_once(' '));
+    for (pid, start) in entries().filter(|(kind, _)| *kind == "pid").filter_map(|(_, rest)| rest.split_once(' ')) {
+        // The pid may have been reused, so compare start times.
+        if let Ok(pid) = pid.parse::<u32>()
             && start_time(pid).as_deref() == Some(start)
             && let Ok(raw) = i32::try_from(pid)
         {
             let _ = kill(Pid::from_raw(raw), Signal::SIGKILL);
         }
     }
-    for line in &lines {
-        if let [kind, path] = &line[..]
-            && kind == "cgroup"
-        {
-            remove_cgroup(Path::new(path));
-        }
-    }
-    for line in &lines {
-        let args: &[&str] = match &line[..] {
-            [kind, name] if kind == "netns" => &["netns", "del", name.as_str()],
-            [kind, name] if kind == "link" => &["link", "del", name.as_str()],
-            _ => continue,
-        };
-        let _ = Command::new("ip").args(args).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    entries().filter(|(kind, _)| *kind == "cgroup").for_each(|(_, path)| remove_cgroup(Path::new(path)));
+    for (kind, name) in entries().filter(|(kind, _)| matches!(*kind, "netns" | "link")) {
+        let _ = Command::new("ip").args([kind, "del", name]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     }
 }
 

@@ -41,13 +41,11 @@ pub(crate) struct LoadSpec {
 pub(crate) struct LoadTarget {
     /// `envoy`, `edge`, `edge-us`, `anchor`.
     pub name: String,
-    /// The proxy's listen address.
     pub address: SocketAddr,
     /// `Host` to send.
     pub host: String,
     /// Requests per second.
     pub rate: u64,
-    /// Mix of classes.
     pub parts: Vec<ClassShare>,
     /// Class of the long-lived stream. If empty, no stream is opened.
     pub stream_class: String,
@@ -58,14 +56,14 @@ type Http = Client<HttpConnector, Full<Bytes>>;
 /// Sends load until standard input closes. Accepts `rate NAME|all N` commands on it.
 pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     let lines = Arc::new(LineWriter::append(&spec.raw)?);
-    let mut paces = BTreeMap::new();
+    let mut rates = BTreeMap::new();
     let mut tasks = tokio::task::JoinSet::new();
     for (i, target) in spec.proxies.iter().enumerate() {
-        let (pace, pace_rx) = watch::channel(target.rate);
-        paces.insert(target.name.clone(), pace);
+        let (rate_tx, rate_rx) = watch::channel(target.rate);
+        rates.insert(target.name.clone(), rate_tx);
         // Stagger the proxies so that they do not burst together.
         let offset = Duration::from_micros(1_300 * i as u64);
-        tasks.spawn(arrivals(target.clone(), offset, pace_rx, Arc::clone(&lines)));
+        tasks.spawn(arrivals(target.clone(), offset, rate_rx, Arc::clone(&lines)));
         if !target.stream_class.is_empty() {
             tasks.spawn(long_stream(target.clone(), Arc::clone(&lines)));
         }
@@ -76,9 +74,10 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
         if let ["rate", target_name, n] = tokens[..]
             && let Ok(rate) = n.parse::<u64>()
         {
-            for (name, pace) in paces.iter().filter(|(name, _)| target_name == "all" || target_name == name.as_str()) {
+            for (name, rate_tx) in rates.iter().filter(|(name, _)| target_name == "all" || target_name == name.as_str())
+            {
                 eprintln!("{name}: {rate} requests/s");
-                pace.send_replace(rate);
+                rate_tx.send_replace(rate);
             }
         }
     }
@@ -100,15 +99,15 @@ fn client() -> Http {
         .build(connector)
 }
 
-async fn arrivals(target: LoadTarget, offset: Duration, mut pace: watch::Receiver<u64>, lines: Arc<LineWriter>) {
+async fn arrivals(target: LoadTarget, offset: Duration, mut rate: watch::Receiver<u64>, lines: Arc<LineWriter>) {
     let http = client();
-    let mut schedule = Schedule::new(target.parts.clone(), *pace.borrow_and_update());
+    let mut schedule = Schedule::new(target.parts.clone(), *rate.borrow_and_update());
     let target = Arc::new(target);
     let mut start = Instant::now() + offset;
     loop {
-        if pace.has_changed().unwrap_or(false) {
+        if rate.has_changed().unwrap_or(false) {
             start = Instant::now();
-            schedule.set_rate(*pace.borrow_and_update());
+            schedule.set_rate(*rate.borrow_and_update());
         }
         let due_at = start + Duration::from_nanos(schedule.next_after_ns());
         sleep_until(due_at).await;
@@ -142,16 +141,11 @@ async fn send_request(
     let mut sent = SentRequest {
         proxy: target.name.clone(),
         t_sched_ns,
-        t_done_ns: 0,
         class: share.class.clone(),
         method: method.to_string(),
         id: id.clone(),
         slow: due.slow,
-        status: 0,
-        error: String::new(),
-        refusal: String::new(),
-        endpoint: String::new(),
-        outcome: RequestOutcome::Failed,
+        ..SentRequest::default()
     };
     let path = if due.slow { "/slow" } else { "/" };
     let body = if due.post { Bytes::from(format!("{{\"pay\":\"{id}\"}}")) } else { Bytes::new() };
@@ -168,7 +162,7 @@ async fn send_request(
         Ok(Ok((head, whole))) => {
             sent.status = head.status.as_u16();
             sent.refusal = refusal(&head.headers);
-            sent.endpoint = text(&head.headers, ENDPOINT_HEADER);
+            sent.endpoint = header_value(&head.headers, ENDPOINT_HEADER);
             if let Err(e) = whole {
                 sent.error = e;
             }
@@ -192,26 +186,22 @@ fn request(
     if let Ok(uri) = format!("http://{}{path}", target.address).parse() {
         *request.uri_mut() = uri;
     }
-    for (name, value) in [("host", target.host.as_str()), (CLASS_HEADER, class), (ID_HEADER, id)] {
+    for (name, value) in [("host", &*target.host), (CLASS_HEADER, class), (ID_HEADER, id), (PROXY_HEADER, &target.name)]
+    {
         if let Ok(value) = http::HeaderValue::from_str(value) {
-            request
-                .headers_mut()
-                .insert(http::HeaderName::from_bytes(name.as_bytes()).unwrap_or(http::header::HOST), value);
+            request.headers_mut().insert(name, value);
         }
-    }
-    if let Ok(value) = http::HeaderValue::from_str(&target.name) {
-        request.headers_mut().insert(PROXY_HEADER, value);
     }
     request
 }
 
-fn text(headers: &HeaderMap, name: &str) -> String {
+fn header_value(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned()
 }
 
 /// The reason that a proxy gave for rejecting the request itself.
 fn refusal(headers: &HeaderMap) -> String {
-    let own = text(headers, "x-tidegate-refusal");
+    let own = header_value(headers, "x-tidegate-refusal");
     if !own.is_empty() {
         return own;
     }
@@ -225,7 +215,7 @@ pub(crate) fn classify(status: u16, error: &str, refusal: &str, refused: bool) -
     match status {
         200..=299 if error.is_empty() => RequestOutcome::Ok,
         451 if refused => RequestOutcome::Refused451,
-        503 if !refusal.is_empty() && is_shed(refusal) => RequestOutcome::Shed,
+        503 if is_shed(refusal) => RequestOutcome::Shed,
         _ => RequestOutcome::Failed,
     }
 }
@@ -250,7 +240,7 @@ async fn long_stream(target: LoadTarget, lines: Arc<LineWriter>) {
             Ok(Err(e)) => format!("{e}"),
             Ok(Ok(response)) if response.status() != 200 => format!("status {}", response.status().as_u16()),
             Ok(Ok(response)) => {
-                endpoint = text(response.headers(), ENDPOINT_HEADER);
+                endpoint = header_value(response.headers(), ENDPOINT_HEADER);
                 let mut body = response.into_body();
                 loop {
                     match timeout(DEADLINE, body.frame()).await {

@@ -3,7 +3,7 @@
 
 use crate::ledger::Slot;
 use crate::relay::{Delays, Relay, RelayPort};
-use anyhow::Context;
+use anyhow::{Context, Result, bail, ensure};
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -26,8 +26,8 @@ pub(crate) enum Interconnect {
 /// The network that a run uses.
 #[derive(Debug)]
 pub(crate) enum Network {
-    /// `ip netns`, and veth pairs with a bridge in a namespace of its own, or TUN devices with a relay.
-    /// 198.18.SLOT.0/24 (RFC 2544: never routed).
+    /// One namespace per site, joined by a bridge (veth pairs) or by a relay (TUN devices). Addresses are in
+    /// 198.18.SLOT.0/24, which RFC 2544 reserves for tests.
     Namespaces { slot: u8, sites: Vec<String>, relay: Option<Relay> },
     /// 127.18.SLOT.0/24. Packets cannot be dropped here.
     Loopback { slot: u8 },
@@ -36,24 +36,20 @@ pub(crate) enum Network {
 impl Network {
     /// Creates namespaces for `sites`, or returns loopback and the reason if the host does not allow it. Link emulation
     /// has no fallback and fails without root.
-    pub(crate) fn open(
-        slot: &Slot,
-        sites: &[Site],
-        interconnect: Interconnect,
-    ) -> anyhow::Result<(Self, Option<String>)> {
+    pub(crate) fn open(slot: &Slot, sites: &[Site], interconnect: Interconnect) -> Result<(Self, Option<String>)> {
         let number = slot.number;
         let root = nix::unistd::geteuid().is_root();
         let loopback = |why: String| Ok((Self::Loopback { slot: number }, Some(why)));
         let names = || sites.iter().map(|s| s.0.clone()).collect();
         match interconnect {
-            Interconnect::Loopback => loopback("as requested".to_owned()),
-            Interconnect::Bridge if !root => loopback("namespaces need root".to_owned()),
+            Interconnect::Loopback => loopback("network namespaces are turned off".to_owned()),
+            Interconnect::Bridge if !root => loopback("network namespaces need root".to_owned()),
             Interconnect::Bridge => match bridge(slot, sites) {
                 Ok(()) => Ok((Self::Namespaces { slot: number, sites: names(), relay: None }, None)),
                 Err(e) => loopback(e.to_string()),
             },
             Interconnect::Relay { .. } if !root => {
-                anyhow::bail!("emulating latency or loss needs namespaces, which need root")
+                bail!("emulating latency or loss needs namespaces, which need root")
             }
             Interconnect::Relay { delays, loss_bps, seed } => {
                 let relay = relayed(slot, sites, delays, seed).context("cannot set up link emulation")?;
@@ -84,46 +80,49 @@ impl Network {
             Self::Loopback { slot } => Ipv4Addr::new(127, 18, *slot, last),
         }
     }
-    /// Assigns addresses to `site`. A no-op on loopback, where all of 127/8 is local.
-    pub(crate) fn assign_addresses(&self, site: &str, octets: &[u8]) -> anyhow::Result<()> {
+    /// Assigns each site its addresses. A no-op on loopback, where all of 127/8 is local.
+    pub(crate) fn assign_addresses(&self, sites: &[Site]) -> Result<()> {
         let Self::Namespaces { slot, .. } = self else { return Ok(()) };
-        let lines: Vec<String> = octets.iter().map(|l| format!("addr add {}/24 dev eth0", self.address(*l))).collect();
-        batch(Some(&namespace(*slot, site)), &lines)
-    }
-    /// Command prefix that runs a program in `site`.
-    pub(crate) fn prefix(&self, site: &str) -> Vec<String> {
-        match self {
-            Self::Namespaces { slot, .. } => {
-                ["ip", "netns", "exec", &namespace(*slot, site)].map(str::to_owned).to_vec()
-            }
-            Self::Loopback { .. } => Vec::new(),
+        let add = |octet: &u8| format!("addr add {}/24 dev eth0", self.address(*octet));
+        for (site, octets) in sites {
+            batch(Some(&namespace(*slot, site)), &octets.iter().map(add).collect::<Vec<_>>())?;
         }
+        Ok(())
     }
-    /// Starts or stops dropping all packets that enter or leave the sites of `place`. Traffic within a site is
+    /// Command prefix that runs a program in `site`. If `setpriv` is available, the program dies with the harness.
+    pub(crate) fn prefix(&self, site: &str) -> Vec<String> {
+        let mut prefix = Vec::new();
+        if on_path("setpriv").is_some() {
+            prefix.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+        }
+        if let Self::Namespaces { slot, .. } = self {
+            prefix.extend(["ip", "netns", "exec", &namespace(*slot, site)].map(str::to_owned));
+        }
+        prefix
+    }
+    /// Starts or stops dropping all packets that enter or leave the sites of `location`. Traffic within a site is
     /// unaffected. With one site per region, the provider's regions are also cut off from each other.
-    pub(crate) fn drop_packets(&self, location: &str, on: bool) -> anyhow::Result<()> {
+    pub(crate) fn drop_packets(&self, location: &str, on: bool) -> Result<()> {
         self.set_filter(location, &["drop".to_owned()], on)
     }
-    /// Starts or stops resetting TCP connections between the sites of `place` and other sites, if either end uses one
-    /// of `ports`.
-    pub(crate) fn reset_connections(&self, location: &str, ports: &[u16], on: bool) -> anyhow::Result<()> {
+    /// Starts or stops resetting TCP connections between the sites of `location` and other sites, if either end uses
+    /// one of `ports`.
+    pub(crate) fn reset_connections(&self, location: &str, ports: &[u16], on: bool) -> Result<()> {
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let reset = ["dport", "sport"].map(|end| format!("tcp {end} {{ {ports} }} reject with tcp reset"));
         self.set_filter(location, &reset, on)
     }
-    /// Drops only the packets between the sites of `place` and these addresses. Undo with [`Self::drop_packets`].
-    pub(crate) fn drop_between(&self, location: &str, others: &[Ipv4Addr]) -> anyhow::Result<()> {
+    /// Drops only the packets between the sites of `location` and these addresses. Undo with [`Self::drop_packets`].
+    pub(crate) fn drop_between(&self, location: &str, others: &[Ipv4Addr]) -> Result<()> {
         let others = others.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
         let drop = ["saddr", "daddr"].map(|end| format!("ip {end} {{ {others} }} drop"));
         self.set_filter(location, &drop, true)
     }
-    /// Installs or removes the nftables rules `matchers` for packets that enter or leave the sites of `place`.
-    fn set_filter(&self, location: &str, matchers: &[String], on: bool) -> anyhow::Result<()> {
-        let Self::Namespaces { slot, sites, .. } = self else {
-            anyhow::bail!("packets cannot be dropped or rejected on loopback")
-        };
-        let chain = |name: &str, hook: &str, way: &str| {
-            let rules: String = matchers.iter().map(|rule| format!("{way} \"eth0\" {rule}\n")).collect();
+    /// Installs or removes the nftables rules `matchers` for packets that enter or leave the sites of `location`.
+    fn set_filter(&self, location: &str, matchers: &[String], on: bool) -> Result<()> {
+        let Self::Namespaces { slot, sites, .. } = self else { bail!("packets cannot be filtered on loopback") };
+        let chain = |name: &str, hook: &str, interface_match: &str| {
+            let rules: String = matchers.iter().map(|rule| format!("{interface_match} \"eth0\" {rule}\n")).collect();
             format!("chain {name} {{\ntype filter hook {hook} priority -300; policy accept;\n{rules}}}\n")
         };
         let (enter, leave) = (chain("in", "input", "iifname"), chain("out", "output", "oifname"));
@@ -141,7 +140,7 @@ impl Network {
     }
 }
 
-/// Whether `site` is `place` or one of its regions.
+/// Whether `site` is `location` or one of its regions.
 pub(crate) fn is_within(site: &str, location: &str) -> bool {
     site.strip_prefix(location).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -155,14 +154,14 @@ pub(crate) fn namespace(slot: u8, site: &str) -> String {
 }
 
 /// Creates a site's namespace, recording it for cleanup first.
-fn create_namespace(slot: &Slot, site: &str) -> anyhow::Result<String> {
+fn create_namespace(slot: &Slot, site: &str) -> Result<String> {
     let own = namespace(slot.number, site);
     slot.namespace(&own);
     batch(None, &[format!("netns add {own}")])?;
     Ok(own)
 }
 
-fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
+fn bridge(slot: &Slot, sites: &[Site]) -> Result<()> {
     let n = slot.number;
     let bridge = create_namespace(slot, "bridge")?;
     batch(Some(&bridge), &["link add br0 type bridge".into(), "link set br0 up".into(), "link set lo up".into()])?;
@@ -172,34 +171,23 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
     // Interface through which the harness and the user's terminal reach the network.
     let host_link = format!("tg{n}-host");
     slot.link(&host_link);
-    batch(
-        None,
-        &[
-            format!("link add {host_link} type veth peer name host netns {bridge}"),
-            format!("addr add {}/24 dev {host_link}", namespace_address(n, HOST)),
-            format!("link set {host_link} up"),
-        ],
-    )?;
+    batch(None, &[format!("link add {host_link} type veth peer name host netns {bridge}")])?;
+    raise_host_link(n, &host_link)?;
     batch(Some(&bridge), &["link set host master br0".into(), "link set host up".into()])
 }
 
 /// Creates the namespace of a site, connects it to `port` of the bridge, and returns its name.
-fn join_bridge(slot: &Slot, site: &str, port: &str) -> anyhow::Result<String> {
+fn join_bridge(slot: &Slot, site: &str, port: &str) -> Result<String> {
     let own = create_namespace(slot, site)?;
-    batch(
-        Some(&namespace(slot.number, "bridge")),
-        &[
-            format!("link add {port} type veth peer name eth0 netns {own}"),
-            format!("link set {port} master br0"),
-            format!("link set {port} up"),
-        ],
-    )?;
+    let create = format!("link add {port} type veth peer name eth0 netns {own}");
+    let commands = [create, format!("link set {port} master br0"), format!("link set {port} up")];
+    batch(Some(&namespace(slot.number, "bridge")), &commands)?;
     batch(Some(&own), &["link set lo up".into(), "link set eth0 up".into()])?;
     Ok(own)
 }
 
 /// Adds a site for a real Kubernetes node. Its bridge `pods` extends the run's network, so pods need no routing.
-pub(crate) fn add_node_site(slot: &Slot, site: &str, ip: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn add_node_site(slot: &Slot, site: &str, ip: Ipv4Addr) -> Result<()> {
     let own = join_bridge(slot, site, &format!("node{}", ip.octets()[3]))?;
     // A bridge without a fixed hardware address changes it when a pod joins or leaves.
     let create = format!("link add pods address 02:00:00:00:00:{:02x} type bridge", ip.octets()[3]);
@@ -208,7 +196,7 @@ pub(crate) fn add_node_site(slot: &Slot, site: &str, ip: Ipv4Addr) -> anyhow::Re
 }
 
 /// Routes the slot's 4,096 pod addresses (RFC 2544) to this machine until the slot is dropped, and returns the first.
-pub(crate) fn route_pod_range(slot: &Slot) -> anyhow::Result<Ipv4Addr> {
+pub(crate) fn route_pod_range(slot: &Slot) -> Result<Ipv4Addr> {
     let (link, third) = (format!("tg{}-pods", slot.number), slot.number * 16);
     slot.link(&link);
     let route = format!("route add local 198.19.{third}.0/20 dev {link}");
@@ -221,7 +209,7 @@ pub(crate) fn route_pod_range(slot: &Slot) -> anyhow::Result<Ipv4Addr> {
 const HOST: u8 = 1;
 
 /// Builds a relayed network. The harness is the last site and has no added latency.
-fn relayed(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result<Relay> {
+fn relayed(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> Result<Relay> {
     let n = slot.number;
     let host_link = format!("tg{n}-host");
     let port = |(i, (_, octets)): (usize, &Site)| RelayPort {
@@ -236,19 +224,20 @@ fn relayed(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Re
         let own = create_namespace(slot, site)?;
         let device = &port.device;
         batch(None, &[format!("link set {device} netns {own}")])?;
-        batch(
-            Some(&own),
-            &["link set lo up".into(), format!("link set {device} name eth0"), "link set eth0 up".into()],
-        )?;
+        let rename = format!("link set {device} name eth0");
+        batch(Some(&own), &["link set lo up".into(), rename, "link set eth0 up".into()])?;
     }
-    batch(
-        None,
-        &[format!("addr add {}/24 dev {host_link}", namespace_address(n, HOST)), format!("link set {host_link} up")],
-    )?;
+    raise_host_link(n, &host_link)?;
     Ok(relay)
 }
 
-fn batch(namespace: Option<&str>, lines: &[String]) -> anyhow::Result<()> {
+/// Gives the harness's own interface its address and brings it up.
+fn raise_host_link(slot: u8, link: &str) -> Result<()> {
+    batch(None, &[format!("addr add {}/24 dev {link}", namespace_address(slot, HOST)), format!("link set {link} up")])
+}
+
+/// Runs `ip` commands, in `namespace` if one is given.
+fn batch(namespace: Option<&str>, lines: &[String]) -> Result<()> {
     let mut command = Command::new("ip");
     if let Some(name) = namespace {
         command.args(["-n", name]);
@@ -257,14 +246,14 @@ fn batch(namespace: Option<&str>, lines: &[String]) -> anyhow::Result<()> {
     run_with_input(command, &(lines.join("\n") + "\n"))
 }
 
-fn run_with_input(mut command: Command, text: &str) -> anyhow::Result<()> {
+fn run_with_input(mut command: Command, text: &str) -> Result<()> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(text.as_bytes())?;
     }
     let done = child.wait_with_output()?;
     let stderr = String::from_utf8_lossy(&done.stderr);
-    anyhow::ensure!(done.status.success(), "{}: {}", text.lines().next().unwrap_or(""), stderr.trim());
+    ensure!(done.status.success(), "{}: {}", text.lines().next().unwrap_or(""), stderr.trim());
     Ok(())
 }
 

@@ -25,8 +25,8 @@ pub(crate) enum PodStep {
 /// The payroll example, cut down to [`SOURCE`] and the more expensive [`RECEIVER`], and with the given classes, which
 /// are permitted anywhere. Each class has `rps` of demand from the German client group. Only the source has endpoints.
 pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
-    let mut shipped = fleet_dir::example()?;
-    let fleet = &mut shipped.fleet;
+    let mut config = fleet_dir::example()?;
+    let fleet = &mut config.fleet;
     for region in &mut fleet.regions {
         let name = region.name.to_string();
         region.vantage_only = name != SOURCE && name != RECEIVER;
@@ -48,7 +48,7 @@ pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
     };
     fleet.classes = classes.iter().map(class).collect::<Result<_>>()?;
     fleet.services[0].classes = (0..classes.len()).map(Into::into).collect();
-    Ok(shipped)
+    Ok(config)
 }
 
 /// A Cluster document.

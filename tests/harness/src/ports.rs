@@ -3,7 +3,7 @@
 //! A port that the kernel picks is free again before the child binds it, so any socket may take it in between. These
 //! ports lie below the ephemeral range instead, and a file lock keeps other tests away until this process exits.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -25,5 +25,5 @@ pub fn reserve(ip: IpAddr) -> Result<SocketAddr> {
             return Ok(address);
         }
     }
-    anyhow::bail!("no free port on {ip} in {PORTS:?}")
+    bail!("no free port on {ip} in {PORTS:?}")
 }

@@ -2,13 +2,12 @@
 //! by name.
 
 use crate::ledger::Slot;
-use crate::network::{Network, on_path};
+use crate::network::Network;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::OpenOptions;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,6 @@ use tokio::process::{Child, ChildStdin, Command};
 pub(crate) struct ProcessSpec {
     /// For example `backend aws/us-east-1`.
     pub name: String,
-    /// Site on the network.
     pub site: String,
     pub program: PathBuf,
     pub args: Vec<String>,
@@ -38,14 +36,16 @@ pub struct ChildProcess {
 }
 
 impl ProcessSpec {
-    /// Starts the process and records it for cleanup. If `setpriv` is available, it is killed when the harness exits.
+    /// Turns off colour codes, so that the log can be parsed.
+    pub(crate) fn without_colour(mut self) -> Self {
+        self.env.push(("NO_COLOR".to_owned(), "1".to_owned()));
+        self
+    }
+
+    /// Starts the process and records it for cleanup.
     pub(crate) fn start(&self, network: &Network, slot: &Arc<Slot>) -> anyhow::Result<ChildProcess> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
-        let mut argv: Vec<String> = Vec::new();
-        if on_path("setpriv").is_some() {
-            argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
-        }
-        argv.extend(network.prefix(&self.site));
+        let mut argv = network.prefix(&self.site);
         argv.push(self.program.display().to_string());
         argv.extend(self.args.iter().cloned());
         let mut command = Command::new(&argv[0]);
@@ -94,9 +94,9 @@ impl ChildProcess {
         self.signal(Signal::SIGKILL);
         let _ = tokio::time::timeout(Duration::from_secs(5), self.child.wait()).await;
     }
-    /// Waits up to `bound` for the process to exit.
-    pub(crate) async fn wait_for_exit(&mut self, bound: Duration) {
-        let _ = tokio::time::timeout(bound, self.child.wait()).await;
+    /// Waits up to `limit` for the process to exit.
+    pub(crate) async fn wait_for_exit(&mut self, limit: Duration) {
+        let _ = tokio::time::timeout(limit, self.child.wait()).await;
     }
     /// Sends SIGTERM, then SIGKILL after `grace`.
     pub(crate) async fn stop(&mut self, grace: Duration) {
@@ -107,21 +107,17 @@ impl ChildProcess {
     }
     /// The last lines of its log, for diagnostics.
     pub(crate) fn log_tail(&self) -> String {
-        last_lines(&self.spec.log, 12)
+        let log = std::fs::read(&self.spec.log).unwrap_or_default();
+        let text = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = text.lines().collect();
+        lines[lines.len().saturating_sub(12)..].join("\n")
     }
 }
 
-fn last_lines(path: &Path, n: usize) -> String {
-    let text = std::fs::read(path).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(n)..].join("\n")
-}
-
-/// Calls `poll` until it returns a value, for at most `bound`.
-pub(crate) async fn until<T, F, Fut>(what: &str, bound: Duration, mut poll: F) -> anyhow::Result<T>
+/// Calls `poll` until it returns a value, for at most `limit`.
+pub(crate) async fn until<T, F>(what: &str, limit: Duration, mut poll: impl FnMut() -> F) -> anyhow::Result<T>
 where
-    F: FnMut() -> Fut,
-    Fut: Future<Output = Option<T>>,
+    F: Future<Output = Option<T>>,
 {
     let wait = async {
         loop {
@@ -131,15 +127,15 @@ where
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let out = tokio::time::timeout(bound, wait).await;
-    out.map_err(|_| anyhow::anyhow!("{what}: not within {:.1} s", bound.as_secs_f64()))
+    let out = tokio::time::timeout(limit, wait).await;
+    out.map_err(|_| anyhow::anyhow!("timed out after {:.1} s waiting for: {what}", limit.as_secs_f64()))
 }
 
 /// Waits until a connection opens.
-pub(crate) async fn wait_for_listener(what: &str, address: SocketAddr, bound: Duration) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_listener(what: &str, address: SocketAddr, limit: Duration) -> anyhow::Result<()> {
     let poll = || async move {
-        let one = tokio::time::timeout(Duration::from_millis(500), tokio::net::TcpStream::connect(address)).await;
-        matches!(one, Ok(Ok(_))).then_some(())
+        let attempt = tokio::time::timeout(Duration::from_millis(500), tokio::net::TcpStream::connect(address)).await;
+        matches!(attempt, Ok(Ok(_))).then_some(())
     };
-    until(what, bound, poll).await
+    until(what, limit, poll).await
 }

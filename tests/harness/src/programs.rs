@@ -4,6 +4,7 @@ use crate::network::on_path;
 use crate::process::ProcessSpec;
 use crate::raw::AttemptCounts;
 use crate::topology::{Proxy, ServerAddresses, Topology, Vantage};
+use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -17,14 +18,13 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
-    pub(crate) fn program(&self, name: &str) -> anyhow::Result<PathBuf> {
+    pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
         let beside = self.bin.join(name);
         if beside.is_file() {
             return Ok(beside);
         }
-        let found = on_path(name);
-        found
-            .ok_or_else(|| anyhow::anyhow!("`{name}` is neither in {} nor on PATH: build it first", self.bin.display()))
+        on_path(name)
+            .with_context(|| format!("`{name}` is neither in {} nor on PATH: build it first", self.bin.display()))
     }
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.work.join(name)
@@ -32,16 +32,24 @@ impl Paths {
     pub(crate) fn log(&self, name: &str) -> PathBuf {
         self.work.join("logs").join(format!("{}.log", name.replace(['/', ' '], "-")))
     }
-}
 
-fn process_spec(paths: &Paths, name: &str, location: &str, program: PathBuf, args: &[(&str, String)]) -> ProcessSpec {
-    ProcessSpec {
-        name: name.to_owned(),
-        site: location.to_owned(),
-        program,
-        args: args.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]).collect(),
-        env: vec![("NO_COLOR".to_owned(), "1".to_owned())],
-        log: paths.log(name),
+    /// A process at `site` that writes to the log called `name`.
+    pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
+        let log = self.log(name);
+        ProcessSpec { name: name.to_owned(), site: site.to_owned(), program, args, env: Vec::new(), log }
+    }
+
+    /// A Tidegate program with these flags, followed by `rest`.
+    fn component(
+        &self,
+        name: &str,
+        site: &str,
+        program: &str,
+        flags: &[(&str, String)],
+        rest: Vec<String>,
+    ) -> Result<ProcessSpec> {
+        let flags = flags.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]);
+        Ok(self.process(name, site, self.program(program)?, flags.chain(rest).collect()).without_colour())
     }
 }
 
@@ -54,20 +62,19 @@ pub(crate) struct Secrets {
     pub token_file: PathBuf,
     /// The server's token file.
     pub tokens: PathBuf,
-    /// Gossip keyring.
     pub keyring: PathBuf,
 }
 
-/// `xds-server`, using the store `place` if given and a local store otherwise.
+/// `xds-server`, using `store` if given and a local store otherwise.
 pub(crate) fn server(
     paths: &Paths,
     secrets: &Secrets,
     at: &ServerAddresses,
-    location: Option<String>,
-) -> anyhow::Result<ProcessSpec> {
+    store: Option<String>,
+) -> Result<ProcessSpec> {
     let args = [
         ("--config", paths.file("fleet").display().to_string()),
-        ("--store", location.unwrap_or_else(|| paths.file("store").display().to_string())),
+        ("--store", store.unwrap_or_else(|| paths.file("store").display().to_string())),
         ("--tokens", secrets.tokens.display().to_string()),
         ("--keyring", secrets.keyring.display().to_string()),
         ("--api", at.api.to_string()),
@@ -75,32 +82,21 @@ pub(crate) fn server(
         ("--gossip", at.gossip.to_string()),
         ("--name", at.name.clone()),
     ];
-    let mut spec = process_spec(paths, &at.name, &at.site, paths.program("xds-server")?, &args);
-    spec.args.push("--insecure-plaintext".to_owned());
-    Ok(spec)
+    paths.component(&at.name, &at.site, "xds-server", &args, vec!["--insecure-plaintext".to_owned()])
 }
 
-/// `health-prober`.
-pub(crate) fn prober(
-    paths: &Paths,
-    topology: &Topology,
-    secrets: &Secrets,
-    v: &Vantage,
-) -> anyhow::Result<ProcessSpec> {
+pub(crate) fn prober(paths: &Paths, topology: &Topology, secrets: &Secrets, vantage: &Vantage) -> Result<ProcessSpec> {
     let args = [
-        ("--name", v.name.clone()),
-        ("--gossip", v.gossip.to_string()),
-        ("--metrics", v.metrics().to_string()),
+        ("--name", vantage.name.clone()),
+        ("--gossip", vantage.gossip.to_string()),
+        ("--metrics", vantage.metrics().to_string()),
         ("--keyring", secrets.keyring.display().to_string()),
-        ("--state-dir", paths.file(&format!("prober-{}", v.name)).display().to_string()),
+        ("--state-dir", paths.file(&format!("prober-{}", vantage.name)).display().to_string()),
     ];
-    let mut spec = process_spec(paths, &format!("prober {}", v.name), &v.site, paths.program("health-prober")?, &args);
-    spec.args.extend(servers(topology));
-    Ok(spec)
+    paths.component(&format!("prober {}", vantage.name), &vantage.site, "health-prober", &args, servers(topology))
 }
 
-/// `edge-proxy`.
-pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow::Result<ProcessSpec> {
+pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> Result<ProcessSpec> {
     let args = [
         ("--node", proxy.name.clone()),
         ("--group", proxy.group.clone()),
@@ -109,23 +105,18 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow:
         ("--listen-override", format!("{}={}", topology.listener, proxy.address)),
         ("--drain-grace", "2s".to_owned()),
     ];
-    let mut spec = process_spec(paths, &proxy.name, &proxy.name, paths.program("edge-proxy")?, &args);
-    spec.args.extend(servers(topology));
-    Ok(spec)
+    paths.component(&proxy.name, &proxy.name, "edge-proxy", &args, servers(topology))
 }
 
-/// `cluster-agent`.
 pub(crate) fn cluster_agent(
     paths: &Paths,
     topology: &Topology,
     cluster: &str,
     site: &str,
     kubeconfig: &Path,
-) -> anyhow::Result<ProcessSpec> {
+) -> Result<ProcessSpec> {
     let args = [("--cluster", cluster.to_owned()), ("--kubeconfig", kubeconfig.display().to_string())];
-    let mut spec = process_spec(paths, &format!("agent {cluster}"), site, paths.program("cluster-agent")?, &args);
-    spec.args.extend(servers(topology));
-    Ok(spec)
+    paths.component(&format!("agent {cluster}"), site, "cluster-agent", &args, servers(topology))
 }
 
 /// `--server` flags for all servers.
@@ -134,14 +125,11 @@ fn servers(topology: &Topology) -> Vec<String> {
     named.chain(["--insecure-plaintext".to_owned()]).collect()
 }
 
-/// Arguments that generate the steered Envoy's bootstrap.
+/// Arguments that generate the bootstrap of the Envoy that Tidegate configures.
 pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
-    let mut argv: Vec<String> = ["bootstrap", "envoy"].map(str::to_owned).to_vec();
-    for (flag, value) in
-        [("--node", proxy.name.clone()), ("--group", proxy.group.clone()), ("--admin", proxy.admin.to_string())]
-    {
-        argv.extend([flag.to_owned(), value]);
-    }
+    let admin = proxy.admin.to_string();
+    let argv = ["bootstrap", "envoy", "--node", &proxy.name, "--group", &proxy.group, "--admin", &admin];
+    let mut argv = argv.map(str::to_owned).to_vec();
     argv.extend(topology.servers.iter().flat_map(|s| ["--xds".to_owned(), s.ads.to_string()]));
     argv.push("--insecure-plaintext".to_owned());
     argv
@@ -150,26 +138,17 @@ pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
 /// Arguments that apply the configuration in `dir`. As in every harness reload, capacity gaps are accepted, because the
 /// user chooses the load and it may not survive the loss of a provider.
 pub(crate) fn apply(topology: &Topology, secrets: &Secrets, dir: &Path, reason: &str) -> Vec<String> {
-    let mut argv: Vec<String> = ["config", "apply"].map(str::to_owned).to_vec();
-    argv.push(dir.display().to_string());
-    argv.extend(["--yes", "--accept-gap", "--insecure-plaintext"].map(str::to_owned));
-    let apis: Vec<String> = topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
-    let token = secrets.token_file.display().to_string();
-    for (flag, value) in [("--reason", reason.to_owned()), ("--server", apis.join(",")), ("--token-file", token)] {
-        argv.extend([flag.to_owned(), value]);
-    }
-    argv
+    let apis: Vec<String> = topology.servers.iter().map(|server| format!("http://{}", server.api)).collect();
+    let (dir, apis, token) = (dir.display().to_string(), apis.join(","), secrets.token_file.display().to_string());
+    let command = ["config", "apply", &dir, "--yes", "--accept-gap", "--insecure-plaintext", "--reason", reason];
+    command.into_iter().chain(["--server", &apis, "--token-file", &token]).map(str::to_owned).collect()
 }
 
 /// Writes a keyring and tokens for one run.
-pub(crate) fn secrets(paths: &Paths) -> anyhow::Result<Secrets> {
+pub(crate) fn secrets(paths: &Paths) -> Result<Secrets> {
     let token = crate::random_hex(32);
-    let secrets = Secrets {
-        token_file: paths.file("token"),
-        tokens: paths.file("tokens"),
-        keyring: paths.file("gossip.key"),
-        token,
-    };
+    let [token_file, tokens, keyring] = ["token", "tokens", "gossip.key"].map(|name| paths.file(name));
+    let secrets = Secrets { token, token_file, tokens, keyring };
     write_private(&secrets.token_file, &format!("{}\n", secrets.token))?;
     // Subject, role, expiry (`-` for none), and SHA-256 of the token.
     let hash = crate::sha256_hex(secrets.token.as_bytes());
@@ -179,7 +158,7 @@ pub(crate) fn secrets(paths: &Paths) -> anyhow::Result<Secrets> {
 }
 
 /// Writes a file readable only by its owner.
-pub(crate) fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     let mut file = std::fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(path)?;
@@ -187,7 +166,7 @@ pub(crate) fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Incremented when an attempt starts, so nothing is counted late.
+/// The edge increments this metric when an attempt starts, so no attempt is counted late.
 const EDGE_ATTEMPTS: &str = "tidegate_edge_upstream_tries_total{";
 
 /// Parses attempts per provider from an edge's metrics.

@@ -2,6 +2,7 @@
 //!
 //! Each line is written with a single `write`, so a killed process loses no completed line.
 
+use anyhow::{Context, Result, bail};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
@@ -13,7 +14,7 @@ use std::sync::Mutex;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum BackendLine {
-    /// The process started.
+    /// The backend process started; a restart writes another line.
     Started { t_ns: u64, region: String, jurisdiction: String, pid: u32 },
     /// A request that was fully read.
     Request(ServedRequest),
@@ -34,7 +35,6 @@ pub(crate) struct ServedRequest {
     pub id: String,
     /// Proxy that forwarded it.
     pub proxy: String,
-    /// Response status.
     pub status: u16,
     /// The class is not permitted in this region.
     pub forbidden: bool,
@@ -44,26 +44,16 @@ pub(crate) struct ServedRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum LoadLine {
+    /// A request completed, failed or timed out.
     Request(SentRequest),
     /// A long-lived stream ended.
-    Stream {
-        proxy: String,
-        t_start_ns: u64,
-        t_end_ns: u64,
-        bytes: u64,
-        endpoint: String,
-        end: String,
-    },
+    Stream { proxy: String, t_start_ns: u64, t_end_ns: u64, bytes: u64, endpoint: String, end: String },
     /// The generator stalled and skipped `left_out` scheduled requests.
-    Stalled {
-        proxy: String,
-        t_ns: u64,
-        left_out: u64,
-    },
+    Stalled { proxy: String, t_ns: u64, left_out: u64 },
 }
 
 /// A request as seen by the load generator.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SentRequest {
     pub proxy: String,
     /// Scheduled send time, from which latency is measured.
@@ -72,7 +62,6 @@ pub(crate) struct SentRequest {
     pub t_done_ns: u64,
     pub class: String,
     pub method: String,
-    /// Unique id.
     pub id: String,
     /// Requested the slow (120 ms) path.
     pub slow: bool,
@@ -87,13 +76,13 @@ pub(crate) struct SentRequest {
     pub outcome: RequestOutcome,
 }
 
-/// Classification of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RequestOutcome {
     /// Answered 2xx.
     Ok,
     /// Anything that a client would call a failure.
+    #[default]
     Failed,
     /// Rejected deliberately for lack of capacity.
     Shed,
@@ -113,7 +102,7 @@ pub(crate) struct Mark {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mark", rename_all = "snake_case")]
 pub(crate) enum MarkKind {
-    /// The scenario begins.
+    /// The first mark of a scenario.
     Begin,
     /// The fault or operator action from which times are measured. `providers` lists those that fail.
     Fault { providers: Vec<String> },
@@ -129,7 +118,7 @@ pub(crate) enum MarkKind {
     ProxyAcked { proxy: String },
     /// Every subscriber acknowledged that plan.
     AllAcked { subscribers: u64 },
-    /// The fault was repaired.
+    /// The harness starts to undo the fault.
     Repaired,
     /// Turns the over-limit check off (for `all-down`) or back on.
     #[serde(rename = "limits_judged")]
@@ -157,14 +146,13 @@ pub(crate) enum MarkKind {
     Evicted { endpoint: String },
     /// The scenario cannot run on this host.
     Skipped { why: String },
-    /// The scenario is over.
+    /// The last mark of a scenario, also written if a step failed.
     End,
 }
 
 /// A line of `proxies.jsonl`: a proxy's own count of upstream attempts to one provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AttemptsLine {
-    /// Time of the reading.
     pub t_ns: u64,
     pub proxy: String,
     pub provider: String,
@@ -239,7 +227,6 @@ pub(crate) struct ReceivedResponse {
     pub versions: Vec<String>,
     /// Assignments that have no endpoints.
     pub empty: Vec<String>,
-    /// Names of removed resources.
     pub removed: Vec<String>,
 }
 
@@ -275,16 +262,16 @@ impl LineWriter {
     pub(crate) fn write<T: Serialize>(&self, line: &T) {
         let Ok(mut text) = serde_json::to_vec(line) else { return };
         text.push(b'\n');
-        let mut file = self.file.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut file = crate::lock(&self.file);
         if let Err(e) = file.write_all(&text) {
-            eprintln!("raw line lost: {e}");
+            eprintln!("cannot write a raw record, so this run is invalid: {e}");
         }
     }
 }
 
 /// Reads all complete lines of a file. A last line truncated by a kill is ignored; any other parse failure is an error.
-pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Vec<T>> {
-    let mut reader = BufReader::new(File::open(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?);
+pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>> {
+    let mut reader = BufReader::new(File::open(path).with_context(|| path.display().to_string())?);
     let (mut out, mut text, mut number) = (Vec::new(), String::new(), 0_u64);
     loop {
         text.clear();
@@ -295,9 +282,15 @@ pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Vec
         match serde_json::from_str(&text) {
             Ok(line) => out.push(line),
             Err(_) if !text.ends_with('\n') => return Ok(out),
-            Err(e) => anyhow::bail!("{} line {number}: {e}", path.display()),
+            Err(e) => bail!("{} line {number}: {e}", path.display()),
         }
     }
+}
+
+/// Writes `value` as indented JSON, if there is a `path`.
+pub(crate) fn write_json(path: Option<&Path>, value: &impl Serialize) -> Result<()> {
+    let Some(path) = path else { return Ok(()) };
+    std::fs::write(path, serde_json::to_string_pretty(value)? + "\n").with_context(|| path.display().to_string())
 }
 
 #[cfg(test)]

@@ -32,15 +32,14 @@ const SETTLED: Duration = Duration::from_secs(12);
 /// Runs scenarios one after another on a deployment.
 #[derive(Debug)]
 pub(crate) struct ScenarioRunner<'a> {
-    /// Clusters of a Kubernetes scenario.
     pub clusters: Vec<crate::kubernetes::Cluster>,
     pub deployment: TestDeployment,
-    /// Fixtures of a cost scenario.
     pub cost_fixtures: Option<crate::cost_scenarios::CostFixtures>,
     marks: LineWriter,
     timeline: &'a Timeline,
     /// Name of the current scenario, including the suffix of a control run.
     scenario: String,
+    /// Origin of the scenario's clock, usually the time of the fault.
     zero_ns: u64,
     /// Active faults.
     failing: Vec<(FailureMode, String)>,
@@ -48,6 +47,7 @@ pub(crate) struct ScenarioRunner<'a> {
     killed: Vec<String>,
     /// Splits at the start of the run.
     original: Vec<Split>,
+    /// Splits at the last [`Step::Before`].
     before: Vec<Split>,
     /// A weight differed from `before` at a time when none should move.
     moved: bool,
@@ -65,7 +65,7 @@ impl<'a> ScenarioRunner<'a> {
     pub(crate) async fn new(deployment: TestDeployment, timeline: &'a Timeline) -> anyhow::Result<Self> {
         let marks = LineWriter::append(&deployment.options.runs.join("marks.jsonl"))?;
         let original = deployment.server.splits().await.map(|(_, s)| s).unwrap_or_default();
-        let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
+        let http = crate::http_client(Duration::from_millis(800))?;
         Ok(Self {
             clusters: Vec::new(),
             deployment,
@@ -85,6 +85,20 @@ impl<'a> ScenarioRunner<'a> {
             http,
             weight_recorder: None,
         })
+    }
+
+    /// Records the run's metadata and runs `scenarios` in order. The deployment keeps running.
+    pub(crate) async fn run_all(
+        deployment: TestDeployment,
+        scenarios: &[DemoScenario],
+        timeline: &'a Timeline,
+    ) -> anyhow::Result<Self> {
+        deployment.write_metadata(&scenarios.iter().map(|scenario| scenario.name).collect::<Vec<_>>())?;
+        let mut runner = Self::new(deployment, timeline).await?;
+        for scenario in scenarios {
+            runner.run(scenario).await;
+        }
+        Ok(runner)
     }
 
     fn mark(&self, what: MarkKind) {
@@ -127,7 +141,7 @@ impl<'a> ScenarioRunner<'a> {
         }
         for step in &scenario.steps {
             if let Err(e) = self.step(step).await {
-                self.check(&format!("{step:?}: {e:#}"), false);
+                self.check(&format!("step {step:?} failed: {e:#}"), false);
                 break;
             }
         }
@@ -141,16 +155,13 @@ impl<'a> ScenarioRunner<'a> {
     }
 
     fn skip_reason(&self, scenario: &DemoScenario) -> Option<String> {
-        let black_holes = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::BlackHoled, _)));
-        if black_holes && self.deployment.network.name() == "loopback" {
+        let on_loopback = self.deployment.network.name() == "loopback";
+        let injects = |mode| scenario.steps.iter().any(|step| matches!(step, Step::Fault(fault, _) if *fault == mode));
+        if on_loopback && injects(FailureMode::BlackHoled) {
             return Some("packets cannot be dropped on loopback".to_owned());
         }
         // In this mode a failing server and store respond with TCP resets.
-        let returns_errors = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::ReturnsErrors, _)));
-        if returns_errors
-            && scenario.control() == ControlPlane::EachProvider
-            && self.deployment.network.name() == "loopback"
-        {
+        if on_loopback && injects(FailureMode::ReturnsErrors) && scenario.control() == ControlPlane::EachProvider {
             return Some("connections cannot be reset on loopback".to_owned());
         }
         if scenario.name == "recovery" && self.failing.is_empty() {
@@ -170,7 +181,7 @@ impl<'a> ScenarioRunner<'a> {
         self.scenario = base_name(&self.scenario).to_owned();
         let all = match self.deployment.server.decisions().await {
             Ok(all) => all,
-            Err(e) => return self.check(&format!("the decisions can be read: {e:#}"), false),
+            Err(e) => return self.check(&format!("cannot read the recorded decisions: {e:#}"), false),
         };
         let (mut same, mut other) = (0_u64, Vec::new());
         for decision in &all {
@@ -181,9 +192,9 @@ impl<'a> ScenarioRunner<'a> {
             }
         }
         if other.is_empty() {
-            self.check(&format!("replaying {same} recorded decisions gives identical bytes"), same > 0);
+            self.check(&format!("all {same} recorded decisions give the same result when replayed"), same > 0);
         } else {
-            self.check(&format!("replay differs for: {}", other.join(", ")), false);
+            self.check(&format!("these decisions give a different result when replayed: {}", other.join(", ")), false);
         }
     }
 
@@ -225,40 +236,43 @@ impl<'a> ScenarioRunner<'a> {
             }
             Step::Fault(fault, providers) => self.inject_fault(*fault, providers).await?,
             Step::Degrade(fault, region) => self.degrade(*fault, region).await?,
-            Step::AwaitZeroWeight(region, bound) => self.await_zero_weight(region, *bound).await?,
-            Step::Act(text) => self.act(text),
-            Step::Verdict(bound) => self.await_verdict(*bound).await?,
-            Step::Acked(bound) => self.await_acks(*bound).await?,
+            Step::AwaitZeroWeight(region, limit) => self.await_zero_weight(region, *limit).await?,
+            Step::Act(text) => {
+                self.start_clock(Vec::new());
+                self.log(Icon::Act, text);
+            }
+            Step::Verdict(limit) => self.await_verdict(*limit).await?,
+            Step::Acked(limit) => self.await_acks(*limit).await?,
             Step::Watch(time) => self.watch(*time).await,
             Step::CheckAllHealthy(time) => self.check_all_healthy(*time).await?,
             Step::CheckNoFalsePositives => self.check_no_false_positives()?,
             Step::Repair => self.repair().await?,
-            Step::SharesBack(bound) => {
-                let back = self.await_original_shares(*bound).await;
+            Step::SharesBack(limit) => {
+                let back = self.await_original_shares(*limit).await;
                 self.check("every region has its original share again", back.is_ok());
             }
             Step::Drain(location) => self.drain(location).await?,
-            Step::DrainDone(location, bound) => self.drain_done(location, *bound).await?,
+            Step::DrainDone(location, limit) => self.drain_done(location, *limit).await?,
             Step::Restore(location) => {
                 self.mark(MarkKind::Refilling { provider: provider_of(location).to_owned() });
                 self.deployment.server.restore(location, "demo: maintenance is over").await?;
-                self.log(Icon::Act, &format!("{location} is restored by the operator"));
+                self.log(Icon::Act, &format!("the operator puts {location} back into service"));
             }
             Step::Cheapest { region, unrestricted } => self.make_cheapest(region, *unrestricted).await?,
             Step::RestoreConfig => self.restore_config().await?,
             Step::Apply { replace } => self.apply(*replace).await?,
             Step::HealthPath(path) => self.health_path(path).await?,
-            Step::AllSeenDown(bound) => self.all_seen_down(*bound).await?,
+            Step::AllSeenDown(limit) => self.all_seen_down(*limit).await?,
             Step::Demand(percent) => self.demand(*percent).await?,
             Step::DemandOver(provider) => self.demand_over(provider).await?,
             Step::Pause(time) => self.pause(*time).await,
             Step::KillServer => self.kill_server().await,
             Step::MoveLeader { provider, store_leads } => self.move_leader_to(provider, *store_leads).await?,
             Step::KillLeader => self.kill_leader().await?,
-            Step::TakenOver(bound) => self.await_takeover(*bound).await?,
-            Step::AwaitSingleLeader(bound) => self.await_single_leader(*bound).await?,
+            Step::TakenOver(limit) => self.await_takeover(*limit).await?,
+            Step::AwaitSingleLeader(limit) => self.await_single_leader(*limit).await?,
             Step::RollingRestart => self.rolling_restart().await?,
-            Step::ServerBack(bound) => self.server_back(*bound).await?,
+            Step::ServerBack(limit) => self.server_back(*limit).await?,
             Step::RestartEdge => self.restart_edge().await?,
             Step::Cost(cost_step) => self.cost_step(cost_step).await?,
             Step::Pods(step) => self.pod_step(step).await?,
@@ -268,11 +282,11 @@ impl<'a> ScenarioRunner<'a> {
                 let same = now == self.before && !now.is_empty() && !self.moved;
                 self.check("no weight has moved", same);
             }
-            Step::CarriesWithin { class, region, bound } => {
+            Step::CarriesWithin { class, region, limit } => {
                 let what = format!("{region} serves {class}");
                 let found =
-                    until(&what, *bound, || async { (self.share(class, region).await > 0).then_some(()) }).await;
-                self.check(&format!("without the rule, {what}, which exercises the counter"), found.is_ok());
+                    until(&what, *limit, || async { (self.share(class, region).await > 0).then_some(()) }).await;
+                self.check(&format!("without the rule {what}, so violations are detectable"), found.is_ok());
             }
             Step::Carries { class, region, expected } => self.carries(class, region, *expected).await,
         }
@@ -289,18 +303,10 @@ impl<'a> ScenarioRunner<'a> {
         self.demand((capacity * 102).div_ceil(declared.max(1))).await
     }
 
-    /// Starts the scenario's clock without injecting a fault.
-    fn act(&mut self, text: &str) {
-        self.start_clock();
-        self.log(Icon::Act, text);
-        self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
-    }
-
     /// Keeps the load running, and checks several times a second whether a weight has moved.
     async fn watch(&mut self, time: Duration) {
         let end = tokio::time::Instant::now() + time;
-        let mut ticks = tokio::time::interval(Duration::from_millis(250));
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = crate::clock::ticks(Duration::from_millis(250));
         while tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
             // While the server is down there is no response, and nothing moves.
             if let Ok(Ok((_, now))) = tokio::time::timeout_at(end, self.deployment.server.splits()).await {
@@ -309,9 +315,11 @@ impl<'a> ScenarioRunner<'a> {
         }
     }
 
-    fn start_clock(&mut self) {
+    /// Starts the scenario's clock, and records that these providers or regions fail now.
+    fn start_clock(&mut self, providers: Vec<String>) {
         self.zero_ns = now_ns();
         self.timeline.zero(self.zero_ns);
+        self.mark_at(self.zero_ns, MarkKind::Fault { providers });
     }
 
     async fn splits(&self) -> Vec<Split> {
@@ -319,11 +327,11 @@ impl<'a> ScenarioRunner<'a> {
     }
 
     /// Waits until every region has at least 90% of its original share.
-    async fn await_original_shares(&mut self, bound: Duration) -> anyhow::Result<()> {
+    async fn await_original_shares(&mut self, limit: Duration) -> anyhow::Result<()> {
         let (original, server) = (self.original.clone(), self.deployment.server.clone());
         let mut last: Vec<Split> = Vec::new();
         let timeline = self.timeline;
-        let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
+        let deadline = now_ns() + limit.as_nanos() as u64;
         loop {
             if let Ok((generation, now)) = server.splits().await {
                 if !last.is_empty() && now != last {
@@ -334,13 +342,13 @@ impl<'a> ScenarioRunner<'a> {
                 }
                 last = now;
             }
-            anyhow::ensure!(now_ns() < deadline, "not within {} s", bound.as_secs());
+            anyhow::ensure!(now_ns() < deadline, "the original shares were not back within {} s", limit.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
     /// Waits until the plan has been unchanged for slightly longer than the settle time.
-    async fn settled(&self, bound: Duration) -> anyhow::Result<()> {
+    async fn settled(&self, limit: Duration) -> anyhow::Result<()> {
         let (server, began) = (self.deployment.server.clone(), Instant::now());
         let (mut last, mut since) = (0, began);
         while since.elapsed() < SETTLED {
@@ -349,7 +357,7 @@ impl<'a> ScenarioRunner<'a> {
             {
                 (last, since) = (generation, Instant::now());
             }
-            anyhow::ensure!(began.elapsed() < bound, "the plan is still changing after {} s", bound.as_secs());
+            anyhow::ensure!(began.elapsed() < limit, "the plan is still changing after {} s", limit.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
@@ -361,17 +369,20 @@ impl<'a> ScenarioRunner<'a> {
         self.mark(MarkKind::Begin);
     }
 
-    /// Basis points of `class` at `region`, all client groups together.
+    /// The weight of `region` for `class` in basis points, summed over all client groups.
     async fn share(&self, class: &str, region: &str) -> u64 {
         let splits = self.splits().await;
-        let of = |s: &&Split| s.class.rsplit('/').next() == Some(class);
-        splits.iter().filter(of).filter_map(|s| s.shares.get(region)).sum()
+        let in_class = |s: &&Split| s.class.rsplit('/').next() == Some(class);
+        splits.iter().filter(in_class).filter_map(|s| s.shares.get(region)).sum()
     }
 
     async fn carries(&self, class: &str, region: &str, expected: bool) {
         let share = self.share(class, region).await;
-        let text =
-            if expected { format!("{region} serves {class}") } else { format!("{region} serves no {class} traffic") };
+        let text = if expected {
+            format!("{region} serves the class `{class}`")
+        } else {
+            format!("{region} serves no `{class}` traffic")
+        };
         self.check(&text, (share > 0) == expected);
     }
 }

@@ -25,7 +25,6 @@ pub(crate) enum FailureMode {
     Shallow,
 }
 
-/// One step of a scenario.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Records the current splits for later comparison.
@@ -40,17 +39,17 @@ pub(crate) enum Step {
     AwaitZeroWeight(&'static str, Duration),
     /// Announces an action and starts the clock, without a fault.
     Act(&'static str),
-    /// Waits for a verdict on everything that failed.
+    /// Waits until the server reports every failed provider as down.
     Verdict(Duration),
     /// Waits until all proxies and subscribers acknowledge a plan without the failed providers.
     Acked(Duration),
-    /// Keeps the load running.
+    /// Lets the load run for this long, and notes whether any weight moves.
     Watch(Duration),
     /// Keeps the load running and checks that no probe fails and nothing is marked unhealthy.
     CheckAllHealthy(Duration),
     /// Checks that nothing healthy was marked unhealthy since the fault.
     CheckNoFalsePositives,
-    /// Repairs all faults.
+    /// Undoes all faults and restarts the processes that were killed.
     Repair,
     /// Makes the server in this provider the leader. `store_leads` puts the etcd leader there too.
     MoveLeader { provider: &'static str, store_leads: bool },
@@ -64,11 +63,11 @@ pub(crate) enum Step {
     RollingRestart,
     /// Waits until the original shares are restored.
     SharesBack(Duration),
-    /// An operator's drain.
+    /// Asks the server to drain this provider or region.
     Drain(&'static str),
     /// Waits until the drained location carries no traffic.
     DrainDone(&'static str, Duration),
-    /// An operator's restore.
+    /// Ends the drain of this provider or region.
     Restore(&'static str),
     /// Sets a region's cost to zero. `unrestricted` also removes all residency restrictions.
     Cheapest { region: &'static str, unrestricted: bool },
@@ -86,24 +85,24 @@ pub(crate) enum Step {
     DemandOver(&'static str),
     /// Pauses all processes at once.
     Pause(Duration),
-    /// Kills the server.
+    /// Kills the only server with SIGKILL.
     KillServer,
     /// Restarts the server, which must serve its committed plan.
     ServerBack(Duration),
     /// Restarts the edge while no server is running.
     RestartEdge,
-    /// A step of a cost scenario.
+    /// Changes prices, evicts instances or waits for a cost decision.
     Cost(crate::cost_scenarios::CostStep),
-    /// A step that concerns Kubernetes clusters.
+    /// Checks or prints the pods of the Kubernetes clusters.
     Pods(crate::pod_scenarios::PodStep),
-    /// Starts the control run, which must trip the forbidden-request counter.
+    /// Starts the control run, which has no residency rules and so must record forbidden requests.
     Control,
     /// Checks that the shares have not changed since `Before`.
     SharesSame,
     /// Checks whether a region serves any traffic of a class.
     Carries { class: &'static str, region: &'static str, expected: bool },
     /// Waits until a region serves some traffic of a class.
-    CarriesWithin { class: &'static str, region: &'static str, bound: Duration },
+    CarriesWithin { class: &'static str, region: &'static str, limit: Duration },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,6 +117,10 @@ pub(crate) struct DemoScenario {
 }
 
 impl DemoScenario {
+    /// A scenario that is not part of the short demo.
+    pub(crate) fn new(name: &'static str, headline: &'static str, steps: Vec<Step>) -> Self {
+        Self { name, headline, short: false, steps }
+    }
     /// The control plane that the scenario needs.
     pub(crate) fn control(&self) -> ControlPlane {
         let several = self.steps.iter().any(|step| matches!(step, Step::MoveLeader { .. }));
@@ -146,24 +149,21 @@ const RETRY_AND_RAMP_TIMEOUT: Duration = Duration::from_secs(240);
 /// The region that carries most of the traffic from the proxies in DE.
 const DEGRADED_REGION: &str = "aws/eu-central-1";
 
-fn s(seconds: u64) -> Duration {
+fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 /// One of the four outages, without recovery. The benchmark repeats these.
 pub(crate) fn outage(name: &'static str, headline: &'static str, fault: FailureMode) -> DemoScenario {
-    let steps = vec![
-        Step::Before,
-        Step::Fault(fault, &["aws"]),
-        Step::Verdict(VERDICT_TIMEOUT),
-        Step::Acked(VERDICT_TIMEOUT),
-        Step::Watch(s(10)),
-        Step::After,
-    ];
-    DemoScenario { name, headline, short: false, steps }
+    DemoScenario::new(name, headline, outage_steps(fault, &["aws"], secs(10)))
 }
 
-/// The four outages.
+/// Fails `providers`, waits until traffic has left them, and prints the splits after watching for `watch`.
+fn outage_steps(fault: FailureMode, providers: &'static [&'static str], watch: Duration) -> Vec<Step> {
+    let (verdict, acked) = (Step::Verdict(VERDICT_TIMEOUT), Step::Acked(VERDICT_TIMEOUT));
+    vec![Step::Before, Step::Fault(fault, providers), verdict, acked, Step::Watch(watch), Step::After]
+}
+
 pub(crate) fn outages() -> Vec<DemoScenario> {
     vec![
         outage("provider-refused", "AWS dies: every process is gone, connections are refused", FailureMode::Refused),
@@ -178,7 +178,7 @@ pub(crate) fn rehearsal() -> Vec<DemoScenario> {
     let mut out = outages();
     for scenario in &mut out {
         scenario.steps.retain(|step| matches!(step, Step::Fault(..)));
-        scenario.steps.extend([Step::Watch(s(15)), Step::Repair, Step::Watch(s(8))]);
+        scenario.steps.extend([Step::Watch(secs(15)), Step::Repair, Step::Watch(secs(8))]);
     }
     out
 }
@@ -187,20 +187,16 @@ pub(crate) fn rehearsal() -> Vec<DemoScenario> {
 pub(crate) fn far() -> DemoScenario {
     let steps = vec![
         Step::Before,
-        Step::CheckAllHealthy(s(30)),
+        Step::CheckAllHealthy(secs(30)),
         Step::Fault(FailureMode::Refused, &["aws"]),
         Step::Verdict(VERDICT_TIMEOUT),
         Step::Acked(VERDICT_TIMEOUT),
-        Step::Watch(s(10)),
+        Step::Watch(secs(10)),
         Step::CheckNoFalsePositives,
         Step::After,
     ];
-    DemoScenario {
-        name: FAR,
-        headline: "Regions are continents apart: latency causes no false alarms, and an outage is still detected",
-        short: true,
-        steps,
-    }
+    let headline = "Regions are continents apart: latency causes no false alarms, and an outage is still detected";
+    DemoScenario { short: true, ..DemoScenario::new(FAR, headline, steps) }
 }
 
 /// Name of [`far`].
@@ -209,20 +205,16 @@ pub(crate) const FAR: &str = "far-places";
 fn drain() -> DemoScenario {
     let steps = vec![
         Step::Before,
-        Step::Act("an operator drains AWS, in two steps because of the share cap"),
+        Step::Act("an operator drains AWS, which takes two steps because each step may move only a limited share"),
         Step::Drain("aws"),
-        Step::DrainDone("aws", s(90)),
+        Step::DrainDone("aws", secs(90)),
         Step::After,
-        Step::Watch(s(2)),
+        Step::Watch(secs(2)),
         Step::Restore("aws"),
         Step::SharesBack(RAMP_TIMEOUT),
     ];
-    DemoScenario {
-        name: "operator-drain",
-        headline: "An operator takes AWS out of service, and puts it back",
-        short: true,
-        steps,
-    }
+    let headline = "An operator takes AWS out of service, and puts it back";
+    DemoScenario { short: true, ..DemoScenario::new("operator-drain", headline, steps) }
 }
 
 fn forbidden() -> DemoScenario {
@@ -233,69 +225,44 @@ fn forbidden() -> DemoScenario {
         Step::Act("Belgium's price is set to $0"),
         Step::Cheapest { region: BELGIUM, unrestricted: false },
         // Longer than the demo's dwell time, so any cost-driven move would have happened.
-        Step::Watch(s(23)),
+        Step::Watch(secs(23)),
         Step::After,
         carries("eu", false),
         carries("us", false),
         carries("open", true),
         Step::Control,
         Step::Before,
-        Step::Act("control run: the same with the residency rule removed"),
+        Step::Act("for comparison, the same price is set with the residency rule removed"),
         Step::Cheapest { region: BELGIUM, unrestricted: true },
-        Step::CarriesWithin { class: "eu", region: BELGIUM, bound: s(40) },
-        Step::Watch(s(3)),
+        Step::CarriesWithin { class: "eu", region: BELGIUM, limit: secs(40) },
+        Step::Watch(secs(3)),
         Step::After,
         Step::RestoreConfig,
     ];
-    DemoScenario {
-        name: "forbidden-cheapest",
-        headline: "The cheapest region is one where the data is not allowed",
-        short: true,
-        steps,
-    }
+    let headline = "The cheapest region is one where the data is not allowed";
+    DemoScenario { short: true, ..DemoScenario::new("forbidden-cheapest", headline, steps) }
 }
 
 /// All scenarios, in running order. With `cannot_drop_packets`, the short demo uses a hung provider instead of a
 /// black-holed one.
 pub(crate) fn all(cannot_drop_packets: bool) -> Vec<DemoScenario> {
-    let scenario = |name, headline, short, steps| DemoScenario { name, headline, short, steps };
     let mut out = outages();
     // The short demo runs a black-holed provider, its recovery, the drain, and the forbidden region.
     let silent = if cannot_drop_packets { "provider-hung" } else { "provider-blackholed" };
     for scenario in &mut out {
         scenario.short = scenario.name == silent;
     }
-    out.insert(
-        3,
-        scenario(
-            "recovery",
-            "AWS recovers, and traffic ramps back slowly",
-            true,
-            vec![Step::Before, Step::Act("AWS is back"), Step::Repair, Step::SharesBack(RAMP_TIMEOUT), Step::After],
-        ),
-    );
-    out.push(drain());
-    out.push(forbidden());
-    out.push(degraded(
-        "gray",
-        "A region fails 12 % of its requests and is slow, while its health checks return 200",
-        FailureMode::Gray,
-    ));
-    out.push(degraded(
-        "shallow-check",
-        "A region returns 503 for all data requests, while its health checks return 200",
-        FailureMode::Shallow,
-    ));
-    out.push(capacity_cascade());
-    out.push(two_providers());
-    out.push(all_down());
-    out.push(machine_stall());
-    out.push(control_plane_death());
-    out.push(bad_rollout());
+    let steps = vec![Step::Before, Step::Act("AWS is back"), Step::Repair, Step::SharesBack(RAMP_TIMEOUT), Step::After];
+    let recovery = DemoScenario::new("recovery", "AWS recovers, and traffic ramps back slowly", steps);
+    out.insert(3, DemoScenario { short: true, ..recovery });
+    let gray = "A region fails 12 % of its requests and is slow, while its health checks return 200";
+    let shallow = "A region returns 503 for all data requests, while its health checks return 200";
+    out.extend([drain(), forbidden(), degraded("gray", gray, FailureMode::Gray)]);
+    out.extend([degraded("shallow-check", shallow, FailureMode::Shallow), capacity_cascade(), two_providers()]);
+    out.extend([all_down(), machine_stall(), control_plane_death(), bad_rollout()]);
     // These run with a server in each provider; see `DemoScenario::control`.
     out.push(dead_cloud(if cannot_drop_packets { FailureMode::Hung } else { FailureMode::BlackHoled }, true));
-    out.push(leader_killed());
-    out.push(rolling_upgrade());
+    out.extend([leader_killed(), rolling_upgrade()]);
     out
 }
 
@@ -304,135 +271,98 @@ fn degraded(name: &'static str, headline: &'static str, fault: FailureMode) -> D
     let steps = vec![
         Step::Before,
         // Measure healthy latency as the baseline.
-        Step::Watch(s(3)),
+        Step::Watch(secs(3)),
         Step::Degrade(fault, DEGRADED_REGION),
-        Step::AwaitZeroWeight(DEGRADED_REGION, s(30)),
+        Step::AwaitZeroWeight(DEGRADED_REGION, secs(30)),
         // Failures are counted until 30 s after the region is empty.
-        Step::Watch(s(31)),
+        Step::Watch(secs(31)),
         Step::After,
         Step::Repair,
         Step::SharesBack(RETRY_AND_RAMP_TIMEOUT),
         // Long enough for a relapse to show.
-        Step::Watch(s(12)),
+        Step::Watch(secs(12)),
     ];
-    DemoScenario { name, headline, short: false, steps }
+    DemoScenario::new(name, headline, steps)
 }
 
 fn capacity_cascade() -> DemoScenario {
-    DemoScenario {
-        name: "capacity-cascade",
-        headline: "The largest provider fails at peak demand: the remaining regions cannot carry it all",
-        short: false,
-        steps: vec![
-            Step::DemandOver("aws"),
-            Step::Watch(s(4)),
-            Step::Before,
-            Step::Fault(FailureMode::Refused, &["aws"]),
-            Step::Verdict(VERDICT_TIMEOUT),
-            Step::Acked(VERDICT_TIMEOUT),
-            Step::Watch(s(12)),
-            Step::After,
-            Step::Demand(100),
-            Step::Repair,
-            Step::SharesBack(RAMP_TIMEOUT),
-        ],
-    }
+    let mut steps = vec![Step::DemandOver("aws"), Step::Watch(secs(4))];
+    steps.extend(outage_steps(FailureMode::Refused, &["aws"], secs(12)));
+    steps.extend([Step::Demand(100), Step::Repair, Step::SharesBack(RAMP_TIMEOUT)]);
+    let headline = "The largest provider fails at peak demand: the remaining regions cannot carry it all";
+    DemoScenario::new("capacity-cascade", headline, steps)
 }
 
 fn two_providers() -> DemoScenario {
-    DemoScenario {
-        name: "two-providers",
-        headline: "AWS and Azure die together: one cloud is left",
-        short: false,
-        steps: vec![
-            Step::Before,
-            Step::Fault(FailureMode::Refused, &["aws", "azure"]),
-            Step::Verdict(VERDICT_TIMEOUT),
-            Step::Acked(VERDICT_TIMEOUT),
-            Step::Watch(s(12)),
-            Step::After,
-            Step::Repair,
-            Step::SharesBack(RAMP_TIMEOUT),
-        ],
-    }
+    let mut steps = outage_steps(FailureMode::Refused, &["aws", "azure"], secs(12));
+    steps.extend([Step::Repair, Step::SharesBack(RAMP_TIMEOUT)]);
+    let headline = "AWS and Azure die together: one cloud is left";
+    DemoScenario::new("two-providers", headline, steps)
 }
 
 fn all_down() -> DemoScenario {
-    DemoScenario {
-        name: "all-down",
-        headline: "A wrong health-check path is pushed everywhere: every endpoint looks down, but none is",
-        short: false,
-        steps: vec![
-            Step::Before,
-            Step::Act("a wrong health-check path is pushed"),
-            Step::HealthPath("/no-such-path"),
-            Step::AllSeenDown(s(30)),
-            Step::Watch(s(10)),
-            Step::SharesSame,
-            Step::RestoreConfig,
-            Step::SharesBack(RAMP_TIMEOUT),
-        ],
-    }
+    let steps = vec![
+        Step::Before,
+        Step::Act("a wrong health-check path is pushed"),
+        Step::HealthPath("/no-such-path"),
+        Step::AllSeenDown(secs(30)),
+        Step::Watch(secs(10)),
+        Step::SharesSame,
+        Step::RestoreConfig,
+        Step::SharesBack(RAMP_TIMEOUT),
+    ];
+    let headline = "A wrong health-check path is pushed everywhere: every endpoint looks down, but none is";
+    DemoScenario::new("all-down", headline, steps)
 }
 
 fn machine_stall() -> DemoScenario {
-    DemoScenario {
-        name: "machine-stall",
-        headline: "Every process pauses for 2 s at once, which is not an outage",
-        short: false,
-        steps: vec![
-            Step::Before,
-            // Endpoints that serve now must still serve afterwards.
-            Step::Watch(s(3)),
-            Step::Act("every process pauses"),
-            Step::Pause(s(2)),
-            Step::Watch(s(10)),
-            Step::SharesSame,
-        ],
-    }
+    let steps = vec![
+        Step::Before,
+        // Endpoints that serve now must still serve afterwards.
+        Step::Watch(secs(3)),
+        Step::Act("every process pauses"),
+        Step::Pause(secs(2)),
+        Step::Watch(secs(10)),
+        Step::SharesSame,
+    ];
+    let headline = "Every process pauses for 2 s at once, which is not an outage";
+    DemoScenario::new("machine-stall", headline, steps)
 }
 
 fn control_plane_death() -> DemoScenario {
-    DemoScenario {
-        name: "control-plane-death",
-        headline: "The server dies, then AWS, then an edge restarts: the data plane is on its own",
-        short: false,
-        steps: vec![
-            Step::Before,
-            Step::KillServer,
-            Step::Watch(s(3)),
-            Step::Fault(FailureMode::Refused, &["aws"]),
-            Step::Watch(s(6)),
-            Step::RestartEdge,
-            Step::Watch(s(4)),
-            Step::ServerBack(s(30)),
-            Step::Verdict(s(20)),
-            Step::Acked(s(20)),
-            Step::Repair,
-            Step::SharesBack(RAMP_TIMEOUT),
-        ],
-    }
+    let steps = vec![
+        Step::Before,
+        Step::KillServer,
+        Step::Watch(secs(3)),
+        Step::Fault(FailureMode::Refused, &["aws"]),
+        Step::Watch(secs(6)),
+        Step::RestartEdge,
+        Step::Watch(secs(4)),
+        Step::ServerBack(secs(30)),
+        Step::Verdict(secs(20)),
+        Step::Acked(secs(20)),
+        Step::Repair,
+        Step::SharesBack(RAMP_TIMEOUT),
+    ];
+    let headline = "The server dies, then AWS, then an edge restarts: the data plane is on its own";
+    DemoScenario::new("control-plane-death", headline, steps)
 }
 
 fn bad_rollout() -> DemoScenario {
     let steps = vec![
         Step::Before,
         // Collect healthy request statistics as the canary's baseline.
-        Step::Watch(s(3)),
+        Step::Watch(secs(3)),
         Step::Act("an operator gives the service a new domain and omits the one that clients use"),
         Step::Apply { replace: true },
-        Step::Watch(s(5)),
+        Step::Watch(secs(5)),
         Step::SharesSame,
         Step::Apply { replace: false },
-        Step::Watch(s(3)),
+        Step::Watch(secs(3)),
         Step::RestoreConfig,
     ];
-    DemoScenario {
-        name: BAD_ROLLOUT,
-        headline: "A wrong configuration passes every check: only the canary edge receives it",
-        short: false,
-        steps,
-    }
+    let headline = "A wrong configuration passes every check: only the canary edge receives it";
+    DemoScenario::new(BAD_ROLLOUT, headline, steps)
 }
 
 /// Name of [`bad_rollout`].

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct ClassShare {
     /// Value of the class header.
     pub class: String,
-    /// Relative weight.
     #[serde(rename = "part")]
     pub weight: u64,
     /// This proxy answers the class with 451. Such requests are still sent, and counted separately.
@@ -17,7 +16,6 @@ pub(crate) struct ClassShare {
 /// A scheduled request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ScheduledRequest {
-    /// Sequence number.
     pub number: u64,
     /// Nanoseconds since the current rate took effect.
     pub after_ns: u64,
@@ -34,9 +32,11 @@ pub(crate) struct ScheduledRequest {
 pub(crate) struct Schedule {
     parts: Vec<ClassShare>,
     credit: Vec<i64>,
+    /// Requests taken so far, by class.
     seen: Vec<u64>,
     number: u64,
-    since: u64,
+    /// Requests taken or skipped since the current rate took effect.
+    at_this_rate: u64,
     rate: u64,
 }
 
@@ -44,33 +44,32 @@ impl Schedule {
     /// `rate` in requests per second, at least 1.
     pub(crate) fn new(parts: Vec<ClassShare>, rate: u64) -> Self {
         let n = parts.len();
-        Self { parts, credit: vec![0; n], seen: vec![0; n], number: 0, since: 0, rate: rate.max(1) }
+        Self { parts, credit: vec![0; n], seen: vec![0; n], number: 0, at_this_rate: 0, rate: rate.max(1) }
     }
     /// Changes the rate from the next request on, and restarts the time origin.
     pub(crate) fn set_rate(&mut self, rate: u64) {
         self.rate = rate.max(1);
-        self.since = 0;
+        self.at_this_rate = 0;
     }
     pub(crate) fn class(&self, due: &ScheduledRequest) -> &ClassShare {
         &self.parts[due.class]
     }
     /// Due time of the next request, in nanoseconds since the current rate took effect.
     pub(crate) fn next_after_ns(&self) -> u64 {
-        self.since * 1_000_000_000 / self.rate
+        self.at_this_rate * 1_000_000_000 / self.rate
     }
     /// Skips all requests due before `after_ns` and returns how many.
     pub(crate) fn skip_to(&mut self, after_ns: u64) -> u64 {
         let due = after_ns * self.rate / 1_000_000_000;
-        let left_out = due.saturating_sub(self.since);
-        self.since = self.since.max(due);
+        let left_out = due.saturating_sub(self.at_this_rate);
+        self.at_this_rate = self.at_this_rate.max(due);
         left_out
     }
-    /// The next request.
     pub(crate) fn take(&mut self) -> ScheduledRequest {
         let total: i64 = self.parts.iter().map(|p| i64::try_from(p.weight).unwrap_or(0)).sum();
         let mut best = 0;
-        for (i, weight) in self.parts.iter().enumerate() {
-            self.credit[i] += i64::try_from(weight.weight).unwrap_or(0);
+        for (i, share) in self.parts.iter().enumerate() {
+            self.credit[i] += i64::try_from(share.weight).unwrap_or(0);
             if self.credit[i] > self.credit[best] {
                 best = i;
             }
@@ -87,7 +86,7 @@ impl Schedule {
             slow: k % 20 == 7,
         };
         self.number += 1;
-        self.since += 1;
+        self.at_this_rate += 1;
         due
     }
 }
@@ -103,8 +102,8 @@ mod tests {
 
     #[test]
     fn arrivals_are_fixed_and_shares_exact() {
-        let mut s = Schedule::new(parts(), 200);
-        let all: Vec<ScheduledRequest> = (0..2000).map(|_| s.take()).collect();
+        let mut schedule = Schedule::new(parts(), 200);
+        let all: Vec<ScheduledRequest> = (0..2000).map(|_| schedule.take()).collect();
         for (n, due) in all.iter().enumerate() {
             assert_eq!(due.after_ns, n as u64 * 5_000_000, "request {n}");
         }
@@ -119,19 +118,19 @@ mod tests {
     }
     #[test]
     fn stall_skips_due_requests_and_keeps_the_schedule() {
-        let mut s = Schedule::new(parts(), 200);
+        let mut schedule = Schedule::new(parts(), 200);
         for _ in 0..10 {
-            s.take();
+            schedule.take();
         }
-        assert_eq!(s.skip_to(2_050_000_000), 400);
-        assert_eq!(s.take().after_ns, 2_050_000_000);
-        assert_eq!(s.skip_to(1_000), 0, "never skips backwards");
+        assert_eq!(schedule.skip_to(2_050_000_000), 400);
+        assert_eq!(schedule.take().after_ns, 2_050_000_000);
+        assert_eq!(schedule.skip_to(1_000), 0, "never skips backwards");
     }
     #[test]
     fn new_rate_restarts_at_zero() {
-        let mut s = Schedule::new(parts(), 200);
-        s.take();
-        s.set_rate(400);
-        assert_eq!((s.take().after_ns, s.take().after_ns), (0, 2_500_000));
+        let mut schedule = Schedule::new(parts(), 200);
+        schedule.take();
+        schedule.set_rate(400);
+        assert_eq!((schedule.take().after_ns, schedule.take().after_ns), (0, 2_500_000));
     }
 }

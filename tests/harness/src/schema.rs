@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The whole file.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DemoJson {
     /// No invariant or scenario assertion was violated.
     pub ok: bool,
@@ -14,21 +14,19 @@ pub(crate) struct DemoJson {
     pub envoy_version: String,
     /// `namespaces`, `namespaces with late links` or `loopback`.
     pub network: String,
-    /// One row per scenario.
     #[serde(rename = "stories")]
     pub scenarios: Vec<ScenarioRow>,
     /// Inconsistencies found in the run's files.
-    #[serde(default)]
-    #[serde(rename = "faults")]
+    #[serde(default, rename = "faults")]
     pub inconsistencies: Vec<String>,
 }
 
 /// Results of one scenario.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ScenarioRow {
     /// For example `provider-refused`.
     pub name: String,
-    /// Totals over the steered proxies.
+    /// Totals over the proxies that Tidegate configures.
     #[serde(flatten)]
     pub measures: Measures,
     /// The static baseline Envoy, if it ran.
@@ -156,21 +154,16 @@ pub(crate) struct Measures {
     /// Forbidden requests in the control run, if the scenario has one.
     pub control_forbidden_requests: Option<u64>,
     /// Control plane results, if there are several servers.
-    #[serde(default)]
     pub servers: Option<ServerMeasures>,
     /// Impact of a degraded region that passes health checks, if the scenario has one.
-    #[serde(default)]
     #[serde(rename = "ailing")]
     pub degraded: Option<DegradedMeasures>,
     /// Rollout results, if the scenario applies configurations.
-    #[serde(default)]
     pub rollout: Option<RolloutMeasures>,
     /// Results of a cost scenario.
-    #[serde(default)]
     #[serde(rename = "money")]
     pub cost: Option<CostMeasures>,
     /// Eviction results, if the scenario has evictions.
-    #[serde(default)]
     pub storm: Option<EvictionMeasures>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
@@ -256,7 +249,7 @@ pub(crate) struct DegradedMeasures {
     pub region: String,
     /// Weight before the fault in basis points, summed over all classes and client groups.
     pub weight_before_bps: u64,
-    /// From the fault until its weight first drops. Null for an unsteered proxy.
+    /// From the fault until its weight first drops. Null for the baseline Envoy.
     pub weight_falls_ms: Option<i64>,
     /// From the fault until its weight is zero.
     pub weight_gone_ms: Option<i64>,
@@ -271,12 +264,12 @@ pub(crate) struct DegradedMeasures {
     /// POSTs scheduled in the window. They are not retried once a backend has responded.
     pub post: u64,
     pub failed_post: u64,
-    /// Requests that it answered from the fault to the repair.
+    /// Requests that the region answered from the fault to the repair.
     pub answered_there: u64,
     /// Those with a status of 500 or above.
     pub errors_there: u64,
-    /// Its p99 latency before the fault, in microseconds from each request's scheduled time, excluding the slow path.
-    /// Null with fewer than 100 requests.
+    /// The region's p99 latency before the fault, in microseconds from each request's scheduled time, excluding the
+    /// slow path. Null with fewer than 100 requests.
     pub p99_before_us: Option<u64>,
     /// The same from the fault to the repair.
     pub p99_during_us: Option<u64>,
@@ -292,9 +285,9 @@ pub(crate) struct DegradedMeasures {
 pub(crate) struct RolloutMeasures {
     /// The canary edge for the bad configuration.
     pub edge: String,
-    /// Until the server sent it to the canary.
+    /// Time until the server sent the bad configuration to the canary.
     pub tried_ms: i64,
-    /// Until the server rolled it back, or null if it did not.
+    /// Time until the server rolled it back, or null if it did not.
     pub rolled_back_ms: Option<i64>,
     /// Requests that failed on the canary between the command and the rollback taking effect.
     pub failed_there: u64,
@@ -303,9 +296,9 @@ pub(crate) struct RolloutMeasures {
     /// Other proxies that were seen with the bad configuration.
     #[serde(rename = "told_elsewhere")]
     pub leaked_to: Vec<String>,
-    /// Until the server accepted the good configuration, or null if it did not.
+    /// Time until the server accepted the good configuration, or null if it did not.
     pub taken_ms: Option<i64>,
-    /// Until every proxy was seen with it, or null if some were not.
+    /// Time until every proxy was seen with it, or null if some were not.
     pub all_have_ms: Option<i64>,
 }
 
@@ -356,9 +349,7 @@ pub(crate) struct BenchJson {
 /// The benchmark host and its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BenchHost {
-    /// Processors.
     pub cores: u64,
-    /// Kernel release.
     pub kernel: String,
     /// Model of the first processor.
     pub cpu: String,
@@ -371,7 +362,7 @@ pub(crate) struct BenchHost {
 }
 
 /// One measured value against its target.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BenchRow {
     /// For example `provider-refused.fault_to_verdict_ms.max`.
     pub id: String,
@@ -383,7 +374,6 @@ pub(crate) struct BenchRow {
     pub met: Option<bool>,
     /// The implementation it is compared with.
     pub peer: Option<String>,
-    /// The peer's value.
     pub peer_value: Option<f64>,
     /// Value ÷ peer's value.
     pub ratio: Option<f64>,
@@ -391,8 +381,14 @@ pub(crate) struct BenchRow {
     pub samples: u64,
     /// Median of the samples, where there are several.
     pub p50: Option<f64>,
-    /// 99th percentile.
     pub p99: Option<f64>,
+}
+
+impl BenchRow {
+    /// Sets the number of samples, for a value that was aggregated from them beforehand.
+    pub(crate) fn with_samples(self, samples: usize) -> Self {
+        Self { samples: samples as u64, ..self }
+    }
 }
 
 #[cfg(test)]
@@ -402,24 +398,12 @@ mod tests {
     /// Fails if a published key is renamed.
     #[test]
     fn json_matches_published_schema() {
-        let row = ScenarioRow {
-            name: "provider-refused".into(),
-            measures: Measures {
-                servers: Some(ServerMeasures::default()),
-                rollout: Some(RolloutMeasures::default()),
-                ..Measures::default()
-            },
-            baseline: Some(Measures::default()),
-            skipped: None,
-            violations: Vec::new(),
-        };
-        let json = DemoJson {
-            ok: true,
-            envoy_version: "1.40.0".into(),
-            network: "loopback".into(),
-            scenarios: vec![row],
-            inconsistencies: Vec::new(),
-        };
+        let measures =
+            Measures { servers: Some(Default::default()), rollout: Some(Default::default()), ..Default::default() };
+        let baseline = Some(Measures::default());
+        let row = ScenarioRow { name: "provider-refused".into(), measures, baseline, ..Default::default() };
+        let (envoy_version, network) = ("1.40.0".into(), "loopback".into());
+        let json = DemoJson { ok: true, envoy_version, network, scenarios: vec![row], ..Default::default() };
         let text = serde_json::to_string_pretty(&json).expect("json");
         let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/demo.json");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {

@@ -22,7 +22,6 @@ use tidegate_api::{
 pub(crate) struct Split {
     /// For example `payroll/eu`.
     pub class: String,
-    /// Client group.
     pub group: String,
     /// `routed`, `wrong-jurisdiction`, `no-place`.
     pub serving: String,
@@ -30,6 +29,17 @@ pub(crate) struct Split {
     pub shed_bps: u64,
     /// Region → basis points.
     pub shares: BTreeMap<String, u64>,
+}
+
+impl Split {
+    pub(crate) fn share(&self, region: &str) -> u64 {
+        self.shares.get(region).copied().unwrap_or(0)
+    }
+
+    /// The split of the same class and client group in another plan.
+    pub(crate) fn counterpart<'a>(&self, plan: &'a [Self]) -> Option<&'a Self> {
+        plan.iter().find(|other| other.class == self.class && other.group == self.group)
+    }
 }
 
 /// Operator API client. With several servers, it queries the currently selected one.
@@ -44,7 +54,7 @@ pub(crate) struct ApiClient {
 impl ApiClient {
     /// Selects the first of `apis`.
     pub(crate) fn new(apis: &[SocketAddr], token: &str) -> anyhow::Result<Self> {
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(5)).no_proxy().build()?;
+        let http = crate::http_client(Duration::from_secs(5))?;
         let bases = apis.iter().map(|api| format!("http://{api}")).collect();
         Ok(Self { bases, selected: Arc::default(), token: token.to_owned(), http })
     }
@@ -54,9 +64,9 @@ impl ApiClient {
     }
     /// Returns an independent client for server `i`.
     pub(crate) fn at(&self, i: usize) -> Self {
-        let one = Self { selected: Arc::default(), ..self.clone() };
-        one.select(i);
-        one
+        let client = Self { selected: Arc::default(), ..self.clone() };
+        client.select(i);
+        client
     }
     fn base(&self) -> &str {
         &self.bases[self.selected.load(Ordering::Relaxed)]
@@ -83,7 +93,6 @@ impl ApiClient {
     pub(crate) async fn workloads(&self) -> anyhow::Result<Vec<WorkloadLine>> {
         Ok(self.get::<Workloads>("/v1/workloads").await?.workloads)
     }
-    /// Generation and splits.
     pub(crate) async fn splits(&self) -> anyhow::Result<(u64, Vec<Split>)> {
         let all: Splits = self.get("/v1/splits").await?;
         let splits = all.splits.into_iter().map(|s| Split {
@@ -107,14 +116,9 @@ impl ApiClient {
         Ok(all.verdicts.iter().filter(|v| v.kind == "endpoint" && v.health == "down").count())
     }
     pub(crate) async fn drain(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
-        let request = DrainRequest {
-            location: location.to_owned(),
-            service: None,
-            for_ms: None,
-            grace_ms: Some(2_000),
-            reason: reason.to_owned(),
-            dry_run: false,
-        };
+        let (location, reason) = (location.to_owned(), reason.to_owned());
+        let request =
+            DrainRequest { location, service: None, for_ms: None, grace_ms: Some(2_000), reason, dry_run: false };
         self.post("/v1/drains", &request).await
     }
     pub(crate) async fn drains(&self) -> anyhow::Result<Vec<DrainState>> {
@@ -156,7 +160,7 @@ impl ApiClient {
         self.post(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await
     }
     /// Follows the event stream forever, resuming after a disconnect.
-    pub(crate) async fn follow(self, feed: Arc<EventLog>) {
+    pub(crate) async fn follow(self, event_log: Arc<EventLog>) {
         // No overall timeout, because the stream stays open.
         let Ok(http) = reqwest::Client::builder().no_proxy().build() else { return };
         let mut next = 0_u64;
@@ -170,7 +174,7 @@ impl ApiClient {
                         let line: Vec<u8> = rest.drain(..=end).collect();
                         if let Ok(event) = serde_json::from_slice::<EventLine>(&line) {
                             next = next.max(event.sequence);
-                            feed.put(event);
+                            event_log.put(event);
                         }
                     }
                 }
@@ -210,7 +214,7 @@ impl EventLog {
     }
     fn put(&self, event: EventLine) {
         let arrived = now_ns();
-        let mut seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut seen = crate::lock(&self.seen);
         if event.sequence > 0 && seen.insert(event.sequence, event.text.clone()).is_some_and(|was| was == event.text) {
             return;
         }
@@ -226,23 +230,22 @@ impl EventLog {
         if let Some((server, term)) = parse_leader(&event) {
             self.write(&ServerLine::LeaderElected { t_ns: at, server, term });
         }
-        self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((at, event));
+        crate::lock(&self.events).push((at, event));
     }
     /// Time of the first down verdict on `provider` (or a region) since `since_ns`.
     pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
-        let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let found = events.iter().find(|(t, e)| *t >= since_ns && is_down_verdict(e, provider));
-        found.map(|(t, _)| *t)
+        let events = crate::lock(&self.events);
+        events.iter().find(|(t, e)| *t >= since_ns && is_down_verdict(e, provider)).map(|(t, _)| *t)
     }
     /// Time, name and term of the first leader elected since `since_ns`.
     pub(crate) fn leader_since(&self, since_ns: u64) -> Option<(u64, String, u64)> {
-        let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let found = events.iter().filter(|(t, _)| *t >= since_ns).find_map(|(t, e)| Some((*t, parse_leader(e)?)))?;
-        Some((found.0, found.1.0, found.1.1))
+        let events = crate::lock(&self.events);
+        let mut recent = events.iter().filter(|(t, _)| *t >= since_ns);
+        recent.find_map(|(t, event)| parse_leader(event).map(|(name, term)| (*t, name, term)))
     }
     /// Subjects reported down, degraded or unreachable since `since_ns`.
     pub(crate) fn unhealthy_since(&self, since_ns: u64) -> Vec<String> {
-        let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let events = crate::lock(&self.events);
         events.iter().filter(|(t, e)| *t >= since_ns && is_unhealthy_verdict(e)).map(|(_, e)| e.about.clone()).collect()
     }
 }
@@ -265,8 +268,14 @@ fn is_down_verdict(event: &EventLine, provider: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+
+    /// A split of `payroll/eu` between two regions, in basis points.
+    pub(crate) fn split(aws: u64, azure: u64) -> Split {
+        let shares = [("aws/eu-central-1".to_owned(), aws), ("azure/westeurope".to_owned(), azure)].into();
+        Split { class: "payroll/eu".into(), group: "de".into(), serving: "routed".into(), shed_bps: 0, shares }
+    }
 
     #[test]
     fn a_provider_is_not_its_region() {

@@ -29,7 +29,7 @@ use tonic::transport::Uri;
 const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);
 /// Limit on concurrent first connections. Without it, some would time out and start on another server.
 const MAX_CONNECTING: usize = 20;
-/// Same as the edge's.
+/// The same maximum reconnection delay as in `edge-proxy`.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Configuration of the subscribers, passed as a JSON file.
@@ -39,7 +39,6 @@ pub(crate) struct SubscriberSpec {
     pub servers: Vec<SocketAddr>,
     /// Start all on the first server instead of spreading them.
     pub together: bool,
-    /// Number of subscribers.
     pub count: usize,
     /// Client groups, assigned round robin.
     pub groups: Vec<String>,
@@ -55,13 +54,13 @@ pub(crate) async fn run(spec: SubscriberSpec) -> anyhow::Result<()> {
     let bytes = Arc::new(ByteCounters::default());
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(record_traffic(Arc::clone(&bytes), LineWriter::append(&spec.traffic)?));
-    tasks.spawn(all(spec, bytes, lines));
+    tasks.spawn(run_subscribers(spec, bytes, lines));
     let mut rest = Vec::new();
     let _ = tokio::io::stdin().read_to_end(&mut rest).await;
     Ok(())
 }
 
-async fn all(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: Arc<LineWriter>) {
+async fn run_subscribers(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: Arc<LineWriter>) {
     let connecting = Arc::new(Semaphore::new(MAX_CONNECTING));
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..spec.count {

@@ -11,6 +11,7 @@ mod rollout;
 mod servers;
 mod span;
 
+use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
 use crate::expect;
 use crate::pod_scenarios::real_pods;
@@ -41,17 +42,15 @@ const MIN_ACTIVE_REQUESTS: u64 = 10;
 pub(crate) const CONTROL_SUFFIX: &str = "/control";
 
 /// Contents of `run.json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunMetadata {
-    /// Format version.
     pub version: u32,
     /// Version of the real Envoy, or empty.
     pub envoy_version: String,
-    /// Addresses, limits, classes.
     pub topology: Topology,
     /// Proxies that ran.
     pub proxies: Vec<String>,
-    /// Number of steered proxies and synthetic subscribers that must acknowledge each plan.
+    /// Number of proxies and synthetic subscribers that must acknowledge each plan.
     pub subscribers: u64,
     /// Scenarios that were scheduled to run.
     #[serde(rename = "stories")]
@@ -70,13 +69,7 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
     let mut all = if (databases.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
         RunRecords::read(dir)?.summarise()
     } else {
-        DemoJson {
-            ok: true,
-            envoy_version: String::new(),
-            network: "loopback".to_owned(),
-            scenarios: Vec::new(),
-            inconsistencies: Vec::new(),
-        }
+        DemoJson { ok: true, network: "loopback".to_owned(), ..DemoJson::default() }
     };
     for part in parts {
         let part = RunRecords::read(&part)?.summarise();
@@ -94,12 +87,14 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
 }
 
 /// All records of one run.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct RunRecords {
     metadata: RunMetadata,
     marks: Vec<Mark>,
     sent: Vec<SentRequest>,
+    /// The proxy and the end time of each long-lived stream.
     streams: Vec<(String, u64)>,
+    /// The proxy, the time and the number of skipped requests of each stall of the load generator.
     stalls: Vec<(String, u64, u64)>,
     served: Vec<ServedRequest>,
     tries: Vec<AttemptsLine>,
@@ -123,17 +118,8 @@ impl RunRecords {
         let mut run = Self {
             metadata,
             marks: read_lines(&dir.join("marks.jsonl"))?,
-            sent: Vec::new(),
-            streams: Vec::new(),
-            stalls: Vec::new(),
-            served: Vec::new(),
-            tries: Vec::new(),
-            server_lines: Vec::new(),
-            received: Vec::new(),
-            traffic: Vec::new(),
-            domain_checks: Vec::new(),
-            up: BTreeSet::new(),
             database: crate::databases::scenarios::outcome::row(dir, crate::cost_scenarios::PAYROLL)?,
+            ..Self::default()
         };
         let mut names: Vec<_> = std::fs::read_dir(dir)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
         names.sort();
@@ -182,8 +168,8 @@ impl RunRecords {
         let mut scenarios: Vec<ScenarioRow> = Vec::new();
         for scenario in self.scenarios() {
             let row = self.row(&scenario);
-            let of = scenario.name.strip_suffix(CONTROL_SUFFIX);
-            if let Some(main) = of.and_then(|of| scenarios.iter_mut().rev().find(|s| s.name == of)) {
+            let main_name = scenario.name.strip_suffix(CONTROL_SUFFIX);
+            if let Some(main) = main_name.and_then(|name| scenarios.iter_mut().rev().find(|row| row.name == name)) {
                 merge_control(main, row);
                 continue;
             }
@@ -223,7 +209,7 @@ impl RunRecords {
     }
 
     fn row(&self, scenario: &ScenarioSpan) -> ScenarioRow {
-        let is_baseline = self.metadata.proxies.iter().any(|p| p == crate::backend::BASELINE_PROXY);
+        let has_baseline = self.metadata.proxies.iter().any(|p| p == BASELINE_PROXY);
         let mut violations: Vec<String> = scenario.violations.clone();
         violations.extend(self.database.iter().flat_map(|row| row.violations.clone()));
         if scenario.end.is_none() {
@@ -231,8 +217,8 @@ impl RunRecords {
         }
         ScenarioRow {
             name: scenario.name.clone(),
-            measures: self.measures(scenario, |p| p != crate::backend::BASELINE_PROXY),
-            baseline: is_baseline.then(|| self.measures(scenario, |p| p == crate::backend::BASELINE_PROXY)),
+            measures: self.measures(scenario, |p| p != BASELINE_PROXY),
+            baseline: has_baseline.then(|| self.measures(scenario, |p| p == BASELINE_PROXY)),
             skipped: scenario.skipped.clone(),
             violations,
         }
@@ -240,13 +226,8 @@ impl RunRecords {
 
     fn measures(&self, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool + Copy) -> Measures {
         let (from, to) = scenario.span();
-        let is_baseline = includes(crate::backend::BASELINE_PROXY);
+        let is_baseline = includes(BASELINE_PROXY);
         let mut m = Measures::default();
-        let since = |at: Option<u64>| at.map(|t| ms_between(from, t));
-        if !is_baseline {
-            m.fault_to_verdict_ms = since(scenario.verdict);
-            m.fault_to_all_acked_ms = since(scenario.all_acked);
-        }
         self.count_sent(&mut m, scenario, includes);
         self.count_high(&mut m, scenario, includes);
         // Requests in flight at the fault are attributed to the fault.
@@ -261,18 +242,20 @@ impl RunRecords {
         });
         m.failed_in_flight = self.count_requests(includes, |s| scenario.in_flight_at_fault(s)).failed;
         if !is_baseline {
+            m.fault_to_verdict_ms = scenario.verdict.map(|at| ms_between(from, at));
+            m.fault_to_all_acked_ms = scenario.all_acked.map(|at| ms_between(from, at));
+            (m.servers, m.rollout) = (self.servers(scenario), self.rollout(scenario));
+            m.over_limit_ms = self.over_limit_ms(scenario);
             (m.cost, m.storm) = (self.cost(scenario), self.storm(scenario));
             m.database = self.database.as_ref().and_then(|row| row.measures.database.clone());
             m.reached_drained = self.reached_drained(scenario);
             m.empty_or_older = self.empty_or_older(scenario);
             m.idle_forbidden_s = self.idle_forbidden_s(scenario);
         }
-        m.servers = self.servers(scenario).filter(|_| !is_baseline);
+
         m.degraded = self.degraded(scenario, includes, !is_baseline);
-        m.rollout = self.rollout(scenario).filter(|_| !is_baseline);
         m.endpoints_not_back = self.endpoints_not_back(scenario, includes);
         self.count_served(&mut m, from, to, includes);
-        m.over_limit_ms = if is_baseline { 0 } else { self.over_limit_ms(scenario) };
         self.count_attempts(&mut m, scenario, includes);
         let within = |t: u64| (from..=to).contains(&t);
         m.streams_ended = self.streams.iter().filter(|(p, t)| includes(p) && within(*t)).count() as u64;
@@ -321,7 +304,7 @@ impl RunRecords {
                 m.get_10s += u64::from(early);
                 m.failed_get_10s += u64::from(early && failed);
                 m.over_200ms_get_10s += u64::from(early && late);
-                m.by_proxy.entry(sent.proxy.clone()).or_default().over_200ms_get_10s += u64::from(early && late);
+                count.over_200ms_get_10s += u64::from(early && late);
             }
         }
         m.fault_to_last_failed_request_ms = last;
@@ -362,11 +345,11 @@ impl RunRecords {
     fn endpoints_not_back(&self, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool) -> u64 {
         let (fault, to) = scenario.span();
         let served = |from: u64, to: u64| {
-            let mut of: BTreeMap<&str, u64> = BTreeMap::new();
+            let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
             for s in self.served.iter().filter(|s| includes(&s.proxy) && (from..to).contains(&s.t_ns)) {
-                *of.entry(&s.endpoint).or_default() += 1;
+                *counts.entry(&s.endpoint).or_default() += 1;
             }
-            of
+            counts
         };
         let before = served(fault.saturating_sub(ACTIVITY_WINDOW_NS).max(scenario.begin), fault);
         let after = served(to.saturating_sub(ACTIVITY_WINDOW_NS).max(fault), to);
@@ -404,9 +387,7 @@ impl RunRecords {
         let topology = &self.metadata.topology;
         let due: HashMap<&str, u64> = self.sent.iter().map(|s| (s.id.as_str(), s.t_sched_ns)).collect();
         let mut counts: BTreeMap<(&str, u64), u64> = BTreeMap::new();
-        for served in
-            self.served.iter().filter(|s| s.proxy != crate::backend::BASELINE_PROXY && (from..to).contains(&s.t_ns))
-        {
+        for served in self.served.iter().filter(|s| s.proxy != BASELINE_PROXY && (from..to).contains(&s.t_ns)) {
             if let Some(region) = topology.region_of(&served.endpoint) {
                 let at = due.get(served.id.as_str()).copied().unwrap_or(served.t_ns);
                 // Requests scheduled before the scenario do not count towards its first second.

@@ -4,48 +4,34 @@
 //! NO_COLOR.
 
 use crate::clock::now_ns;
+use crate::server_api::Split;
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Kind of a line.
+/// The kind of a line. [`Icon::style`] has the meaning of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Icon {
-    /// The harness injects a fault.
     Fault,
-    /// Tidegate has seen or decided something.
     Seen,
-    /// Traffic moves.
     Moved,
-    /// A check passed.
     Passed,
-    /// A check failed.
     Failed,
-    /// The harness performs an action.
     Act,
-    /// An informational note.
     Note,
 }
 
 impl Icon {
-    fn text(self) -> &'static str {
+    /// The icon's symbol, ANSI colour and meaning.
+    fn style(self) -> (&'static str, &'static str, &'static str) {
         match self {
-            Self::Fault => "✗",
-            Self::Seen => "●",
-            Self::Moved => "→",
-            Self::Passed => "✓",
-            Self::Failed => "!",
-            Self::Act => "▸",
-            Self::Note => "·",
-        }
-    }
-    fn colour(self) -> &'static str {
-        match self {
-            Self::Fault | Self::Failed => "31",
-            Self::Seen => "33",
-            Self::Moved => "36",
-            Self::Passed => "32",
-            Self::Act => "35",
-            Self::Note => "2",
+            Self::Fault => ("✗", "31", "injected fault"),
+            Self::Seen => ("●", "33", "seen by Tidegate"),
+            Self::Moved => ("→", "36", "move"),
+            Self::Passed => ("✓", "32", "check passed"),
+            Self::Failed => ("!", "31", "check failed"),
+            Self::Act => ("▸", "35", "action"),
+            Self::Note => ("·", "2", "note"),
         }
     }
 }
@@ -70,18 +56,35 @@ impl Timeline {
     }
     pub(crate) fn title(&self, name: &str, headline: &str) {
         self.zero(now_ns());
-        self.print(&format!("\n{}  {headline}", self.paint("1", name)));
+        self.always(&format!("\n{}  {headline}", self.paint("1", name)));
     }
     pub(crate) fn log(&self, icon: Icon, text: &str) {
         self.log_at(now_ns(), icon, text);
     }
-    /// A line about something that happened at `at_ns`.
+    pub(crate) fn note(&self, text: &str) {
+        self.log(Icon::Note, text);
+    }
+
+    /// Explains the icons, unless the timeline is quiet.
+    pub(crate) fn legend(&self) {
+        let icons = [Icon::Fault, Icon::Act, Icon::Seen, Icon::Moved, Icon::Passed, Icon::Failed, Icon::Note];
+        if !self.quiet {
+            self.always(&icons.map(|icon| format!("{} {}", self.symbol(icon), icon.style().2)).join("   "));
+        }
+    }
+
+    fn symbol(&self, icon: Icon) -> String {
+        let (symbol, colour, _) = icon.style();
+        self.paint(colour, symbol)
+    }
+
+    /// Prints a line about something that happened at `at_ns`.
     pub(crate) fn log_at(&self, at_ns: u64, icon: Icon, text: &str) {
         if self.quiet && icon != Icon::Failed {
             return;
         }
         let ms = crate::clock::ms_between(self.zero_ns.load(Ordering::Relaxed), at_ns);
-        self.print(&format!("{}  {} {text}", relative(ms), self.paint(icon.colour(), icon.text())));
+        self.always(&format!("{}  {} {text}", relative(ms), self.symbol(icon)));
     }
     /// Prints text without a timestamp, such as a table.
     pub(crate) fn block(&self, text: &str) {
@@ -89,18 +92,15 @@ impl Timeline {
             return;
         }
         let lines: Vec<String> = text.lines().map(|l| format!("             {l}")).collect();
-        self.print(&lines.join("\n"));
+        self.always(&lines.join("\n"));
     }
     /// Prints even when quiet.
     pub(crate) fn always(&self, text: &str) {
-        self.print(text);
+        // Keep measuring even if stdout is a closed pipe.
+        let _ = writeln!(std::io::stdout(), "{text}");
     }
     pub(crate) fn paint(&self, colour: &str, text: &str) -> String {
         if self.colour { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.to_owned() }
-    }
-    fn print(&self, text: &str) {
-        // Keep measuring even if stdout is a closed pipe.
-        let _ = writeln!(std::io::stdout(), "{text}");
     }
 }
 
@@ -111,49 +111,38 @@ pub(crate) fn relative(ms: i64) -> String {
     format!("{:>10}", format!("{sign}{}.{:02} s", ms / 1000, ms % 1000 / 10))
 }
 
-/// A table of shares before and after, in percent per region, with one line per class and group. Changes are marked.
-pub(crate) fn split_table(before: &[crate::server_api::Split], after: &[crate::server_api::Split]) -> String {
-    let mut regions: Vec<&str> = Vec::new();
-    for split in before.iter().chain(after) {
-        for region in split.shares.keys() {
-            if !regions.contains(&region.as_str()) {
-                regions.push(region);
-            }
-        }
-    }
-    regions.sort_unstable();
+/// A table without borders.
+pub(crate) fn plain_table(header: impl Into<comfy_table::Row>) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
-    let mut head = vec!["class at group".to_owned()];
-    head.extend(regions.iter().map(|r| r.replacen('/', "\n", 1)));
+    table.set_header(header);
+    table
+}
+
+/// A table of shares before and after, in percent per region, with one line per class and group. Changes are marked.
+pub(crate) fn split_table(before: &[Split], after: &[Split]) -> String {
+    let regions: BTreeSet<&String> = before.iter().chain(after).flat_map(|split| split.shares.keys()).collect();
+    let mut head = vec!["class at\nclient group".to_owned()];
+    head.extend(regions.iter().map(|region| region.replacen('/', "\n", 1)));
     head.push("shed".to_owned());
-    table.set_header(head);
+    let mut table = plain_table(head);
     for split in after {
-        let old = before.iter().find(|b| b.class == split.class && b.group == split.group);
+        let old = split.counterpart(before).unwrap_or(split);
         let mut row = vec![format!("{} at {}", split.class, split.group)];
-        if split.serving != "routed" {
-            row.push(match split.serving.as_str() {
-                "wrong-jurisdiction" => "451".to_owned(),
-                _ => "503".to_owned(),
-            });
-            table.add_row(row);
-            continue;
+        if split.serving == "routed" {
+            row.extend(regions.iter().map(|region| cell(old.share(region), split.share(region))));
+            row.push(cell(old.shed_bps, split.shed_bps));
+        } else {
+            row.push(if split.serving == "wrong-jurisdiction" { "HTTP 451" } else { "HTTP 503" }.to_owned());
         }
-        for region in &regions {
-            let now = split.shares.get(*region).copied().unwrap_or(0);
-            let was = old.map_or(now, |o| o.shares.get(*region).copied().unwrap_or(0));
-            row.push(cell(was, now));
-        }
-        let was = old.map_or(split.shed_bps, |o| o.shed_bps);
-        row.push(cell(was, split.shed_bps));
         table.add_row(row);
     }
-    table.to_string()
+    format!("Percentage of each class's traffic by region (before→after):\n{table}")
 }
 
 fn cell(was: u64, now: u64) -> String {
     let percent = |bps: u64| match bps {
-        0 => "-".to_owned(),
+        0 if was == now => "-".to_owned(),
         b if b.is_multiple_of(100) => format!("{}", b / 100),
         b => format!("{}.{}", b / 100, b % 100 / 10),
     };
@@ -163,8 +152,7 @@ fn cell(was: u64, now: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server_api::Split;
-    use std::collections::BTreeMap;
+    use crate::server_api::tests::split;
 
     #[test]
     fn times_are_right_aligned() {
@@ -174,14 +162,7 @@ mod tests {
     }
     #[test]
     fn a_table_shows_what_changed() {
-        let split = |aws: u64, azure: u64| Split {
-            class: "payroll/eu".into(),
-            group: "de".into(),
-            serving: "routed".into(),
-            shed_bps: 0,
-            shares: BTreeMap::from([("aws/eu-central-1".to_owned(), aws), ("azure/westeurope".to_owned(), azure)]),
-        };
         let table = split_table(&[split(6_000, 4_000)], &[split(0, 10_000)]);
-        assert!(table.contains("60→-") && table.contains("40→100"), "{table}");
+        assert!(table.contains("60→0") && table.contains("40→100"), "{table}");
     }
 }

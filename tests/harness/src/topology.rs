@@ -2,6 +2,7 @@
 
 use crate::network::Network;
 use crate::schedule::ClassShare;
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,7 +13,6 @@ pub(crate) const DATA_PORT: u16 = 8080;
 /// Site of the single server, the reference hosts and the load generator.
 pub(crate) const OUTSIDE: &str = "outside";
 
-/// A region with its endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Region {
     /// For example `aws/us-east-1`.
@@ -63,7 +63,6 @@ pub(crate) struct Vantage {
 }
 
 impl Vantage {
-    /// Address of its metrics endpoint.
     pub(crate) fn metrics(&self) -> SocketAddr {
         (self.gossip.ip(), 9102).into()
     }
@@ -74,14 +73,11 @@ impl Vantage {
 pub(crate) struct ServerAddresses {
     /// `server-1`, or for example `server-aws` with one per provider.
     pub name: String,
-    /// Its site.
     #[serde(rename = "place")]
     pub site: String,
-    /// Operator API.
     pub api: SocketAddr,
     /// ADS, and all other gRPC.
     pub ads: SocketAddr,
-    /// Gossip address.
     pub gossip: SocketAddr,
 }
 
@@ -105,12 +101,11 @@ impl ControlPlane {
     }
 }
 
-/// A steered or baseline proxy.
+/// A proxy that Tidegate configures, or the static baseline Envoy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proxy {
     /// `envoy`, `edge`, `edge-us` or `anchor`. Also the name of its site.
     pub name: String,
-    /// Client group.
     pub group: String,
     /// Jurisdiction in which it runs.
     pub jurisdiction: String,
@@ -121,7 +116,7 @@ pub(crate) struct Proxy {
 }
 
 /// The complete layout. Written to `run.json`, so that a run can be evaluated without the fleet's files.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Topology {
     /// `namespaces` or `loopback`.
     pub network: String,
@@ -129,7 +124,6 @@ pub(crate) struct Topology {
     pub regions: Vec<Region>,
     /// Classes of the service under load.
     pub classes: Vec<Class>,
-    /// Probers.
     pub vantages: Vec<Vantage>,
     /// Reference hosts by name.
     pub references: BTreeMap<String, SocketAddr>,
@@ -174,27 +168,23 @@ mod last {
 pub(crate) struct Layout {
     /// The client groups of the DE and the US edges.
     pub groups: Groups,
-    pub by: Sites,
-    /// Placement of the servers.
+    pub site_per: Sites,
     pub control: ControlPlane,
 }
 
 /// Assigns every component of `fleet` an address on `network`.
-pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> anyhow::Result<Topology> {
-    let Layout { groups, by, control } = layout;
-    anyhow::ensure!(fleet.endpoints.len() <= 200, "the harness has addresses for at most 200 endpoints");
+pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> Result<Topology> {
+    let Layout { groups, site_per, control } = layout;
+    ensure!(fleet.endpoints.len() <= 200, "the harness has addresses for at most 200 endpoints");
     let at = |base: u8, i: usize, port: u16| -> SocketAddr {
         (network.address(base.saturating_add(u8::try_from(i).unwrap_or(u8::MAX))), port).into()
     };
     let mut regions: Vec<Region> = Vec::new();
-    for region in &fleet.regions {
-        if region.vantage_only {
-            continue;
-        }
+    for region in fleet.regions.iter().filter(|region| !region.vantage_only) {
         regions.push(Region {
             name: region.name.to_string(),
             provider: region.name.provider.to_string(),
-            site: by.site(region),
+            site: site_per.site(region),
             jurisdiction: region.jurisdiction.to_string(),
             capacity_milli_rps: region.capacity.0,
             safe_milli_rps: region.safe_utilisation.of(region.capacity.0),
@@ -207,12 +197,12 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> anyh
             region.endpoints.insert(endpoint.name.to_string(), at(last::ENDPOINTS, i, DATA_PORT));
         }
     }
-    let service = fleet.services.first().ok_or_else(|| anyhow::anyhow!("the fleet has no service"))?;
+    let service = fleet.services.first().context("the fleet has no service")?;
     let classes = service.classes.iter().map(|c| class(fleet, *c)).collect();
     let vantages = fleet.vantages.iter().enumerate();
     let vantages = vantages.map(|(i, v)| Vantage {
         name: v.name.to_string(),
-        site: by.site(&fleet.regions[v.region.at()]),
+        site: site_per.site(&fleet.regions[v.region.at()]),
         gossip: at(last::VANTAGES, i, 7946),
     });
     let references = fleet.references.iter().enumerate();
@@ -285,18 +275,18 @@ fn class(fleet: &Fleet, ix: tidegate_domain::ClassIx) -> Class {
 /// Name and jurisdiction of the client groups that the demo's edges belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Groups {
-    /// Of the Envoy and the edge in Germany.
+    /// The group of the Envoy and of the edge in Germany.
     pub de: (String, String),
-    /// Of the edge in the United States.
+    /// The group of the edge in the United States.
     pub us: (String, String),
 }
 
 impl Groups {
     /// The first group in DE and the first in US.
-    pub(crate) fn of(fleet: &Fleet) -> anyhow::Result<Self> {
+    pub(crate) fn of(fleet: &Fleet) -> Result<Self> {
         let find = |jurisdiction: &str| {
             let found = fleet.groups.iter().find(|g| g.jurisdiction.as_str() == jurisdiction);
-            let found = found.ok_or_else(|| anyhow::anyhow!("the fleet has no client group in {jurisdiction}"))?;
+            let found = found.with_context(|| format!("the fleet has no client group in {jurisdiction}"))?;
             Ok::<_, anyhow::Error>((found.name.to_string(), found.jurisdiction.to_string()))
         };
         Ok(Self { de: find("DE")?, us: find("US")? })
@@ -346,7 +336,6 @@ impl Topology {
     pub(crate) fn proxy(&self, name: &str) -> Option<&Proxy> {
         self.proxies.iter().find(|p| p.name == name)
     }
-    /// The region of an endpoint.
     pub(crate) fn region_of(&self, endpoint: &str) -> Option<&Region> {
         self.regions.iter().find(|r| r.endpoints.contains_key(endpoint))
     }

@@ -28,7 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("health-prober", &["config", "detector", "domain", "identity", "process", "proto"]),
     ("replica-agent", &["config", "domain", "failover", "identity", "process", "proto", "store", "store-etcd"]),
     // The harness observes the product from outside, so it must not share the code that decides.
-    ("harness", &["api", "config", "domain", "feeds", "proto", "xds"]),
+    ("harness", &["api", "config", "domain", "feeds", "process", "proto", "xds"]),
 ];
 /// These may use any library.
 const PROGRAMS: &[&str] = &["xds-server", "tidegate", "simulator"];

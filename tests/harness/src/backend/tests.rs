@@ -25,38 +25,37 @@ async fn get(http: &reqwest::Client, address: SocketAddr, path: &str, class: &st
     response.map_or(0, |a| a.status().as_u16())
 }
 
-async fn start_backend(spec: &BackendSpec) -> SocketAddr {
+async fn start_backend(workers: usize) -> (tempfile::TempDir, BackendSpec, SocketAddr) {
+    crate::install_crypto();
+    let dir = tempfile::tempdir().expect("dir");
+    let spec = spec(dir.path(), workers);
     let address = spec.endpoints["one"];
     let running = spec.clone();
     tokio::spawn(async move { serve(running).await.expect("serve") });
     let control = spec.control.clone();
     let poll = || async { send_command(&control, "erring off").await.ok() };
-    crate::process::until("the backend", std::time::Duration::from_secs(10), poll).await.expect("up");
-    address
+    crate::process::until("the backend", std::time::Duration::from_secs(10), poll).await.expect("the backend starts");
+    (dir, spec, address)
+}
+
+async fn health(address: SocketAddr) -> u16 {
+    let http = reqwest::Client::builder().no_proxy().build().expect("client");
+    http.get(format!("http://{address}/healthz")).send().await.map_or(0, |response| response.status().as_u16())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_and_records_forbidden_classes() {
-    crate::install_crypto();
-    let dir = tempfile::tempdir().expect("dir");
-    let spec = spec(dir.path(), 4);
-    let address = start_backend(&spec).await;
+    let (_dir, spec, address) = start_backend(4).await;
     let http = reqwest::Client::new();
     assert_eq!(get(&http, address, "/", "open", "a").await, 200);
     assert_eq!(get(&http, address, "/", "eu", "b").await, 421);
-    assert_eq!(
-        get(&http, address, "/", "", "c").await,
-        421,
-        "a request without a class is permitted only where every class is"
-    );
-    send_command(&spec.control, "erring on").await.expect("order");
+    assert_eq!(get(&http, address, "/", "", "c").await, 421, "an unknown class is forbidden if any class is");
+    send_command(&spec.control, "erring on").await.expect("command");
     assert_eq!(get(&http, address, "/", "open", "d").await, 503);
-    let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
-    assert_eq!(health, 503, "error mode returns 503 for health checks too");
-    send_command(&spec.control, "erring off").await.expect("order");
-    send_command(&spec.control, "health /elsewhere").await.expect("order");
-    let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
-    assert_eq!(health, 404);
+    assert_eq!(health(address).await, 503, "error mode returns 503 for health checks too");
+    send_command(&spec.control, "erring off").await.expect("command");
+    send_command(&spec.control, "health /elsewhere").await.expect("command");
+    assert_eq!(health(address).await, 404);
     let lines: Vec<BackendLine> = read_lines(&spec.raw).expect("lines");
     let served: Vec<(String, u16, bool)> = lines
         .into_iter()
@@ -68,17 +67,11 @@ async fn rejects_and_records_forbidden_classes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queues_above_its_workers_and_refuses_above_the_queue() {
-    crate::install_crypto();
-    let dir = tempfile::tempdir().expect("dir");
-    let spec = spec(dir.path(), 1);
-    let address = start_backend(&spec).await;
+    let (_dir, _, address) = start_backend(1).await;
     // One worker, 20 ms per request and a queue of 25: about half of 60 concurrent requests succeed.
     let http = reqwest::Client::new();
-    let one = |n: usize| {
-        let http = &http;
-        async move { get(http, address, "/", "open", &n.to_string()).await }
-    };
-    let statuses = futures::future::join_all((0..60).map(one)).await;
+    let request = async |n: usize| get(&http, address, "/", "open", &n.to_string()).await;
+    let statuses = futures::future::join_all((0..60).map(request)).await;
     let (good, full) = (statuses.iter().filter(|s| **s == 200).count(), statuses.iter().filter(|s| **s == 503).count());
     assert!((10..=40).contains(&good), "{good} succeeded");
     assert_eq!(good + full, 60);
@@ -91,28 +84,23 @@ fn gray_mode_fails_12_percent_and_slows_one_in_twelve() {
         assert_eq!((start..start + 300).filter(|n| is_slow_when_gray(*n)).count(), 25);
     }
     let in_a_row = |n: &u64| (*n..n + 3).all(fails_when_gray);
-    assert!((0..10_000).any(|n| in_a_row(&n)), "endpoints are ejected now and then");
+    assert!((0..10_000).any(|n| in_a_row(&n)), "three failures in a row, which eject an endpoint, must occur");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shallow_mode_fails_data_but_passes_health_checks() {
-    crate::install_crypto();
-    let dir = tempfile::tempdir().expect("dir");
-    let spec = spec(dir.path(), 4);
-    let address = start_backend(&spec).await;
+    let (_dir, spec, address) = start_backend(4).await;
     let http = reqwest::Client::builder().no_proxy().build().expect("client");
-    let health =
-        || async { http.get(format!("http://{address}/healthz")).send().await.map_or(0, |a| a.status().as_u16()) };
     for (command, expected) in [("shallow on", 503), ("shallow off", 200)] {
-        send_command(&spec.control, command).await.expect("order");
+        send_command(&spec.control, command).await.expect("command");
         assert_eq!(get(&http, address, "/", "open", command).await, expected, "{command}");
-        assert_eq!(health().await, 200, "{command}");
+        assert_eq!(health(address).await, 200, "{command}");
     }
-    send_command(&spec.control, "gray on").await.expect("order");
+    send_command(&spec.control, "gray on").await.expect("command");
     let mut failed = 0;
     for n in 0..100 {
         failed += u64::from(get(&http, address, "/", "open", &format!("gray-{n}")).await == 500);
-        assert_eq!(health().await, 200);
+        assert_eq!(health(address).await, 200);
     }
     assert_eq!(failed, 12, "failures per hundred requests");
 }

@@ -7,20 +7,20 @@ mod cluster;
 mod plot;
 mod testbed;
 
-use super::{BenchOptions, StealTime, check_targets, host_info, load_average, read_targets, row, table};
+use super::{BenchOptions, StealTime, check_targets, host_info, load_average, read_targets, report, row};
 use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, Site};
 use crate::relay::Delays;
 use crate::schema::{BenchJson, BenchRow};
 use crate::timeline::Timeline;
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use cluster::{GossipCluster, GossipOverhead};
 use std::sync::Arc;
 use std::time::Duration;
 use testbed::{GossipTestbed, MemberKind, last_octet};
 
-/// Members per cluster.
-const N: usize = 32;
+/// Members in each of the two clusters.
+const MEMBERS: usize = 32;
 /// The first members are never killed, because the others rejoin through them.
 const SEEDS: usize = 2;
 /// Many times the detection time that either implementation is configured for.
@@ -34,7 +34,7 @@ const LOSS_SEED: u64 = 7;
 /// IP and UDP headers of a datagram, in bytes.
 const HEADER_BYTES: f64 = 28.0;
 
-/// Detection times for one kill, in ms.
+/// Milliseconds from one kill until the first member, and until all members, detected it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct DetectionSample {
     first: f64,
@@ -50,22 +50,20 @@ struct DetectionSamples {
 }
 
 /// Runs the benchmark and reports its rows. Returns true if every target was met.
-pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
+pub(super) async fn bench(options: &BenchOptions) -> Result<bool> {
     let timeline = Timeline::new(true);
     let targets = read_targets(&options.targets, "detection")?;
-    let (load, kills, stolen) = (load_average(), options.runs, StealTime::since_now());
+    let (load, kills, stolen) = (load_average(), options.runs(), StealTime::since_now());
     ensure!(kills > 0, "--runs 0 measures nothing");
     let slot = Arc::new(Slot::take(&home())?);
-    let sites: Vec<Site> = (0..N).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
+    let sites: Vec<Site> = (0..MEMBERS).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
     let interconnect = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
     let (network, _) = Network::open(&slot, &sites, interconnect)?;
-    for (site, octets) in &sites {
-        network.assign_addresses(site, octets)?;
-    }
+    network.assign_addresses(&sites)?;
     let machine = host_info(load, network.name());
     let testbed = GossipTestbed::new(Arc::clone(&slot), network)?;
     timeline.always(&format!(
-        "{N} members, kill -9, datagrams lost by one relay for both; peer: {}; load {load} on {} cores, {} build\n  \
+        "{MEMBERS} members, kill -9, equal packet loss for both; peer: {}; load {load} on {} cores, {} build\n  \
          ours: {}\n  peer: {}",
         testbed.peer,
         machine.cores,
@@ -99,14 +97,11 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     let false_downs = (false_downs.0 + reports.false_downs, false_downs.1);
     let rows = check_targets(rows(&all, &swim, &reports, false_downs, &testbed.peer), &targets);
     let bench = BenchJson { bench: "detection".to_owned(), machine, rows };
-    timeline.always(&table(&bench));
-    if let Some(path) = &options.json {
-        std::fs::write(path, serde_json::to_string_pretty(&bench)? + "\n")?;
-    }
+    let met = report(&bench, options, &timeline)?;
     if let Some(dir) = &options.plots {
         plot::write(dir, &all, &swim, &reports, &testbed.peer)?;
     }
-    Ok(bench.rows.iter().all(|r| r.met != Some(false)))
+    Ok(met)
 }
 
 /// Alternates between killing a prober and a serf agent, so both see the same conditions. While one cluster is
@@ -118,23 +113,19 @@ async fn run(
     loss: u32,
     count: u32,
     timeline: &Timeline,
-) -> anyhow::Result<DetectionSamples> {
+) -> Result<DetectionSamples> {
     let mut kills = DetectionSamples { loss_percent: loss, ..DetectionSamples::default() };
     for n in 0..count as usize {
         wait_converged(testbed, &mut [ours, serf]).await?;
-        let victim = SEEDS + (n * 7 + loss as usize) % (N - SEEDS);
+        let victim = SEEDS + (n * 7 + loss as usize) % (MEMBERS - SEEDS);
         let ours_saw = kill(testbed, ours, serf, victim).await?;
         ours.restart(testbed, victim)?;
         let serf_saw = kill(testbed, serf, ours, victim).await?;
         serf.restart(testbed, victim)?;
-        timeline.always(&format!(
-            "{loss} % loss, sample {}: detected by first · all: Tidegate {:.0} · {:.0} ms, serf {:.0} · {:.0} ms",
-            n + 1,
-            ours_saw.first,
-            ours_saw.all,
-            serf_saw.first,
-            serf_saw.all
-        ));
+        let show = |sample: DetectionSample| format!("{:.0} to {:.0} ms", sample.first, sample.all);
+        let (tidegate_ms, serf_ms) = (show(ours_saw), show(serf_saw));
+        timeline
+            .always(&format!("{loss} % loss, kill {}: Tidegate noticed in {tidegate_ms}, serf in {serf_ms}", n + 1));
         kills.ours.push(ours_saw);
         kills.serf.push(serf_saw);
     }
@@ -144,27 +135,32 @@ async fn run(
 
 async fn kill(
     testbed: &GossipTestbed,
-    of: &mut GossipCluster,
+    cluster: &mut GossipCluster,
     other: &mut GossipCluster,
     victim: usize,
-) -> anyhow::Result<DetectionSample> {
-    let killed = of.kill(victim).await?;
+) -> Result<DetectionSample> {
+    let killed = cluster.kill(victim).await?;
     let deadline = tokio::time::Instant::now() + DETECTION_TIMEOUT;
-    while of.seen_down(victim, killed).len() < N - 1 {
+    while cluster.seen_down(victim, killed).len() < MEMBERS - 1 {
         let event = tokio::time::timeout_at(deadline, testbed.next_event()).await;
         let event = event.with_context(|| {
-            format!("{:?}: seen down by {} of {}", of.kind, of.seen_down(victim, killed).len(), N - 1)
+            format!(
+                "{:?}: only {} of {} members detected the kill",
+                cluster.kind,
+                cluster.seen_down(victim, killed).len(),
+                MEMBERS - 1
+            )
         })?;
-        of.record(&event);
+        cluster.record(&event);
         other.record(&event);
     }
-    let seen = of.seen_down(victim, killed);
+    let seen = cluster.seen_down(victim, killed);
     let ms = |at: Option<&u64>| at.map_or(f64::NAN, |at| at.saturating_sub(killed) as f64 / 1e6);
     Ok(DetectionSample { first: ms(seen.iter().min()), all: ms(seen.iter().max()) })
 }
 
 /// Waits until, in each cluster, every live member knows all other live members.
-async fn wait_converged(testbed: &GossipTestbed, clusters: &mut [&mut GossipCluster]) -> anyhow::Result<()> {
+async fn wait_converged(testbed: &GossipTestbed, clusters: &mut [&mut GossipCluster]) -> Result<()> {
     let deadline = tokio::time::Instant::now() + CONVERGENCE_TIMEOUT;
     while clusters.iter().any(|c| !c.is_converged()) {
         let event = tokio::time::timeout_at(deadline, testbed.next_event()).await;
@@ -175,7 +171,7 @@ async fn wait_converged(testbed: &GossipTestbed, clusters: &mut [&mut GossipClus
 }
 
 /// Measures the overhead again, with reports on 100 stable targets.
-async fn with_reports(testbed: &GossipTestbed) -> anyhow::Result<GossipOverhead> {
+async fn with_reports(testbed: &GossipTestbed) -> Result<GossipOverhead> {
     testbed.relay()?.set_loss(500);
     let mut ours = GossipCluster::start(testbed, MemberKind::OursReporting).await?;
     wait_converged(testbed, &mut [&mut ours]).await?;
@@ -194,8 +190,9 @@ fn rows(
     let mut out = Vec::new();
     for kills in all {
         let loss = kills.loss_percent;
-        let of = |t: &[DetectionSample], get: fn(&DetectionSample) -> f64| t.iter().map(get).collect::<Vec<f64>>();
-        let (mine, theirs) = (of(&kills.ours, |t| t.all), of(&kills.serf, |t| t.all));
+        let samples_of =
+            |t: &[DetectionSample], get: fn(&DetectionSample) -> f64| t.iter().map(get).collect::<Vec<f64>>();
+        let (mine, theirs) = (samples_of(&kills.ours, |t| t.all), samples_of(&kills.serf, |t| t.all));
         let p50 = |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p50.or(v.first().copied()).unwrap_or(f64::NAN);
         let against = |id: &str, value: f64, samples: &[f64], peer_value: f64| {
             let mut r = row(format!("loss_{loss}.{id}"), samples.to_vec(), "ms", Some(peer_value));
@@ -206,21 +203,16 @@ fn rows(
         // With fewer than 100 samples, p99 is the maximum.
         let p99 = |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p99.or(v.first().copied()).unwrap_or(f64::NAN);
         out.push(against("all_see_ms.p99", p99(&mine), &mine, p99(&theirs)));
-        let (first, their_first) = (of(&kills.ours, |t| t.first), of(&kills.serf, |t| t.first));
+        let (first, their_first) = (samples_of(&kills.ours, |t| t.first), samples_of(&kills.serf, |t| t.first));
         out.push(against("first_sees_ms.p50", p50(&first), &first, p50(&their_first)));
-        let mut ratio = row(format!("loss_{loss}.all_see_of_peer"), vec![p50(&mine) / p50(&theirs)], "x", None);
-        ratio.samples = mine.len() as u64;
-        out.push(ratio);
+        let ratio = row(format!("loss_{loss}.all_see_of_peer"), vec![p50(&mine) / p50(&theirs)], "x", None);
+        out.push(ratio.with_samples(mine.len()));
     }
     let mut false_row =
         row("false_downs.sum".to_owned(), vec![false_downs.0 as f64], "downs", Some(false_downs.1 as f64));
     false_row.peer = Some(peer.to_owned());
     out.push(false_row);
-    let per_node = |id: &str, value: f64, unit: &str| {
-        let mut r = row(id.to_owned(), vec![value], unit, None);
-        r.samples = N as u64;
-        r
-    };
+    let per_node = |id: &str, value: f64, unit: &str| row(id.to_owned(), vec![value], unit, None).with_samples(MEMBERS);
     out.push(per_node("swim.payload_and_headers_bytes_per_s", swim.payload_rate(), "B/s"));
     out.push(per_node("swim.sealed_bytes_per_s", swim.sealed_rate(), "B/s"));
     out.push(per_node("swim.datagrams_per_s", swim.datagrams / swim.node_seconds, "/s"));
@@ -240,19 +232,12 @@ mod tests {
     use super::*;
 
     fn samples_at(loss_percent: u32, ours: &[f64], serf: &[f64]) -> DetectionSamples {
-        let of = |all: &[f64]| all.iter().map(|all| DetectionSample { first: all / 2.0, all: *all }).collect();
-        DetectionSamples { loss_percent, ours: of(ours), serf: of(serf) }
+        let samples_of = |all: &[f64]| all.iter().map(|all| DetectionSample { first: all / 2.0, all: *all }).collect();
+        DetectionSamples { loss_percent, ours: samples_of(ours), serf: samples_of(serf) }
     }
     fn cost(sealed: f64, payload: f64) -> GossipOverhead {
-        GossipOverhead {
-            node_seconds: 10.0,
-            datagrams: 50.0,
-            sealed,
-            payload,
-            cpu_s: 0.01,
-            peer_cpu_s: 0.02,
-            false_downs: 0,
-        }
+        let (node_seconds, datagrams) = (10.0, 50.0);
+        GossipOverhead { node_seconds, datagrams, sealed, payload, cpu_s: 0.01, peer_cpu_s: 0.02, false_downs: 0 }
     }
 
     #[test]

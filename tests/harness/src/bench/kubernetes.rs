@@ -24,13 +24,12 @@ const ISOLATED: &str = "TIDEGATE_BENCH_ISOLATED";
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     isolate()?;
-    ensure!(options.runs > 0, "--runs must be at least 1");
+    ensure!(options.runs() > 0, "--runs must be at least 1");
     runner.machine = Some(host_info(load_average(), "loopback, in a network namespace"));
     let bench = Bench::new(runner, options);
-    bench.note("The control planes, the agent and the proxies are real. Nodes, pods and gateways are fakes: a pod is");
-    bench
-        .note("ready as soon as it is bound. Declared demand sets the number of pods; the load that is sent is small.");
-    let wanted = |id: &str| options.parts.is_empty() || options.parts.iter().any(|part| part == id);
+    bench.note("The control planes, the agent and the proxies are real. Nodes, pods and gateways are fakes, and a pod");
+    bench.note("is ready once it is bound. Declared demand sets the number of pods; the real load is small.");
+    let wanted = |part: &str| options.includes(part);
     let mut rows = Vec::new();
     if wanted(SCALE_WRITES) {
         rows.push(outage::scale_writes(&bench).await.context(SCALE_WRITES)?);
@@ -55,10 +54,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
     }
     rows.sort_by_key(|row| ROWS.iter().position(|id| row.id.starts_with(id)));
     if options.scale_down > 1 {
-        bench.note(&format!(
-            "Every size was divided by {}. This run says nothing about the targets.",
-            options.scale_down
-        ));
+        bench.note(&format!("Every size was divided by {}, so no target is checked.", options.scale_down));
         rows.iter_mut().for_each(|row| row.id = format!("{}.scaled-down-{}x", row.id, options.scale_down));
     }
     Ok(rows)

@@ -1,7 +1,7 @@
 //! `bench outlive`: three servers and three etcd members, one of each per provider. Measures four kinds of outage of
 //! the leader's provider, a leader crash, a rolling upgrade, and 1,000 subscribers moving to another server.
 
-use super::{BenchOptions, BenchRunner, default_options, percent, row};
+use super::{BenchOptions, BenchRunner, percent, row};
 use crate::deployment::DeploymentOptions;
 use crate::scenarios::{
     DEAD_CLOUD, FailureMode, LEADER_KILLED, PROVIDER_FAILURE_MODES, ROLLING_UPGRADE, dead_cloud, leader_killed,
@@ -29,17 +29,18 @@ fn outage_for_run(modes: &[FailureMode], n: usize) -> (FailureMode, bool) {
 }
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> anyhow::Result<Vec<BenchRow>> {
-    let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
+    let wanted = |part: &str| options.includes(part);
     let servers = ControlPlane::EachProvider;
-    let several = DeploymentOptions { servers, fast_recovery: true, rate: servers.rate(), ..default_options() };
+    let several =
+        DeploymentOptions { servers, fast_recovery: true, rate: servers.rate(), ..DeploymentOptions::default() };
     let base_options = DeploymentOptions { subscribers: SUBSCRIBERS, ..several.clone() };
     let mass_move = DeploymentOptions { subscribers: MOVING_SUBSCRIBERS, same_first_server: true, ..several };
     let modes = options.failure_mode.map_or(PROVIDER_FAILURE_MODES.to_vec(), |mode| vec![mode]);
-    let outages: Vec<(FailureMode, bool)> = (0..options.runs as usize).map(|n| outage_for_run(&modes, n)).collect();
+    let outages: Vec<(FailureMode, bool)> = (0..options.runs() as usize).map(|n| outage_for_run(&modes, n)).collect();
     let (mut rows, mut moves) = (Vec::new(), Vec::new());
     for (i, outages) in outages.chunks(PROVIDER_FAILURE_MODES.len()).enumerate() {
         let done = i * PROVIDER_FAILURE_MODES.len();
-        runner.timeline.always(&format!("runs {} to {} of {}", done + 1, done + outages.len(), options.runs));
+        runner.timeline.always(&format!("runs {} to {} of {}", done + 1, done + outages.len(), options.runs()));
         let mut scenarios = vec![rolling_upgrade(), leader_killed()];
         scenarios.extend(outages.iter().map(|(mode, store_leads)| dead_cloud(*mode, *store_leads)));
         scenarios.retain(|scenario| wanted(scenario.name));
@@ -50,10 +51,9 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> any
             moves.extend(runner.run_once(&mass_move, &[leader_killed()]).await?);
         }
     }
-    let both_ways = moves.iter().filter_map(|scenario| scenario.measures.servers.as_ref()?.moved_bytes).max();
-    if let Some(bytes) = both_ways.filter(|bytes| *bytes > 1_000_000) {
-        let gated = "the target only covers what the servers send";
-        runner.timeline.always(&format!("{MOVE}: both directions together are over 1 MB, {bytes} bytes; {gated}"));
+    let most_bytes = moves.iter().filter_map(|scenario| scenario.measures.servers.as_ref()?.moved_bytes).max();
+    if let Some(bytes) = most_bytes.filter(|bytes| *bytes > 1_000_000) {
+        runner.timeline.always(&format!("{MOVE}: {bytes} bytes both ways; only what servers send has a target"));
     }
     let mut out = rows_of(&rows, &moves);
     out.retain(|row| row.id.split_once('.').is_some_and(|(part, _)| wanted(part)));
@@ -61,8 +61,8 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> any
 }
 
 fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
-    let of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| &r.measures).collect::<Vec<_>>();
-    let (dead, killed, upgraded) = (of(DEAD_CLOUD), of(LEADER_KILLED), of(ROLLING_UPGRADE));
+    let runs_of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| &r.measures).collect::<Vec<_>>();
+    let (dead, killed, upgraded) = (runs_of(DEAD_CLOUD), runs_of(LEADER_KILLED), runs_of(ROLLING_UPGRADE));
     let moved: Vec<&Measures> = moves.iter().map(|r| &r.measures).collect();
     let acked = |m: &Measures| m.fault_to_all_acked_ms;
     let mut out = vec![max_row(DEAD_CLOUD, "fault_to_all_acked_ms", "ms", &dead, acked)];
@@ -73,10 +73,9 @@ fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
     for mode in PROVIDER_FAILURE_MODES.map(FailureMode::name) {
         let died = |m: &&Measures| m.servers.as_ref().and_then(|s| s.failure_mode.as_deref()) == Some(mode);
         let dead: Vec<&Measures> = dead.iter().copied().filter(died).collect();
-        if dead.is_empty() {
-            continue;
+        if !dead.is_empty() {
+            out.push(max_row(&format!("{DEAD_CLOUD}.{mode}"), "fault_to_all_acked_ms", "ms", &dead, acked));
         }
-        out.push(max_row(&format!("{DEAD_CLOUD}.{mode}"), "fault_to_all_acked_ms", "ms", &dead, acked));
     }
     let takeover = |m: &Measures| m.servers.as_ref()?.takeover_ms;
     let failed = |m: &Measures| i64::try_from(m.failed_get + m.failed_post + m.failed_in_flight).ok();
@@ -86,6 +85,7 @@ fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
     // The run counts only if all subscribers started on the killed server.
     let all_moved = |m: &Measures| m.servers.clone().filter(|s| s.moved >= MOVING_SUBSCRIBERS as u64);
     let changed = count(|s| Some(s.changed_resources));
+    let to_servers = count(|s| s.moved_bytes?.checked_sub(s.moved_bytes_from_servers?));
     out.extend([
         max_row(DEAD_CLOUD, "takeover_ms", "ms", &dead, takeover),
         max_row(DEAD_CLOUD, "fault_to_verdict_ms", "ms", &dead, |m| m.fault_to_verdict_ms),
@@ -101,21 +101,15 @@ fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
         max_row(MOVE, "all_served_ms", "ms", &moved, |m| all_moved(m)?.moved_ms),
         max_row(MOVE, "bytes", "bytes", &moved, |m| i64::try_from(all_moved(m)?.moved_bytes?).ok()),
         max_row(MOVE, "bytes_from_servers", "bytes", &moved, count(|s| s.moved_bytes_from_servers)),
-        max_row(
-            MOVE,
-            "bytes_to_servers",
-            "bytes",
-            &moved,
-            count(|s| s.moved_bytes?.checked_sub(s.moved_bytes_from_servers?)),
-        ),
+        max_row(MOVE, "bytes_to_servers", "bytes", &moved, to_servers),
     ]);
     out
 }
 
 /// Maximum over all runs. A missing value counts as infinite.
-fn max_row(of: &str, metric: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
+fn max_row(id: &str, metric: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = all.iter().map(|m| get(m).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
-    row(format!("{of}.{metric}.max"), samples, unit, None)
+    row(format!("{id}.{metric}.max"), samples, unit, None)
 }
 
 fn share(metric: &str, dead: &[&Measures], get: impl Fn(&Measures) -> (u64, u64)) -> BenchRow {
@@ -140,20 +134,10 @@ mod tests {
     }
     #[test]
     fn run_without_takeover_misses_targets() {
-        let scenario = |name: &str, acked, takeover_ms| ScenarioRow {
-            name: name.to_owned(),
-            measures: Measures {
-                fault_to_all_acked_ms: acked,
-                servers: Some(ServerMeasures {
-                    failure_mode: Some("hung".to_owned()),
-                    takeover_ms,
-                    ..ServerMeasures::default()
-                }),
-                ..Measures::default()
-            },
-            baseline: None,
-            skipped: None,
-            violations: Vec::new(),
+        let scenario = |name: &str, fault_to_all_acked_ms, takeover_ms| {
+            let servers = Some(ServerMeasures { failure_mode: Some("hung".into()), takeover_ms, ..Default::default() });
+            let measures = Measures { fault_to_all_acked_ms, servers, ..Default::default() };
+            ScenarioRow { name: name.to_owned(), measures, ..Default::default() }
         };
         let rows = [scenario(DEAD_CLOUD, Some(3_000), Some(2_000)), scenario(DEAD_CLOUD, Some(5_000), Some(2_500))];
         let found = rows_of(&rows, &[]);

@@ -8,7 +8,7 @@ use crate::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabas
 use crate::schema::BenchRow;
 use crate::timeline::Timeline;
 use anyhow::{Context, Result, ensure};
-use comparison::{Disruption, Outage, PEER_TIMEOUT, PatroniComparison, Side};
+use comparison::{Disruption, Outage, PEER_TIMEOUT, PatroniComparison, Side, WriterImpact};
 use std::time::{Duration, Instant};
 
 /// Parts that can be run alone.
@@ -38,33 +38,26 @@ const PEER: &str = "Patroni 4.1.5";
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
-    ensure!(options.runs > 0, "--runs must be at least 1");
-    let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
+    ensure!(options.runs() > 0, "--runs must be at least 1");
+    let wanted = |part: &str| options.includes(part);
     let parts: String = options.parts.iter().map(|part| format!(" --only {part}")).collect();
     runner.timeline.always(&format!(
         "cargo xtask bench promotion --runs {}{parts}\n\
          peer: {PEER}; ttl 20, loop_wait 1, retry_timeout 3, failsafe_mode, quorum commit; ratio = ours / peer",
-        options.runs
+        options.runs()
     ));
-    let mut bench = Bench { timeline: &runner.timeline, runs: options.runs, rows: Vec::new() };
+    let mut bench = Bench { timeline: &runner.timeline, runs: options.runs(), rows: Vec::new() };
     let (load, mut network) = (load_average(), "loopback");
     if wanted("gate") {
         bench.gate().await?;
     }
     if wanted("asynchronous") {
-        let mut db = TestDatabase::start(
-            DatabaseTestbed::on_loopback()?,
-            &TestDatabaseSpec { writes_wait_for: 0, ..TestDatabaseSpec::default() },
-        )
-        .await?;
+        let mut db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &TestDatabaseSpec::asynchronous()).await?;
         bench.asynchronous(&mut db).await.with_context(|| db.logs())?;
     }
     if OUTAGES.iter().any(|(part, ..)| wanted(part)) || wanted("pauses") || wanted("store-dead") {
         let testbed = DatabaseTestbed::with_namespaces()?;
-        ensure!(
-            testbed.can_cut() || !wanted("black-holed"),
-            "`black-holed` needs root: select other parts with --only"
-        );
+        ensure!(testbed.can_cut() || !wanted("black-holed"), "`black-holed` needs root: leave it out with --only");
         network = testbed.network.name();
         let mut comparison = PatroniComparison::start(testbed).await?;
         // Still report the rows measured so far.
@@ -109,20 +102,14 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn outages(
-        &mut self,
-        comparison: &mut PatroniComparison,
-        part: &str,
-        outage: Outage,
-        runs: u32,
-    ) -> Result<()> {
+    async fn outages(&mut self, both: &mut PatroniComparison, part: &str, outage: Outage, runs: u32) -> Result<()> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for run in 0..runs {
-            let ms = comparison.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
+            let ms = both.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
             self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
             ours.push(ms as f64);
             if run % PEER_EVERY == 0 || matches!(outage, Outage::PostgresKilled | Outage::Switchover) {
-                let ms = comparison.outage(Side::Patroni, outage, run).await?;
+                let ms = both.outage(Side::Patroni, outage, run).await?;
                 let never = || format!("no commit within {PEER_TIMEOUT:?}; recording the timeout as its result");
                 self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));
                 theirs.push(ms.map_or(PEER_TIMEOUT.as_millis() as f64, |ms| ms as f64));
@@ -149,13 +136,10 @@ impl Bench<'_> {
                 self.timeline.always(&format!("pauses, {disruption:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
                 all.push([ours, theirs]);
             }
-            for (metric, impact) in [
-                ("self_fences", comparison::WriterImpact::SelfFence),
-                ("failovers", comparison::WriterImpact::Failover),
-            ] {
+            for (metric, impact) in [("self_fences", WriterImpact::SelfFence), ("failovers", WriterImpact::Failover)] {
                 let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == impact).count() as f64);
                 let counted = with_peer(row(format!("pauses.{seconds}s.{metric}"), vec![ours], "times", Some(theirs)));
-                self.rows.push(BenchRow { samples: all.len() as u64, ..counted });
+                self.rows.push(counted.with_samples(all.len()));
             }
         }
         Ok(())
@@ -215,19 +199,13 @@ impl Bench<'_> {
         let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(measure);
         let [bare, gated] = tokio::task::spawn_blocking(run).await??;
         for (metric, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
-            self.rows.push(BenchRow {
-                samples: QUERIES as u64,
-                ..row(format!("gate.{metric}_us.p50"), vec![value], "µs", None)
-            });
+            self.rows.push(row(format!("gate.{metric}_us.p50"), vec![value], "µs", None).with_samples(QUERIES));
         }
         Ok(())
     }
 
     fn sum(&mut self, id: &str, unit: &str, samples: &[f64]) {
-        self.rows.push(BenchRow {
-            samples: samples.len() as u64,
-            ..row(id.to_owned(), vec![samples.iter().sum()], unit, None)
-        });
+        self.rows.push(row(id.to_owned(), vec![samples.iter().sum()], unit, None).with_samples(samples.len()));
     }
 }
 
@@ -235,7 +213,7 @@ fn with_peer(row: BenchRow) -> BenchRow {
     BenchRow { peer: Some(PEER.to_owned()), ..row }
 }
 
-/// Sorts `samples`, which must not be empty.
+/// The lower median of `samples`, which must not be empty. Sorts them in place.
 fn median(samples: &mut [f64]) -> f64 {
     samples.sort_by(f64::total_cmp);
     samples[(samples.len() - 1) / 2]

@@ -9,6 +9,7 @@ use crate::etcd::Etcd;
 use crate::network::on_path;
 use crate::programs::{self, Secrets};
 use crate::server_api;
+use crate::timeline::{Icon, Timeline};
 use anyhow::{Context, Result, ensure};
 use futures::future::select_ok;
 use std::sync::Arc;
@@ -40,6 +41,13 @@ impl Default for TestDatabaseSpec {
     }
 }
 
+impl TestDatabaseSpec {
+    /// The default layout, except that writes do not wait for a standby.
+    pub fn asynchronous() -> Self {
+        Self { writes_wait_for: 0, ..Self::default() }
+    }
+}
+
 /// The database `payroll`, with a role `app` and a table `written`. Dropping it stops all its processes.
 ///
 /// ```no_run
@@ -60,11 +68,9 @@ pub struct TestDatabase {
     pub servers: Vec<Server>,
     /// The shared etcd. Each agent tries the member with its own index first.
     pub store: Etcd,
-    /// Endpoints and probers.
     pub fleet: Fleet,
     pub(super) api: server_api::ApiClient,
     secrets: Secrets,
-    /// Hosts and working directory.
     pub testbed: Arc<DatabaseTestbed>,
 }
 
@@ -112,7 +118,7 @@ impl TestDatabase {
         first.bootstrap().await?;
         members.iter_mut().try_for_each(Member::start)?;
         let api = server_api::ApiClient::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
-        Ok(Self { members, servers, store, fleet: Fleet::none(&testbed)?, api, secrets, testbed })
+        Ok(Self { members, servers, store, fleet: Fleet::default(), api, secrets, testbed })
     }
 
     /// Flags that let another deployment's server replace the first server here.
@@ -176,6 +182,15 @@ impl TestDatabase {
     /// Connects as `app` to the current primary's writer port.
     pub async fn writer(&self) -> Result<Client> {
         Ok(select_ok(self.members.iter().map(|member| Box::pin(app(member.writer)))).await?.0)
+    }
+
+    /// Waits until a member other than the initial primary acknowledges a write, then prints and returns that member.
+    pub(crate) async fn await_first_commit(&self, load: &WriteLoad, timeline: &Timeline) -> Result<&Member> {
+        let first = load.first(|ack| ack.member != 0).await?;
+        let member = &self.members[first.member];
+        let text = format!("first commit on {} in {}", member.name, member.region.name);
+        timeline.log_at(first.acked_ns, Icon::Moved, &text);
+        Ok(member)
     }
 
     /// Starts a write load on every member's writer port.

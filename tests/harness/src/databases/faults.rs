@@ -3,7 +3,7 @@
 
 use super::postgres::{connect, processes};
 use super::{ChildProcess, DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output, until};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::Path;
@@ -19,8 +19,9 @@ pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<Child
     let args = ["-fqq", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"].map(str::to_owned);
     let args = args.into_iter().chain(pids.iter().map(|pid| format!("--attach={pid}"))).collect();
     let strace = testbed.start("strace", Host::Control, &testbed.program("strace")?, args)?;
-    let free = |pid| std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|s| s.contains("TracerPid:\t0"));
-    let attached = || async { (!pids.iter().any(free)).then_some(()).with_context(|| testbed.log_tail("strace")) };
+    let untraced =
+        |pid| std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|s| s.contains("TracerPid:\t0"));
+    let attached = || async { (!pids.iter().any(untraced)).then_some(()).with_context(|| testbed.log_tail("strace")) };
     until("strace is attached", TIMEOUT, attached).await?;
     Ok(strace)
 }
@@ -30,21 +31,16 @@ impl Member {
     /// member's WAL.
     pub async fn stop_replication(&self, standbys: &[&str]) -> Result<()> {
         self.pause_walsenders(standbys).await?;
-        Ok(self
-            .superuser()
-            .await?
-            .batch_execute("set synchronous_commit = local; alter role tidegate_standby nologin")
-            .await?)
+        let block_logins = "set synchronous_commit = local; alter role tidegate_standby nologin";
+        Ok(self.superuser().await?.batch_execute(block_logins).await?)
     }
 
     /// Pauses this primary's walsenders for `standbys`, which must be streaming. They reconnect after 5 s of silence.
     pub async fn pause_walsenders(&self, standbys: &[&str]) -> Result<()> {
         let client = self.superuser().await?;
         for name in standbys {
-            let pid: i32 = client
-                .query_one("select pid from pg_stat_replication where application_name = $1", &[name])
-                .await?
-                .get(0);
+            let walsender = "select pid from pg_stat_replication where application_name = $1";
+            let pid: i32 = client.query_one(walsender, &[name]).await?.get(0);
             // Pause it only while idle; otherwise it might hold a lock that commits need.
             until("the walsender is paused while it waits", TIMEOUT, || async {
                 kill(Pid::from_raw(pid), Signal::SIGSTOP)?;
@@ -52,7 +48,7 @@ impl Member {
                 let found = tokio::time::timeout(Duration::from_secs(1), client.query_opt(waits, &[&pid])).await;
                 if !matches!(found, Ok(Ok(Some(_)))) {
                     kill(Pid::from_raw(pid), Signal::SIGCONT)?;
-                    anyhow::bail!("it was busy");
+                    bail!("the walsender was busy");
                 }
                 Ok(())
             })

@@ -9,7 +9,7 @@ use anyhow::Result;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// A region of the fleet. The data may be in DE and NL.
+/// A region of the fleet. The test database is permitted in DE and NL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Region {
     /// `PROVIDER/REGION`.
@@ -29,25 +29,14 @@ pub const FORBIDDEN: Region = Region { name: "azure/eastus", jurisdiction: "US" 
 const OUTSIDE: &str = "outside/lab";
 
 /// The fleet's running processes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Fleet {
-    /// Listen address for edges of the group `edge-de`.
-    pub listener: SocketAddr,
     /// One per region of [`EUROPE`], then one for [`FORBIDDEN`]. Killing an endpoint takes its region down.
     pub endpoints: Vec<ChildProcess>,
     _probers_and_references: Vec<ChildProcess>,
 }
 
 impl Fleet {
-    /// A fleet with no processes.
-    pub(super) fn none(testbed: &DatabaseTestbed) -> Result<Self> {
-        Ok(Self {
-            listener: testbed.address(Host::Control)?,
-            endpoints: Vec::new(),
-            _probers_and_references: Vec::new(),
-        })
-    }
-
     /// Writes the `fleet` directory and starts every process it describes.
     pub(super) fn start(testbed: &DatabaseTestbed, servers: &[Server], secrets: &Secrets) -> Result<Self> {
         let harness = testbed.program("tidegate-stage")?;
@@ -87,7 +76,7 @@ impl Fleet {
         std::fs::create_dir(testbed.paths.file("fleet"))?;
         std::fs::write(testbed.paths.file("fleet/places.yaml"), locations)?;
         std::fs::write(testbed.paths.file("fleet/service.yaml"), service)?;
-        Ok(Self { listener, endpoints, _probers_and_references: others })
+        Ok(Self { endpoints, _probers_and_references: others })
     }
 }
 
@@ -99,11 +88,11 @@ pub(super) fn database_file(testbed: &DatabaseTestbed) -> PathBuf {
 pub(super) fn write_database(
     testbed: &DatabaseTestbed,
     members: &[Member],
-    plan: &TestDatabaseSpec,
+    layout: &TestDatabaseSpec,
     class: &str,
 ) -> Result<()> {
-    let lag = plan.lag_max.map(|lag| format!("\n  lagMax: {lag}")).unwrap_or_default();
-    let mut spec = format!("{lag}\n  writesWaitFor: {}\n  class: {class}\n  members:\n", plan.writes_wait_for);
+    let lag = layout.lag_max.map(|lag| format!("\n  lagMax: {lag}")).unwrap_or_default();
+    let mut spec = format!("{lag}\n  writesWaitFor: {}\n  class: {class}\n  members:\n", layout.writes_wait_for);
     for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
         spec += &format!(
             "    - name: {name}
@@ -117,7 +106,7 @@ pub(super) fn write_database(
             region.name
         );
     }
-    if let Some(routes) = plan.routes {
+    if let Some(routes) = layout.routes {
         spec += &format!("  routes:\n    writer: {}\n    reader: {}\n", routes.writer, routes.reader);
     }
     std::fs::write(database_file(testbed), document("Database", DATABASE, &spec))?;

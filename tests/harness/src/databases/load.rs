@@ -6,12 +6,13 @@
 use super::postgres::connect;
 use super::{TIMEOUT, until};
 use crate::clock::now_ns;
+use crate::lock;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -111,10 +112,6 @@ pub async fn app(target: SocketAddr) -> Result<Client> {
     config.hostaddr(target.ip()).port(target.port()).user("app").dbname("postgres");
     // Keepalives reveal a session that ended during a black hole once packets flow again.
     connect(config.keepalives_idle(Duration::from_secs(1)).keepalives_interval(Duration::from_secs(1))).await
-}
-
-fn lock(log: &Mutex<WriteLog>) -> MutexGuard<'_, WriteLog> {
-    log.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn write(target: usize, at: SocketAddr, log: Arc<Mutex<WriteLog>>) {

@@ -26,12 +26,10 @@ pub enum MemberProcess {
 /// Every component on a member's host.
 pub const ALL_PROCESSES: &[MemberProcess] = &[MemberProcess::Agent, MemberProcess::Watchdog, MemberProcess::Postgres];
 
-/// A member and its processes.
 #[derive(Debug)]
 pub struct Member {
     /// `pg-a`, `pg-b` or `pg-c`.
     pub name: String,
-    /// Its region in the fleet.
     pub region: Region,
     pub host: Host,
     /// The agent's RPC address.
@@ -42,7 +40,6 @@ pub struct Member {
     pub replication: SocketAddr,
     /// Gate address for readers.
     pub reader: SocketAddr,
-    /// Metrics address.
     pub metrics: SocketAddr,
     /// The agent's environment, applied at its next start.
     pub env: Vec<(String, String)>,
@@ -128,9 +125,9 @@ impl Member {
             self.killed_ns.push(now_ns());
         }
         self.signal(parts, Signal::SIGKILL);
-        for (part, process) in
-            [(MemberProcess::Agent, &mut self.agent_process), (MemberProcess::Watchdog, &mut self.watchdog_process)]
-        {
+        let children =
+            [(MemberProcess::Agent, &mut self.agent_process), (MemberProcess::Watchdog, &mut self.watchdog_process)];
+        for (part, process) in children {
             if let Some(mut process) = process.take_if(|_| parts.contains(&part)) {
                 process.kill().await;
             }
@@ -157,10 +154,8 @@ impl Member {
             // Set the environment after switching user; otherwise a preloaded library would create its files as root.
             let env = self.env.iter().map(|(name, value)| format!("{name}={value}"));
             let command = env.chain([program.display().to_string()]).collect();
-            let (name, args) = (
-                format!("{} agent", self.name),
-                [command, self.subcommand_args("run")?, self.identity_args(), self.listener_args()],
-            );
+            let args = [command, self.subcommand_args("run")?, self.identity_args(), self.listener_args()];
+            let name = format!("{} agent", self.name);
             self.agent_process = Some(testbed.start_unprivileged(&name, self.host, Path::new("env"), args.concat())?);
         }
         Ok(())

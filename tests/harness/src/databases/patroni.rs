@@ -19,7 +19,6 @@ use tokio_postgres::{Client, Config};
 /// The system interpreter. One in a home directory may be inaccessible to the PostgreSQL user.
 const PYTHON: &str = "/usr/bin/python3";
 
-/// Replication mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Writes do not wait for standbys.
@@ -162,7 +161,7 @@ impl Patroni {
             output(Command::new("cp").arg("-aH").arg(installed()).arg(&library)).await?;
             output(Command::new("chmod").args(["-R", "a+rX"]).arg(&library)).await?;
         }
-        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().build()?;
+        let http = crate::http_client(TIMEOUT)?;
         let mut cluster = Self { nodes: Vec::new(), mode, http };
         for i in 0..nodes {
             let (name, host) = (format!("{scope}-{i}"), Host::Patroni(i));

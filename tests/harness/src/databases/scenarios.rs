@@ -38,17 +38,15 @@ impl DatabaseScenario {
 
     fn headline(self) -> &'static str {
         match self {
-            Self::Failover => "the primary's instance dies; another cloud takes over with every acknowledged row",
-            Self::Switchover => "an operator moves the primary to another cloud under load",
-            Self::LagRefused => {
-                "the standbys lag by more than 10 s: none is promoted until an operator accepts the data loss"
-            }
-            Self::ForbiddenCandidate => "the most up-to-date standby is in a forbidden region and is never promoted",
+            Self::Failover => "The primary's instance dies; another cloud takes over with every acknowledged row",
+            Self::Switchover => "An operator moves the primary to another cloud under load",
+            Self::LagRefused => "The standbys lag by over 10 s: promotion waits until an operator accepts the loss",
+            Self::ForbiddenCandidate => "The most up-to-date standby is in a forbidden region and is never promoted",
         }
     }
 
     fn spec(self) -> TestDatabaseSpec {
-        let asynchronous = TestDatabaseSpec { writes_wait_for: 0, ..TestDatabaseSpec::default() };
+        let asynchronous = TestDatabaseSpec::asynchronous();
         match self {
             Self::Failover => TestDatabaseSpec::default(),
             Self::Switchover | Self::LagRefused => asynchronous,
@@ -66,7 +64,7 @@ impl DatabaseScenario {
         let api = db.api.clone();
         let mut execution = ScenarioRun { load: db.load(), db, timeline, outcome: DatabaseOutcome::default() };
         let result = tokio::select! {
-            played = execution.run(self) => played,
+            result = execution.run(self) => result,
             never = narrate(&api, timeline) => match never {},
         };
         if let Err(error) = result {
@@ -82,7 +80,7 @@ async fn narrate(api: &crate::server_api::ApiClient, timeline: &Timeline) -> std
     let mut last = String::new();
     loop {
         if let Ok(line) = api.database(DATABASE).await {
-            let now = format!("{DATABASE} is {} in epoch {}", line.phase.to_uppercase(), line.epoch);
+            let now = format!("database {DATABASE} is {} in epoch {}", line.phase, line.epoch);
             if now != last {
                 timeline.log(Icon::Seen, &now);
             }
@@ -112,13 +110,7 @@ impl ScenarioRun<'_> {
             DatabaseScenario::LagRefused => self.lag_refused().await?,
             DatabaseScenario::ForbiddenCandidate => self.forbidden_candidate().await?,
         }
-        let first = self.load.first(|ack| ack.member != 0).await?;
-        let new_primary = &self.db.members[first.member];
-        self.timeline.log_at(
-            first.acked_ns,
-            Icon::Moved,
-            &format!("first commit on {} in {}", new_primary.name, new_primary.region.name),
-        );
+        let new_primary = self.db.await_first_commit(&self.load, self.timeline).await?;
         ensure!(new_primary.region != FORBIDDEN, "{} was promoted in {}", new_primary.name, FORBIDDEN.jurisdiction);
         if scenario != DatabaseScenario::Switchover {
             self.timeline.log(Icon::Act, "pg-a's instance restarts");
@@ -170,11 +162,8 @@ impl ScenarioRun<'_> {
     async fn kill_primary(&mut self) {
         self.begin();
         self.db.members[0].kill(ALL_PROCESSES).await;
-        self.timeline.log_at(
-            self.outcome.fault_ns,
-            Icon::Fault,
-            "kill -9 of the agent, watchdog and PostgreSQL of pg-a, the primary",
-        );
+        let text = "the primary pg-a dies: its PostgreSQL, agent and watchdog are killed";
+        self.timeline.log_at(self.outcome.fault_ns, Icon::Fault, text);
     }
 
     /// Waits until promotion is blocked with `why` among the reasons.
@@ -194,15 +183,11 @@ impl ScenarioRun<'_> {
     }
 
     async fn expect_refused(&self, args: &[&str], why: &str) -> Result<()> {
-        let message = self
-            .run_cli(args)
-            .await
-            .err()
-            .with_context(|| format!("`{}` succeeded but should have been refused", args.join(" ")))?
-            .to_string();
+        let refusal = self.run_cli(args).await.err();
+        let message = refusal.with_context(|| format!("`{}` should have been refused", args.join(" ")))?.to_string();
         ensure!(message.contains(why), "refused for another reason: {message}");
         ensure!(self.load.acks().iter().all(|ack| ack.member == 0), "a standby accepted writes despite the refusal");
-        self.timeline.log(Icon::Passed, "refused");
+        self.timeline.log(Icon::Passed, "the command is refused, as it should be");
         // The first line repeats the command.
         self.timeline.block(message.split_once('\n').map_or("", |(_, printed)| printed));
         Ok(())

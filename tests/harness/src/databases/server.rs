@@ -39,17 +39,8 @@ impl Server {
         let (name, host) = (format!("server-{number}"), Host::Control);
         certificate(testbed, "server", &name, host, &testbed.paths.file(&format!("{name}.pem"))).await?;
         let (api, xds, gossip) = (testbed.address(host)?, testbed.address(host)?, testbed.address(host)?);
-        Ok(Self {
-            name,
-            api,
-            xds,
-            env: Vec::new(),
-            store,
-            gossip,
-            secrets,
-            process: None,
-            testbed: Arc::clone(testbed),
-        })
+        let testbed = Arc::clone(testbed);
+        Ok(Self { name, api, xds, env: Vec::new(), store, gossip, secrets, process: None, testbed })
     }
 
     /// Starts the server if it is not running.

@@ -25,11 +25,8 @@ const HOSTS: usize = 3;
 /// A host with its own address. Indexes range from 0 to 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Host {
-    /// A database member.
     Member(usize),
-    /// An etcd member.
     Store(usize),
-    /// A Patroni node.
     Patroni(usize),
     /// Servers and probers.
     Control,
@@ -81,20 +78,15 @@ impl DatabaseTestbed {
         let hosts = numbered.chain([Host::Control, Host::Reference, Host::Service]);
         let sites: Vec<Site> = hosts.map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
         let (network, _) = Network::open(&slot, &sites, interconnect)?;
-        for (site, octets) in &sites {
-            network.assign_addresses(site, octets)?;
-        }
+        network.assign_addresses(&sites)?;
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
         std::fs::create_dir(folder.path().join("logs"))?;
         let own = std::env::current_exe()?;
         // Test binaries are one directory below the programs.
-        let bin = own
-            .ancestors()
-            .skip(1)
-            .find(|dir| !dir.ends_with("deps"))
-            .context("cannot determine the executable's directory")?;
+        let bin =
+            own.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("the executable has no directory")?;
         let paths = Paths { work: folder.path().canonicalize()?, bin: bin.to_owned() };
         Ok(Arc::new(Self { network, paths, slot, next_port: AtomicU16::new(PORTS.start), _folder: folder }))
     }
@@ -139,7 +131,7 @@ impl DatabaseTestbed {
 
     /// Starts `program` at `host`. Its output is appended to the log called `name`.
     pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<ChildProcess> {
-        self.run(&self.process_spec(name, host, program, args))
+        self.run(&self.paths.process(name, &host.site().0, program.to_owned(), args).without_colour())
     }
 
     /// Like [`Self::start`], but as the PostgreSQL user.
@@ -151,11 +143,6 @@ impl DatabaseTestbed {
         args: Vec<String>,
     ) -> Result<ChildProcess> {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
-    }
-
-    fn process_spec(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> ProcessSpec {
-        let (env, log) = (vec![("NO_COLOR".to_owned(), "1".to_owned())], self.paths.log(name));
-        ProcessSpec { name: name.to_owned(), site: host.site().0, program: program.to_owned(), args, env, log }
     }
 
     pub(super) fn run(&self, spec: &ProcessSpec) -> Result<ChildProcess> {

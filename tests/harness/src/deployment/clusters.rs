@@ -39,16 +39,10 @@ impl TestDeployment {
                 gateway_of: Some(service),
                 ..self.backend_spec(&region)
             };
-            self.start_helper_with_spec(&format!("gateway {endpoint}"), &region.site, "backend", &spec)?;
+            self.start_with_spec(&format!("gateway {endpoint}"), &region.site, "backend", &spec)?;
         }
-        let kubeconfig = &cluster.agent_kubeconfig;
-        self.agents.push(programs::cluster_agent(
-            &self.paths,
-            &self.topology,
-            &cluster.name,
-            &region.site,
-            kubeconfig,
-        )?);
+        let (name, kubeconfig) = (&cluster.name, &cluster.agent_kubeconfig);
+        self.agents.push(programs::cluster_agent(&self.paths, &self.topology, name, &region.site, kubeconfig)?);
         Ok(())
     }
 

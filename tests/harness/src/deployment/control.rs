@@ -11,6 +11,7 @@ use crate::programs;
 use crate::raw::ServerLine;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
+use anyhow::{Context, Result, bail};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,21 +22,21 @@ const PREFIX: &str = "/tidegate";
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl TestDeployment {
-    pub(super) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> anyhow::Result<()> {
+    pub(super) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> Result<()> {
         let documents = fleet_dir::documents(&self.fleet, &self.policy)?;
         fleet_dir::write(&self.paths.file("fleet"), &documents)?;
         if self.options.servers == ControlPlane::EachProvider {
             self.start_etcd().await?;
         }
         for (i, at) in self.topology.servers.clone().iter().enumerate() {
-            let location = self.etcd.as_ref().map(|etcd| etcd.store_url_preferring(i, PREFIX));
-            let mut spec = programs::server(&self.paths, &self.secrets, at, location)?;
+            let store = self.etcd.as_ref().map(|etcd| etcd.store_url_preferring(i, PREFIX));
+            let mut spec = programs::server(&self.paths, &self.secrets, at, store)?;
             spec.args.extend_from_slice(flags);
             self.start(&spec)?;
             // The first server becomes leader because it starts first.
             self.await_server(i).await?;
             let server = self.server.at(i);
-            self.tasks.spawn(server.follow(Arc::clone(&self.feed)));
+            self.tasks.spawn(server.follow(Arc::clone(&self.event_log)));
         }
         self.start_agents().await?;
         for vantage in self.topology.vantages.clone() {
@@ -45,7 +46,7 @@ impl TestDeployment {
     }
 
     /// Starts one etcd member next to each server.
-    async fn start_etcd(&mut self) -> anyhow::Result<()> {
+    async fn start_etcd(&mut self) -> Result<()> {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
         let sites: Vec<_> = self.topology.servers.iter().map(|s| (s.site.clone(), ip(s.api.ip()))).collect();
         let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &sites, &self.paths.work, None)?;
@@ -58,7 +59,7 @@ impl TestDeployment {
     }
 
     /// Waits until server `i` responds and there is a leader.
-    pub(crate) async fn await_server(&self, i: usize) -> anyhow::Result<()> {
+    pub(crate) async fn await_server(&self, i: usize) -> Result<()> {
         let (server, name) = (self.server.at(i), &self.topology.servers[i].name);
         let what = format!("the operator API of {name}");
         let ready = until(&what, STARTUP_TIMEOUT, || async {
@@ -69,7 +70,7 @@ impl TestDeployment {
     }
 
     /// Waits until every server receives reports from all probers and serves the leader's committed plan.
-    async fn await_probers(&self, timeline: &Timeline) -> anyhow::Result<()> {
+    async fn await_probers(&self, timeline: &Timeline) -> Result<()> {
         let mut plans = Vec::new();
         for (i, at) in self.topology.servers.iter().enumerate() {
             let server = self.server.at(i);
@@ -82,45 +83,43 @@ impl TestDeployment {
                 Ok(status) => plans.push(status),
                 Err(e) => {
                     let seen = server.status().await.map(|s| format!("{s:?}")).unwrap_or_default();
-                    anyhow::bail!("{e}\n{seen}\n{}", self.log_tail(&at.name));
+                    bail!("{e}\n{seen}\n{}", self.log_tail(&at.name));
                 }
             }
         }
         let Some(status) = plans.pop() else { return Ok(()) };
         let (n, generation) = (status.vantages_eligible, status.generation);
-        timeline.log(Icon::Seen, &format!("{n} probers are voting, plan {generation} is committed"));
+        timeline.log(Icon::Seen, &format!("{n} probers are reporting, and routing plan {generation} is active"));
         if let Some(leader) = status.leader.filter(|_| self.topology.servers.len() > 1) {
-            timeline.log(
-                Icon::Note,
-                &format!("{} servers share an etcd; {} is the leader", self.topology.servers.len(), leader.name),
-            );
+            timeline.note(&format!(
+                "{} servers share an etcd; {} is the leader",
+                self.topology.servers.len(),
+                leader.name
+            ));
         }
         Ok(())
     }
 
     /// Resets all server and etcd connections in a provider that returns errors, in both directions. A server outside
     /// all providers is unaffected.
-    pub(crate) fn refuse_control(&self, provider: &str, on: bool) -> anyhow::Result<()> {
+    pub(crate) fn refuse_control(&self, provider: &str, on: bool) -> Result<()> {
         let Ok(i) = self.server_in(provider) else { return Ok(()) };
         let at = &self.topology.servers[i];
-        self.network.reset_connections(
-            provider,
-            &[at.api.port(), at.ads.port(), crate::etcd::CLIENT_PORT, crate::etcd::PEER_PORT],
-            on,
-        )
+        let ports = [at.api.port(), at.ads.port(), crate::etcd::CLIENT_PORT, crate::etcd::PEER_PORT];
+        self.network.reset_connections(provider, &ports, on)
     }
 
     /// Index of the server in a provider.
-    pub(crate) fn server_in(&self, provider: &str) -> anyhow::Result<usize> {
+    pub(crate) fn server_in(&self, provider: &str) -> Result<usize> {
         let found = self.topology.servers.iter().position(|s| is_within(&s.site, provider));
         found.ok_or_else(|| anyhow::anyhow!("no server runs in {provider}"))
     }
 
     /// Index of the leader, according to the server currently queried.
-    pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
+    pub(crate) async fn leader(&self) -> Result<usize> {
         let Some(leader) = self.server.status().await?.leader else { return Ok(0) };
         let found = self.topology.servers.iter().position(|s| s.name == leader.name);
-        found.ok_or_else(|| anyhow::anyhow!("there is no leader"))
+        found.context("there is no leader")
     }
 
     /// Directs further queries to a server that is neither located in `dead` nor listed in `killed`.
@@ -132,20 +131,20 @@ impl TestDeployment {
         }
     }
 
-    fn store(&self) -> anyhow::Result<&Etcd> {
-        self.etcd.as_ref().ok_or_else(|| anyhow::anyhow!("this deployment has no etcd"))
+    fn store(&self) -> Result<&Etcd> {
+        self.etcd.as_ref().context("this deployment has no etcd")
     }
 
     /// Moves etcd leadership to the member next to server `i`. Records and returns its location.
-    pub(crate) async fn move_store_leader(&self, i: usize) -> anyhow::Result<String> {
+    pub(crate) async fn move_store_leader(&self, i: usize) -> Result<String> {
         self.store()?.move_leader(i).await?;
         let location = self.topology.servers[i].site.clone();
-        self.feed.write(&ServerLine::StoreLeader { t_ns: now_ns(), place: location.clone() });
+        self.event_log.write(&ServerLine::StoreLeader { t_ns: now_ns(), place: location.clone() });
         Ok(location)
     }
 
     /// Index of the server next to the etcd leader.
-    pub(crate) async fn store_leader(&self) -> anyhow::Result<usize> {
+    pub(crate) async fn store_leader(&self) -> Result<usize> {
         self.store()?.leader().await
     }
 
@@ -156,10 +155,10 @@ impl TestDeployment {
 
     /// Waits until etcd agrees on a leader and all servers see all probers and agree on generation and leader. Returns
     /// the leader's name.
-    pub(crate) async fn await_control_healthy(&self, bound: Duration) -> anyhow::Result<String> {
-        until("etcd is healthy", bound, || self.store_agrees()).await?;
+    pub(crate) async fn await_control_healthy(&self, limit: Duration) -> Result<String> {
+        until("etcd is healthy", limit, || async { self.store().ok()?.agrees().await.then_some(()) }).await?;
         let servers: Vec<_> = (0..self.topology.servers.len()).map(|i| self.server.at(i)).collect();
-        let healthy = until("all servers are healthy", bound, || async {
+        let healthy = until("all servers are healthy", limit, || async {
             let all = futures::future::join_all(servers.iter().map(|server| server.status())).await;
             let all: Vec<_> = all.into_iter().map(|s| s.ok()).collect::<Option<_>>()?;
             let all_healthy = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");
@@ -171,9 +170,5 @@ impl TestDeployment {
             (all_healthy && agreed).then(|| active_leader.name.clone())
         });
         healthy.await
-    }
-
-    async fn store_agrees(&self) -> Option<()> {
-        self.store().ok()?.agrees().await.then_some(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::TestDeployment;
 use crate::backend::BackendSpec;
-use crate::process::{ProcessSpec, until};
+use crate::process::until;
 use crate::programs::write_private;
 use crate::server_api::ApiClient;
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl TestDeployment {
                 endpoints: [(name.clone(), *address)].into(),
                 ..region.clone()
             };
-            self.start_helper_with_spec(&format!("backend {name}"), site, "backend", &spec)?;
+            self.start_with_spec(&format!("backend {name}"), site, "backend", &spec)?;
         }
         Ok(())
     }
@@ -36,30 +36,24 @@ impl TestDeployment {
     ) -> anyhow::Result<()> {
         let (api, limit) = (self.topology.servers[0].api, Duration::from_secs(30));
         let mut lines = std::fs::read_to_string(&self.secrets.tokens)?;
-        let mut admit = |subject: &str, role| {
+        let mut add_token = |subject: &str, role| {
             let (token, line) = new_token(subject, role, None)?;
             lines += &format!("{line}\n");
             anyhow::Ok(token)
         };
         for machine in self.machines(region) {
-            write_private(&self.paths.file(&format!("{machine}.token")), &admit(&machine, Role::Machine)?)?;
+            write_private(&self.paths.file(&format!("{machine}.token")), &add_token(&machine, Role::Machine)?)?;
         }
-        let last = ApiClient::new(&[api], &admit("onlooker", Role::Viewer)?)?;
+        // This token is written last, so the server has read the others once it accepts this one.
+        let viewer = ApiClient::new(&[api], &add_token("onlooker", Role::Viewer)?)?;
         write_private(&self.secrets.tokens, &lines)?;
-        until("the server has read the new tokens", limit, || async { last.status().await.ok() }).await?;
+        until("the server has read the new tokens", limit, || async { viewer.status().await.ok() }).await?;
         for machine in self.machines(region) {
             let mut args = ["notice", "watch", &machine, "--cloud=azure"].map(str::to_owned).to_vec();
             args.extend([format!("--metadata={}", metadata(&machine)), format!("--server=http://{api}")]);
             args.push(format!("--token-file={}", self.paths.file(&format!("{machine}.token")).display()));
             let (name, program) = (format!("watcher {machine}"), self.paths.program("tidegate")?);
-            self.start(&ProcessSpec {
-                log: self.paths.log(&name),
-                name,
-                site: region.to_owned(),
-                program,
-                args,
-                env: Vec::new(),
-            })?;
+            self.start(&self.paths.process(&name, region, program, args))?;
         }
         for name in self.machines(region).iter().map(|machine| format!("watcher {machine}")) {
             let connected =

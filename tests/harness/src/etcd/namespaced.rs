@@ -53,9 +53,7 @@ impl NamespacedEtcd {
         if let Some(why) = why {
             return Ok(Err(why));
         }
-        for (site, octets) in &sites {
-            network.assign_addresses(site, octets)?;
-        }
+        network.assign_addresses(&sites)?;
         let at = |(site, octets): &Site| (site.clone(), network.address(octets[0]));
         let hosts: Vec<(String, Ipv4Addr)> = sites.iter().map(at).collect();
         let etcd = Etcd::at(&network, slot, &hosts, dir, None)?;

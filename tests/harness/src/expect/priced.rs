@@ -22,33 +22,26 @@ pub(super) fn violations(row: &ScenarioRow) -> Vec<String> {
         all.extend([
             (cost.refusals > 0, "no refused move was reported with its figures"),
             (cost.moves == 1, "payroll/eu did not move exactly once"),
-            (
-                cost.spike_to_move_ms > Some(MIN_WAIT_MS),
-                "the move came before 15 minutes of simulated prices had passed",
-            ),
+            (cost.spike_to_move_ms > Some(MIN_WAIT_MS), "the move came within 15 simulated minutes of the spike"),
             (cost.hourly_end_micros < cost.hourly_peak_micros, "the hourly cost did not fall"),
             (cost.left_at_azure == 0, "payroll/eu requests still reach Azure, or reach it again"),
         ]);
     }
     if name == STORM {
+        let most_evicted = storm.evicted > 0 && storm.evicted * 10 >= storm.machines * 6 && storm.within_ms <= 90_000;
         all.extend([
-            (
-                storm.evicted > 0 && storm.evicted * 10 >= storm.machines * 6 && storm.within_ms <= 90_000,
-                "less than 60 % of the pool was evicted within 90 s",
-            ),
+            (most_evicted, "less than 60 % of the pool was evicted within 90 s"),
             (storm.notice_to_empty_ms < 5_000, "an instance received requests 5 s after its notice"),
             (storm.largest_gain_bps <= 8_000, "stampede: one region took more than 80 % of the displaced traffic"),
             (storm.spans_over_limit == 0, "a region or the remaining instances exceeded their limit"),
         ]);
     }
     if has_database(name) {
+        let promoted_in_time = m.database.as_ref().is_some_and(|d| d.kill_to_first_commit_ms < 10_000);
         all.extend([
             (m.fault_to_all_acked_ms.is_some_and(|ms| ms < 5_000), "traffic had not moved within 5 s"),
             (m.failed_high_after_ack == 0, "requests of the highest class failed after all had acknowledged"),
-            (
-                m.database.as_ref().is_some_and(|d| d.kill_to_first_commit_ms < 10_000),
-                "no standby accepted writes within 10 s",
-            ),
+            (promoted_in_time, "no standby accepted writes within 10 s"),
         ]);
     }
     all.into_iter().filter(|(held, _)| !held).map(|(_, message)| message.to_owned()).collect()
@@ -79,27 +72,26 @@ mod tests {
         let mut storm = EvictionMeasures { machines: 10, evicted: 6, ..EvictionMeasures::default() };
         change(&mut m, &mut cost, &mut storm);
         let measures = Measures { cost: Some(cost), storm: Some(storm), ..m };
-        violations(&ScenarioRow { name: name.into(), measures, baseline: None, skipped: None, violations: Vec::new() })
-            .len()
+        violations(&ScenarioRow { name: name.into(), measures, ..Default::default() }).len()
     }
 
     #[test]
     fn each_cost_invariant_can_fail() {
         let cases: [(&str, Change); 17] = [
             (SPIKE, |m, _, _| m.failed_post = 1),
-            (SPIKE, |_, m, _| m.unfounded_moves = 1),
-            (SPIKE, |_, m, _| m.refusals = 0),
-            (SPIKE, |_, m, _| m.moves = 2),
-            (SPIKE, |_, m, _| m.spike_to_move_ms = Some(-9_000)),
-            (SPIKE, |_, m, _| m.hourly_end_micros = 1),
-            (SPIKE, |_, m, _| m.left_at_azure = 1),
-            (STORM, |_, _, s| s.evicted = 5),
-            (STORM, |_, _, s| s.within_ms = 91_000),
-            (STORM, |_, _, s| s.notice_to_empty_ms = 30_000),
-            (STORM, |_, _, s| s.largest_gain_bps = 10_000),
-            (STORM, |_, _, s| s.spans_over_limit = 1),
-            (PAYROLL, |_, m, _| m.belgium_others = 1),
-            (PAYROLL, |_, m, _| m.belgium_open = 0),
+            (SPIKE, |_, cost, _| cost.unfounded_moves = 1),
+            (SPIKE, |_, cost, _| cost.refusals = 0),
+            (SPIKE, |_, cost, _| cost.moves = 2),
+            (SPIKE, |_, cost, _| cost.spike_to_move_ms = Some(-9_000)),
+            (SPIKE, |_, cost, _| cost.hourly_end_micros = 1),
+            (SPIKE, |_, cost, _| cost.left_at_azure = 1),
+            (STORM, |_, _, storm| storm.evicted = 5),
+            (STORM, |_, _, storm| storm.within_ms = 91_000),
+            (STORM, |_, _, storm| storm.notice_to_empty_ms = 30_000),
+            (STORM, |_, _, storm| storm.largest_gain_bps = 10_000),
+            (STORM, |_, _, storm| storm.spans_over_limit = 1),
+            (PAYROLL, |_, cost, _| cost.belgium_others = 1),
+            (PAYROLL, |_, cost, _| cost.belgium_open = 0),
             (PAYROLL, |m, _, _| m.fault_to_all_acked_ms = Some(5_000)),
             (PAYROLL, |m, _, _| m.failed_high_after_ack = 1),
             (PAYROLL, |m, _, _| m.database = None),

@@ -223,10 +223,8 @@ fn write_credentials(dir: &Path, address: SocketAddr) -> Result<()> {
     let (admin, scheduler) = (crate::random_hex(16), crate::random_hex(16));
     write_kubeconfig(dir, "admin", address, &admin)?;
     write_kubeconfig(dir, "scheduler", address, &scheduler)?;
-    write_private(
-        &dir.join("tokens.csv"),
-        &format!("{admin},admin,1,system:masters\n{scheduler},system:kube-scheduler,2\n"),
-    )
+    let tokens = format!("{admin},admin,1,system:masters\n{scheduler},system:kube-scheduler,2\n");
+    write_private(&dir.join("tokens.csv"), &tokens)
 }
 
 fn write_kubeconfig(dir: &Path, user: &str, address: SocketAddr, token: &str) -> Result<PathBuf> {

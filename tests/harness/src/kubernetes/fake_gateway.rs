@@ -5,7 +5,7 @@ use super::ControlPlane;
 use super::control_plane::connect;
 use crate::backend::{self, Backend, BackendSpec};
 use crate::raw::BackendLine;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -47,7 +47,7 @@ impl ServiceRef {
     pub(crate) async fn publish(&self, address: SocketAddr) -> Result<()> {
         let services = Api::<Service>::namespaced(connect(&self.kubeconfig).await?, &self.namespace);
         let mut ports = services.get(&self.name).await?.spec.and_then(|spec| spec.ports).unwrap_or_default();
-        anyhow::ensure!(ports.len() == 1, "the Service {} must have exactly one port", self.name);
+        ensure!(ports.len() == 1, "the Service {} must have exactly one port", self.name);
         ports[0].port = address.port().into();
         let spec = json!({ "spec": { "type": "LoadBalancer", "ports": ports } });
         services.patch(&self.name, &PatchParams::default(), &Patch::Merge(spec)).await?;
@@ -63,17 +63,8 @@ fn ready_endpoints(slice: &EndpointSlice) -> usize {
 
 /// A backend that accepts every class, with its files in `dir`.
 pub(crate) fn open_backend_spec(dir: &Path) -> BackendSpec {
-    BackendSpec {
-        region: String::new(),
-        jurisdiction: String::new(),
-        endpoints: BTreeMap::new(),
-        classes: BTreeMap::new(),
-        workers: 64,
-        service_ms: 1,
-        raw: dir.join("requests.jsonl"),
-        control: dir.join("control.sock"),
-        gateway_of: None,
-    }
+    let (raw, control) = (dir.join("requests.jsonl"), dir.join("control.sock"));
+    BackendSpec { workers: 64, service_ms: 1, raw, control, ..BackendSpec::default() }
 }
 
 /// A fake gateway inside this process. Its health path is `/healthz`. Dropping it closes its connections.

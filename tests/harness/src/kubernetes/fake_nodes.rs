@@ -3,6 +3,7 @@
 use super::ControlPlane;
 use super::fake_gateway::open_backend_spec;
 use crate::backend::{self, Backend};
+use crate::lock;
 use crate::network::route_pod_range;
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt};
@@ -16,7 +17,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use std::collections::{HashMap, HashSet};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -110,10 +111,6 @@ impl FakeNodes {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn ready_node_condition() -> Value {
     let now = Time(Timestamp::now());
     json!({ "type": "Ready", "status": "True", "lastHeartbeatTime": now, "lastTransitionTime": now })
@@ -134,8 +131,7 @@ async fn register(client: Client, name: String, pods: u32) -> Result<()> {
 
 async fn renew_leases(client: Client, names: Vec<String>) {
     let leases = Api::<Lease>::namespaced(client, "kube-node-lease");
-    let mut ticks = tokio::time::interval(LEASE_INTERVAL.div_f64(names.len().max(1) as f64));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = crate::clock::ticks(LEASE_INTERVAL.div_f64(names.len().max(1) as f64));
     for name in names.iter().cycle() {
         ticks.tick().await;
         let spec = json!({ "holderIdentity": name, "renewTime": MicroTime(Timestamp::now()) });
@@ -249,6 +245,6 @@ impl State {
 fn pod_conditions(ready: bool) -> [Value; 4] {
     let now = Time(Timestamp::now());
     [("PodScheduled", true), ("Initialized", true), ("ContainersReady", ready), ("Ready", ready)].map(
-        |(kind, is)| json!({ "type": kind, "status": if is { "True" } else { "False" }, "lastTransitionTime": now }),
+        |(kind, met)| json!({ "type": kind, "status": if met { "True" } else { "False" }, "lastTransitionTime": now }),
     )
 }

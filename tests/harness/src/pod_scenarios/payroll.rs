@@ -47,9 +47,9 @@ pub(crate) const DATABASE_REGIONS: [Region; 3] = [
 /// The example `payroll-kubernetes`, without its prices.
 pub(crate) fn fleet() -> Result<FleetConfig> {
     let files = [("places.yaml", LOCATIONS), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
-    let mut shipped = fleet_dir::example_with(&files)?;
-    shipped.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
-    Ok(FleetConfig { keep_demand: true, ..shipped })
+    let mut config = fleet_dir::example_with(&files)?;
+    config.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
+    Ok(FleetConfig { keep_demand: true, ..config })
 }
 
 pub(crate) fn steps() -> Vec<Step> {

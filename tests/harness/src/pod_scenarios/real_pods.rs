@@ -8,7 +8,7 @@ use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node};
 use crate::process::until;
 use crate::runner::ScenarioRunner;
 use crate::scenarios::{DemoScenario, Step};
-use crate::schema::{Measures, ScenarioRow};
+use crate::schema::ScenarioRow;
 use crate::timeline::Timeline;
 use crate::topology::{self, DATA_PORT};
 use anyhow::{Context, Result, ensure};
@@ -33,13 +33,7 @@ const RATE: u64 = 40;
 /// The summary row of a run that skipped this scenario.
 pub(crate) fn skipped_row(runs: &Path) -> Option<ScenarioRow> {
     let skipped = Some(std::fs::read_to_string(runs.join(SKIPPED_FILE)).ok()?);
-    Some(ScenarioRow {
-        name: PODS_MOVE.to_owned(),
-        measures: Measures::default(),
-        baseline: None,
-        skipped,
-        violations: vec![],
-    })
+    Some(ScenarioRow { name: PODS_MOVE.to_owned(), skipped, ..ScenarioRow::default() })
 }
 
 /// Runs the scenario and leaves it running. Returns `None` if this host cannot run it.
@@ -52,11 +46,11 @@ pub(crate) async fn run<'a>(
         std::fs::write(defaults.runs.join(SKIPPED_FILE), reason)?;
         return Ok(None);
     }
-    timeline.title("Tidegate", "two clusters with real kubelets, containerd and pods; real proxies, real load");
+    timeline.title("Tidegate", "The two clusters, their pods, the proxies and the requests are all real.");
     let sysctls = real_node::sysctls();
-    let (runs, servers, shipped) = (defaults.runs.join(PODS_MOVE), topology::ControlPlane::Single, fleet()?);
+    let (runs, servers, config) = (defaults.runs.join(PODS_MOVE), topology::ControlPlane::Single, fleet()?);
     let options = DeploymentOptions { runs, servers, baseline: false, links: None, rate: RATE, ..defaults.clone() };
-    let mut tidegate = TestDeployment::prepare(options, shipped.clone(), timeline)?;
+    let mut tidegate = TestDeployment::prepare(options, config.clone(), timeline)?;
     ensure!(tidegate.network.name() != "loopback", "real pods need network namespaces, which could not be created");
     let (from, to) =
         (start_cluster(&tidegate, FROM, SOURCE, 100, PODS), start_cluster(&tidegate, TO, RECEIVER, 170, 0));
@@ -64,7 +58,7 @@ pub(crate) async fn run<'a>(
     for cluster in &clusters {
         tidegate.attach(cluster).await?;
     }
-    tidegate.start_all(&shipped, timeline).await?;
+    tidegate.start_all(&config, timeline).await?;
     tidegate.write_metadata(&[PODS_MOVE])?;
     let server = tidegate.server.clone();
     let mut runner = ScenarioRunner::new(tidegate, timeline).await?;
@@ -101,24 +95,20 @@ fn scenario() -> DemoScenario {
         Step::After,
         show(),
     ];
-    DemoScenario {
-        name: PODS_MOVE,
-        headline: "A drain moves ten real pods to another cluster, and no request fails",
-        short: false,
-        steps,
-    }
+    let headline = "A drain moves ten real pods to another cluster, and no request fails";
+    DemoScenario::new(PODS_MOVE, headline, steps)
 }
 
 fn fleet() -> Result<FleetConfig> {
-    let mut shipped = two_regions(&[APP.to_owned()], u64::from(PODS) * PER_POD)?;
-    shipped.keep_demand = true;
-    shipped.fleet.endpoints.clear();
+    let mut config = two_regions(&[APP.to_owned()], u64::from(PODS) * PER_POD)?;
+    config.keep_demand = true;
+    config.fleet.endpoints.clear();
     // The load's endless stream would keep the old pods running for the whole five-minute grace period.
-    shipped.fleet.services[0].routes.retain(|route| route.prefix != "/stream");
-    shipped.fleet.rules.settle = Millis(3_000);
+    config.fleet.services[0].routes.retain(|route| route.prefix != "/stream");
+    config.fleet.rules.settle = Millis(3_000);
     let settings = format!("perPod: {PER_POD} rps, scaledBy: tidegate, startTime: 5s, scaleDownAfter: 5s");
     let clusters = cluster_document(FROM, SOURCE, "pods") + &cluster_document(TO, RECEIVER, "pods");
-    shipped.with_file("kubernetes.yaml", clusters + &placement_document(APP, &settings))
+    config.with_file("kubernetes.yaml", clusters + &placement_document(APP, &settings))
 }
 
 /// Starts a cluster at the address that ends in `last`; its pods get the next sixty.

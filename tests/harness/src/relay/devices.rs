@@ -3,11 +3,12 @@
 //! A device may be moved into another namespace while its descriptor stays here.
 
 use super::queue::{DelayQueue, Delays, RelayCounters};
-use anyhow::Context;
+use crate::lock;
+use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
@@ -38,7 +39,7 @@ pub(crate) struct Relay {
 impl Relay {
     /// Creates the devices and starts the thread. Needs root. Loss is deterministic for a given `seed` and packet
     /// sequence.
-    pub(crate) fn open(ports: &[RelayPort], delays: Delays, seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn open(ports: &[RelayPort], delays: Delays, seed: u64) -> Result<Self> {
         let mut sites = BTreeMap::new();
         for (i, port) in ports.iter().enumerate() {
             sites.extend(port.addresses.iter().map(|a| (*a, i)));
@@ -48,7 +49,7 @@ impl Relay {
         let devices = {
             // A device registers with the reactor that is current when it is created.
             let _reactor = runtime.enter();
-            ports.iter().map(|w| device(&w.device).map(Arc::new)).collect::<anyhow::Result<Vec<_>>>()?
+            ports.iter().map(|w| device(&w.device).map(Arc::new)).collect::<Result<Vec<_>>>()?
         };
         let (stop, stopped) = oneshot::channel();
         let shared = Arc::clone(&queue);
@@ -83,14 +84,10 @@ impl Drop for Relay {
     }
 }
 
-fn device(name: &str) -> anyhow::Result<Tun> {
+fn device(name: &str) -> Result<Tun> {
     let made = Tun::builder().name(name).close_on_exec().build();
     let made = made.with_context(|| format!("no TUN device `{name}`: is /dev/net/tun here, and are you root?"))?;
     made.into_iter().next().with_context(|| format!("no TUN device `{name}`"))
-}
-
-fn lock(queue: &Mutex<DelayQueue>) -> MutexGuard<'_, DelayQueue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads from every device and writes packets as they become due. Never returns.

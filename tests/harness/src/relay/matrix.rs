@@ -1,7 +1,7 @@
 //! Parses a CSV of round-trip times in milliseconds, with location names in the first row and column. The simulator's
 //! scenarios use the same format.
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) struct LatencyMatrix {
 }
 
 impl LatencyMatrix {
-    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
         let file = path.display().to_string();
         let text = std::fs::read_to_string(path).with_context(|| file.clone())?;
         Self::parse(&file, &text)
@@ -26,7 +26,7 @@ impl LatencyMatrix {
 
     /// Parses `text`, naming `file` in errors. Lines starting with `#` are skipped. For a duplicate name, the first row
     /// and column are used.
-    pub(crate) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
+    pub(crate) fn parse(file: &str, text: &str) -> Result<Self> {
         let mut lines = text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty() && !l.starts_with('#'));
         let (_, head) = lines.next().with_context(|| format!("{file}: missing header row with location names"))?;
         let head: Vec<&str> = head.split(',').map(str::trim).collect();
@@ -34,16 +34,15 @@ impl LatencyMatrix {
         for (n, line) in lines {
             let cells: Vec<&str> = line.split(',').map(str::trim).collect();
             let (n, from) = (n + 1, cells[0]);
+            let (found, expected) = (cells.len(), head.len());
+            let row = format!("{file} line {n} (`{from}`)");
             ensure!(
-                cells.len() == head.len(),
-                "{file} line {n} (`{from}`): {} cells, but the header has {}: give every location a value",
-                cells.len(),
-                head.len()
+                found == expected,
+                "{row}:  {found} cells, but the header has {expected}: give every location a value"
             );
             for (to, cell) in head.iter().zip(&cells).skip(1) {
-                let ms = cell.parse().ok().filter(|ms: &f64| (0.0..=LONGEST_MS).contains(ms)).with_context(|| {
-                    format!("{file} line {n} (`{from}`), column `{to}`: `{cell}` is not 0 to {LONGEST_MS} milliseconds")
-                })?;
+                let ms = cell.parse().ok().filter(|ms: &f64| (0.0..=LONGEST_MS).contains(ms));
+                let ms = ms.with_context(|| format!("{row}, column `{to}`: `{cell}` is not 0 to {LONGEST_MS} ms"))?;
                 trips.entry((from.to_owned(), (*to).to_owned())).or_insert(ms);
             }
         }
@@ -51,7 +50,7 @@ impl LatencyMatrix {
     }
 
     /// Half the round trip between two locations, looked up in either direction.
-    pub(crate) fn one_way(&self, from: &str, to: &str) -> anyhow::Result<Duration> {
+    pub(crate) fn one_way(&self, from: &str, to: &str) -> Result<Duration> {
         let trip = |a: &str, b: &str| self.trips.get(&(a.to_owned(), b.to_owned()));
         let ms = trip(from, to).or_else(|| trip(to, from)).with_context(|| {
             format!("{}: no round trip from `{from}` to `{to}`; name a row by `--link-name REGION=ROW`", self.file)

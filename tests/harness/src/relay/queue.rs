@@ -107,7 +107,7 @@ impl DelayQueue {
         Some(first.remove())
     }
 
-    /// When the next one is due, in ns.
+    /// The time at which the next packet is due, in ns.
     pub(crate) fn next_due(&self) -> Option<u64> {
         self.waiting.keys().next().map(|(at, _)| *at)
     }

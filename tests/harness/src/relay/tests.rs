@@ -43,21 +43,21 @@ fn drain(queue: &mut DelayQueue) -> Vec<(u64, usize, u8)> {
 
 #[test]
 fn every_packet_waits_for_its_own_link() {
-    let mut q = queue(&[(0, 1, 40), (1, 0, 7)], 0, 1);
-    q.enqueue(&packet(1, 3, 6, 1), 0);
-    q.enqueue(&packet(3, 2, 17, 2), MS);
-    q.enqueue(&packet(2, 4, 6, 3), 2 * MS);
-    assert_eq!(drain(&mut q), [(2 * MS, 2, 3), (8 * MS, 0, 2), (40 * MS, 1, 1)]);
-    assert_eq!((q.counts.received, q.counts.udp, q.counts.unroutable), (3, 1, 0));
+    let mut delayed = queue(&[(0, 1, 40), (1, 0, 7)], 0, 1);
+    delayed.enqueue(&packet(1, 3, 6, 1), 0);
+    delayed.enqueue(&packet(3, 2, 17, 2), MS);
+    delayed.enqueue(&packet(2, 4, 6, 3), 2 * MS);
+    assert_eq!(drain(&mut delayed), [(2 * MS, 2, 3), (8 * MS, 0, 2), (40 * MS, 1, 1)]);
+    assert_eq!((delayed.counts.received, delayed.counts.udp, delayed.counts.unroutable), (3, 1, 0));
 }
 
 #[test]
 fn jitter_delays_and_never_overtakes() {
-    let mut q = queue(&[(0, 1, 100)], 20, 5);
+    let mut delayed = queue(&[(0, 1, 100)], 20, 5);
     for mark in 0..200 {
-        q.enqueue(&packet(1, 3, 17, mark), u64::from(mark) * MS / 10);
+        delayed.enqueue(&packet(1, 3, 17, mark), u64::from(mark) * MS / 10);
     }
-    let out = drain(&mut q);
+    let out = drain(&mut delayed);
     assert!(out.iter().map(|o| o.2).eq(0..200), "packets keep their order");
     assert!(out.iter().all(|(at, _, mark)| (100 * MS..=140 * MS).contains(&(at - u64::from(*mark) * MS / 10))));
     let latest = out.iter().map(|(at, _, mark)| at - u64::from(*mark) * MS / 10).max();
@@ -67,14 +67,14 @@ fn jitter_delays_and_never_overtakes() {
 #[test]
 fn loss_affects_only_udp_and_is_deterministic() {
     let lost = |seed: u64| {
-        let mut q = queue(&[], 0, seed);
-        q.set_loss(500);
-        (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 17, 0), 0));
-        (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 6, 1), 0));
-        let delivered = drain(&mut q);
+        let mut delayed = queue(&[], 0, seed);
+        delayed.set_loss(500);
+        (0..20_000).for_each(|_| delayed.enqueue(&packet(1, 3, 17, 0), 0));
+        (0..20_000).for_each(|_| delayed.enqueue(&packet(1, 3, 6, 1), 0));
+        let delivered = drain(&mut delayed);
         assert_eq!(delivered.iter().filter(|c| c.2 == 1).count(), 20_000, "TCP was lost");
-        assert_eq!(delivered.len() as u64, 40_000 - q.counts.lost);
-        q.counts.lost
+        assert_eq!(delivered.len() as u64, 40_000 - delayed.counts.lost);
+        delayed.counts.lost
     };
     // 5 % of 20,000; five standard deviations are 154.
     assert!(lost(1).abs_diff(1_000) < 154, "{}", lost(1));
@@ -83,25 +83,25 @@ fn loss_affects_only_udp_and_is_deterministic() {
 
 #[test]
 fn unroutable_and_overflowing_packets_are_counted() {
-    let mut q = queue(&[(0, 1, 10)], 0, 1);
-    q.enqueue(&packet(1, 9, 17, 0), 0);
-    q.enqueue(&packet(9, 1, 17, 0), 0);
-    q.enqueue(&[0x60; 40], 0);
-    q.enqueue(&[0x45, 0], 0);
-    assert_eq!((q.counts.unroutable, q.next_due()), (4, None));
-    (0..65_536 + 3).for_each(|_| q.enqueue(&packet(1, 3, 6, 0), 0));
-    assert_eq!(q.counts.overflow, 3);
+    let mut delayed = queue(&[(0, 1, 10)], 0, 1);
+    delayed.enqueue(&packet(1, 9, 17, 0), 0);
+    delayed.enqueue(&packet(9, 1, 17, 0), 0);
+    delayed.enqueue(&[0x60; 40], 0);
+    delayed.enqueue(&[0x45, 0], 0);
+    assert_eq!((delayed.counts.unroutable, delayed.next_due()), (4, None));
+    (0..65_536 + 3).for_each(|_| delayed.enqueue(&packet(1, 3, 6, 0), 0));
+    assert_eq!(delayed.counts.overflow, 3);
 }
 
 #[test]
 fn a_matrix_gives_half_a_round_trip_either_way() {
     let text = "# invented\norigin,a,b,a\na,2,88,500\n\nb,,1,3\n".replace("b,,", "b,90.5,");
-    let m = LatencyMatrix::parse("x.csv", &text).expect("matrix");
-    assert_eq!(m.one_way("a", "b").expect("way"), Duration::from_millis(44));
-    assert_eq!(m.one_way("b", "a").expect("way"), Duration::from_micros(45_250));
-    assert_eq!(m.one_way("a", "a").expect("way"), Duration::from_millis(1), "a duplicate name uses its first column");
+    let matrix = LatencyMatrix::parse("x.csv", &text).expect("matrix");
+    assert_eq!(matrix.one_way("a", "b").expect("delay"), Duration::from_millis(44));
+    assert_eq!(matrix.one_way("b", "a").expect("delay"), Duration::from_micros(45_250));
+    assert_eq!(matrix.one_way("a", "a").expect("delay"), Duration::from_millis(1), "the first duplicate wins");
     let half = LatencyMatrix::parse("x.csv", "origin,b\na,10\n").expect("matrix");
-    assert_eq!(half.one_way("b", "a").expect("way"), Duration::from_millis(5));
+    assert_eq!(half.one_way("b", "a").expect("delay"), Duration::from_millis(5));
 }
 
 #[test]
@@ -114,19 +114,19 @@ fn invalid_matrix_reports_location_and_fix() {
         assert!(error(&format!("origin,a\na,{bad}\n")).contains("is not 0 to"), "{bad}");
     }
     assert!(error("origin,a,b\na,1\n").contains("2 cells, but the header has 3"));
-    let m = LatencyMatrix::parse("x.csv", "origin,a\na,1\n").expect("matrix");
-    let far = format!("{:#}", m.one_way("a", "aws/x").expect_err("unknown"));
+    let matrix = LatencyMatrix::parse("x.csv", "origin,a\na,1\n").expect("matrix");
+    let far = format!("{:#}", matrix.one_way("a", "aws/x").expect_err("unknown"));
     assert!(far.contains("no round trip from `a` to `aws/x`") && far.contains("--link-name"), "{far}");
 }
 
 #[test]
 fn the_shipped_matrix_names_every_region_of_the_example() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../simulator/scenarios/latency/invented.csv");
-    let m = LatencyMatrix::read(std::path::Path::new(path)).expect("matrix");
+    let matrix = LatencyMatrix::read(std::path::Path::new(path)).expect("matrix");
     let fleet = crate::fleet_dir::example().expect("example").fleet;
     for a in &fleet.regions {
         for b in &fleet.regions {
-            m.one_way(&a.name.to_string(), &b.name.to_string()).expect("a round-trip time");
+            matrix.one_way(&a.name.to_string(), &b.name.to_string()).expect("a round-trip time");
         }
     }
 }

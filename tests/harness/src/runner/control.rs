@@ -4,7 +4,6 @@
 use super::ScenarioRunner;
 use crate::clock::now_ns;
 use crate::process::until;
-use crate::raw::MarkKind;
 use crate::timeline::Icon;
 use std::time::Duration;
 
@@ -43,8 +42,7 @@ impl ScenarioRunner<'_> {
     /// Kills the leader and starts the scenario's clock.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<()> {
         let name = self.deployment.topology.servers[self.deployment.leader().await?].name.clone();
-        self.start_clock();
-        self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
+        self.start_clock(Vec::new());
         self.deployment.kill(std::slice::from_ref(&name)).await;
         self.log(Icon::Fault, &format!("{name}, the leader, is killed (SIGKILL)"));
         self.killed.push(name);
@@ -53,20 +51,20 @@ impl ScenarioRunner<'_> {
     }
 
     /// Waits until the leader differs from the one before the scenario's clock started.
-    pub(super) async fn await_takeover(&mut self, bound: Duration) -> anyhow::Result<()> {
-        let (feed, zero) = (self.deployment.feed.clone(), self.zero_ns);
+    pub(super) async fn await_takeover(&mut self, limit: Duration) -> anyhow::Result<()> {
+        let (event_log, zero) = (self.deployment.event_log.clone(), self.zero_ns);
         let (at, leader_name, term) =
-            until("another server becomes leader", bound, || async { feed.leader_since(zero) }).await?;
+            until("another server becomes leader", limit, || async { event_log.leader_since(zero) }).await?;
         self.timeline.log_at(at, Icon::Seen, &format!("{leader_name} is the leader in term {term}"));
         Ok(())
     }
 
     /// Waits until all servers are back and agree on the leader.
-    pub(super) async fn await_single_leader(&mut self, bound: Duration) -> anyhow::Result<()> {
-        let healthy = self.deployment.await_control_healthy(bound).await;
+    pub(super) async fn await_single_leader(&mut self, limit: Duration) -> anyhow::Result<()> {
+        let healthy = self.deployment.await_control_healthy(limit).await;
         let text = match &healthy {
             Ok(server_leader) => format!("returning servers follow {server_leader} and serve the same plan"),
-            Err(e) => format!("returning servers follow the leader and serve the same plan: {e:#}"),
+            Err(e) => format!("the servers do not agree on a leader and a plan: {e:#}"),
         };
         self.check(&text, healthy.is_ok());
         Ok(())
@@ -76,28 +74,20 @@ impl ScenarioRunner<'_> {
     pub(super) async fn rolling_restart(&mut self) -> anyhow::Result<()> {
         let leader = self.deployment.store_leader().await?;
         let server_leader = self.deployment.leader().await?;
-        let last = |last: usize| {
-            let mut order: Vec<usize> = (0..self.deployment.topology.servers.len()).filter(|i| *i != last).collect();
-            order.push(last);
-            order
-        };
-        let members = self.deployment.store_members();
-        let servers: Vec<String> = self.deployment.topology.servers.iter().map(|s| s.name.clone()).collect();
-        let members: Vec<String> = last(leader).into_iter().map(|i| members[i].clone()).collect();
-        let servers: Vec<String> = last(server_leader).into_iter().map(|i| servers[i].clone()).collect();
+        let mut members = self.deployment.store_members();
+        let mut servers: Vec<String> = self.deployment.topology.servers.iter().map(|s| s.name.clone()).collect();
+        members[leader..].rotate_left(1);
+        servers[server_leader..].rotate_left(1);
         for name in members.into_iter().chain(servers) {
             let began = now_ns();
-            let one = std::slice::from_ref(&name);
-            self.deployment.query_live_server(&[], one);
-            self.deployment.stop(one, SHUTDOWN_GRACE).await;
-            self.deployment.restart(one)?;
+            let names = std::slice::from_ref(&name);
+            self.deployment.query_live_server(&[], names);
+            self.deployment.stop(names, SHUTDOWN_GRACE).await;
+            self.deployment.restart(names)?;
             let server_leader = self.deployment.await_control_healthy(RECOVERY_TIMEOUT).await?;
             self.moved |= self.splits().await != self.before;
             let took = crate::clock::ms_between(began, now_ns());
-            self.log(
-                Icon::Act,
-                &format!("{name} restarted: all healthy after {took} ms, {server_leader} is the leader"),
-            );
+            self.log(Icon::Act, &format!("{name} restarted; all healthy after {took} ms, led by {server_leader}"));
         }
         Ok(())
     }

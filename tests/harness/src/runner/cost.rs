@@ -2,13 +2,13 @@
 
 use super::ScenarioRunner;
 use crate::clock::now_ns;
-use crate::cost_scenarios::{AMERICA, CLASS, CostFixtures, CostStep, PAYROLL, POOL, set_spot};
+use crate::cost_scenarios::{CLASS, CostFixtures, CostStep, PAYROLL, POOL, US_REGIONS, set_spot};
 use crate::databases::scenarios::outcome::DatabaseOutcome;
 use crate::databases::{ALL_PROCESSES, WriteEvidence, output};
 use crate::process::until;
 use crate::raw::{MarkKind, ServerLine};
 use crate::scenarios::{DemoScenario, FailureMode};
-use crate::server_api::{ApiClient, EventLog};
+use crate::server_api::{ApiClient, EventLog, Split};
 use crate::timeline::{Icon, Timeline};
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
@@ -26,11 +26,12 @@ const REPEAT_INTERVAL_NS: u64 = 7_000_000_000;
 impl ScenarioRunner<'_> {
     /// Runs a scenario while narrating cost decisions.
     pub(crate) async fn run_cost_scenario(&mut self, scenario: &DemoScenario) {
-        let (server, feed, timeline) = (self.deployment.server.clone(), self.deployment.feed.clone(), self.timeline);
+        let (server, event_log, timeline) =
+            (self.deployment.server.clone(), self.deployment.event_log.clone(), self.timeline);
         tokio::select! {
             () = self.run(scenario) => {}
             never = super::follow_pods(&server, timeline) => match never {},
-            never = follow_cost_decisions(&server, &feed, timeline) => match never {},
+            never = follow_cost_decisions(&server, &event_log, timeline) => match never {},
         }
     }
 
@@ -52,15 +53,13 @@ impl ScenarioRunner<'_> {
             CostStep::AzurePrice(times) => {
                 set_spot(&self.cost_fixtures()?.feeds, "azure", *times);
                 self.mark(MarkKind::Spiked);
-                self.log(Icon::Fault, &format!("Azure's spot price is {times} times normal"));
+                self.log(Icon::Fault, &format!("Azure's spot price jumps to {times} times its normal value"));
             }
             CostStep::AwaitMove => {
                 let left = || async {
                     tokio::time::sleep(Duration::from_millis(250)).await;
-                    self.splits()
-                        .await
-                        .into_iter()
-                        .find(|s| s.class == CLASS && !s.shares.is_empty() && !s.shares.contains_key(POOL))
+                    let has_left = |split: &Split| !split.shares.is_empty() && !split.shares.contains_key(POOL);
+                    self.splits().await.into_iter().find(|split| split.class == CLASS && has_left(split))
                 };
                 until("the class leaves the expensive pool", Duration::from_secs(120), left).await?;
             }
@@ -83,25 +82,21 @@ impl ScenarioRunner<'_> {
     async fn tidegate(&self, command_line: &str) -> Result<String> {
         let mut command = tokio::process::Command::new(self.deployment.paths.program("tidegate")?);
         command.env("TIDEGATE_SERVER", format!("http://{}", self.deployment.topology.servers[0].api));
-        let printed = output(
-            command.env("TIDEGATE_TOKEN_FILE", &self.deployment.secrets.token_file).args(command_line.split(' ')),
-        )
-        .await;
+        command.env("TIDEGATE_TOKEN_FILE", &self.deployment.secrets.token_file);
+        let printed = output(command.args(command_line.split(' '))).await;
         self.log(Icon::Act, &format!("tidegate {command_line}"));
         printed
     }
 
     async fn storm(&mut self, seconds: &[u64]) -> Result<()> {
         let (begun, machines) = (tokio::time::Instant::now(), self.deployment.machines(POOL));
-        let mut all: Vec<_> = seconds
-            .iter()
-            .zip(machines)
-            .flat_map(|(at, m)| [(*at, false, m.clone()), (at + NOTICE_SECONDS, true, m)])
-            .collect();
-        all.sort();
-        for (at, ends, endpoint) in all {
+        let notice_and_kill =
+            |(at, name): (&u64, String)| [(*at, false, name.clone()), (at + NOTICE_SECONDS, true, name)];
+        let mut events: Vec<_> = seconds.iter().zip(machines).flat_map(notice_and_kill).collect();
+        events.sort();
+        for (at, is_kill, endpoint) in events {
             tokio::time::sleep_until(begun + Duration::from_secs(at)).await;
-            if ends {
+            if is_kill {
                 self.kill(&[format!("backend {endpoint}"), format!("watcher {endpoint}")]).await;
                 self.log(Icon::Fault, &format!("{endpoint} is killed"));
                 self.mark(MarkKind::Evicted { endpoint });
@@ -120,13 +115,12 @@ impl ScenarioRunner<'_> {
     }
 
     async fn kill_region(&mut self) -> Result<()> {
-        let (region, fleet) = (AMERICA[0], &self.deployment.fleet);
+        let (region, fleet) = (US_REGIONS[0], &self.deployment.fleet);
         let probers = fleet.vantages.iter().filter(|v| fleet.regions[v.region.at()].name.to_string() == region);
         let mut affected: Vec<String> =
             probers.map(|v| format!("prober {}", v.name)).chain([format!("backend {region}")]).collect();
         affected.extend(self.deployment.cluster_processes(region));
-        self.start_clock();
-        self.mark_at(self.zero_ns, MarkKind::Fault { providers: vec![region.to_owned()] });
+        self.start_clock(vec![region.to_owned()]);
         self.kill(&affected).await;
         for cluster in self.clusters.extract_if(.., |cluster| cluster.region == region) {
             let text = format!("{}: its control plane, nodes, gateways and agent are killed", cluster.name);
@@ -134,15 +128,13 @@ impl ScenarioRunner<'_> {
         }
         self.cost_fixtures()?.database.as_mut().context("no database")?.1.members[0].kill(ALL_PROCESSES).await;
         self.failing.push((FailureMode::Refused, region.to_owned()));
-        self.timeline.log_at(
-            self.zero_ns,
-            Icon::Fault,
-            &format!("{region}: backends, prober and the database's primary are killed"),
-        );
-        let t_ns =
-            until("the verdict", STEP_TIMEOUT, || async { self.deployment.feed.provider_down(region, self.zero_ns) })
-                .await?;
-        self.deployment.feed.write(&ServerLine::Verdict { t_ns, provider: region.to_owned(), down: true });
+        let text = format!("{region}: backends, prober and the database's primary are killed");
+        self.timeline.log_at(self.zero_ns, Icon::Fault, &text);
+        let t_ns = until("the verdict", STEP_TIMEOUT, || async {
+            self.deployment.event_log.provider_down(region, self.zero_ns)
+        })
+        .await?;
+        self.deployment.event_log.write(&ServerLine::Verdict { t_ns, provider: region.to_owned(), down: true });
         self.timeline.log_at(t_ns, Icon::Seen, &format!("verdict: {region} is down"));
         self.await_acks(STEP_TIMEOUT).await?;
         self.cost_fixtures()?.decision = self.deployment.server.status().await?.decision.context("no decision")?.id;
@@ -152,13 +144,7 @@ impl ScenarioRunner<'_> {
     async fn await_promotion(&mut self) -> Result<()> {
         let (load, db) =
             self.cost_fixtures.as_ref().and_then(|fixtures| fixtures.database.as_ref()).context("no database")?;
-        let first = load.first(|ack| ack.member != 0).await.with_context(|| db.logs())?;
-        let new_primary = &db.members[first.member];
-        self.timeline.log_at(
-            first.acked_ns,
-            Icon::Moved,
-            &format!("first commit on {} in {}", new_primary.name, new_primary.region.name),
-        );
+        let new_primary = db.await_first_commit(load, self.timeline).await.with_context(|| db.logs())?;
         let reported = db.wait_for("the promotion is reported", |line| {
             line.last_promotion.as_ref().is_some_and(|p| p.to == new_primary.name)
         });
@@ -169,7 +155,7 @@ impl ScenarioRunner<'_> {
 }
 
 /// Records every cost decision. Narrates every move, plus the refusals and shares of [`CLASS`].
-async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &Timeline) -> Infallible {
+async fn follow_cost_decisions(server: &ApiClient, event_log: &EventLog, timeline: &Timeline) -> Infallible {
     let (mut last, mut last_summary, mut narrated_ns) = (BTreeMap::new(), String::new(), 0);
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -177,14 +163,14 @@ async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &T
         for breakdown in all.breakdowns {
             let (Some(decision), t_ns) = (breakdown.decision, now_ns()) else { continue };
             let (class, group, hourly_micros) = (breakdown.class, breakdown.group, breakdown.hourly_micros);
-            let label = format!("{class} at {}", group.as_deref().unwrap_or("all"));
+            let label = group.as_ref().map_or_else(|| class.clone(), |group| format!("{class} for {group}"));
             let before = last.insert(label.clone(), (decision.clone(), hourly_micros));
             let changed = before.as_ref().is_none_or(|(was, _)| was.outcome != decision.outcome);
             if before == Some((decision.clone(), hourly_micros)) {
                 continue;
             }
             if decision.outcome == "moves" && changed {
-                timeline.log(Icon::Moved, &format!("{label} MOVES: {}", decision.message));
+                timeline.log(Icon::Moved, &format!("{label} moves: {}", decision.message));
             } else if class == CLASS
                 && (changed
                     || (t_ns > narrated_ns + REPEAT_INTERVAL_NS && !["best", "moves"].contains(&&*decision.outcome)))
@@ -192,21 +178,16 @@ async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &T
                 timeline.log(Icon::Seen, &format!("{label} stays: {}", decision.message));
                 narrated_ns = t_ns;
             }
-            let shares = breakdown
-                .regions
-                .iter()
-                .filter(|r| r.share_bps > 0)
-                .map(|r| format!("{} {}, ", r.region, Bps::clamped(r.share_bps.into())));
-            let summary = format!(
-                "{label}: {}{} per hour",
-                shares.collect::<String>(),
-                PicoDollars(i128::from(hourly_micros) * 1_000_000)
-            );
+            let serving = breakdown.regions.iter().filter(|region| region.share_bps > 0);
+            let shares =
+                serving.map(|region| format!("{} in {}", Bps::clamped(region.share_bps.into()), region.region));
+            let cost = PicoDollars(i128::from(hourly_micros) * 1_000_000);
+            let summary = format!("{label} costs {cost} per hour: {}", shares.collect::<Vec<_>>().join(", "));
             if class == CLASS && summary != last_summary {
                 timeline.log(Icon::Note, &summary);
                 last_summary = summary;
             }
-            feed.write(&ServerLine::CostDecided { t_ns, class, group, hourly_micros, decision });
+            event_log.write(&ServerLine::CostDecided { t_ns, class, group, hourly_micros, decision });
         }
     }
 }

@@ -19,30 +19,28 @@ impl ScenarioRunner<'_> {
     pub(super) async fn degrade(&mut self, fault: FailureMode, region: &str) -> anyhow::Result<()> {
         self.record_weight(region).await?;
         self.read_all_attempts().await;
-        self.start_clock();
-        self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
+        self.start_clock(Vec::new());
         self.mark_at(self.zero_ns, MarkKind::Degraded { region: region.to_owned() });
         self.failing.push((fault, region.to_owned()));
-        self.deployment.send_command(region, backend_command(fault, true)).await?;
+        self.deployment.send_command(region, &backend_command(fault, true)).await?;
         let what = match fault {
             FailureMode::Gray => "fails 12 % of its data requests, and is slow",
             _ => "answers 503 to every data request",
         };
-        self.log(Icon::Fault, &format!("{region} {what}; its health path answers 200"));
+        self.log(Icon::Fault, &format!("{region} {what}; its health checks still pass"));
         Ok(())
     }
 
     /// Records the region's weight now and whenever it changes.
     async fn record_weight(&mut self, region: &str) -> anyhow::Result<()> {
-        let (server, feed, region) =
-            (self.deployment.server.clone(), Arc::clone(&self.deployment.feed), region.to_owned());
+        let (server, event_log, region) =
+            (self.deployment.server.clone(), Arc::clone(&self.deployment.event_log), region.to_owned());
         let (_, splits) = server.splits().await?;
         let mut last = weight(&splits, &region);
         anyhow::ensure!(last > 0, "{region} carries no traffic before the fault, so there is nothing to measure");
-        feed.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: last });
+        event_log.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: last });
         let task = tokio::spawn(async move {
-            let mut ticks = tokio::time::interval(POLL_INTERVAL);
-            ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut ticks = crate::clock::ticks(POLL_INTERVAL);
             loop {
                 ticks.tick().await;
                 let Ok((_, splits)) = server.splits().await else { continue };
@@ -50,7 +48,7 @@ impl ScenarioRunner<'_> {
                 // A server without a plan reports no weights.
                 if now != last && !splits.is_empty() {
                     last = now;
-                    feed.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: now });
+                    event_log.write(&ServerLine::Weight { t_ns: now_ns(), region: region.clone(), bps: now });
                 }
             }
         });
@@ -59,21 +57,17 @@ impl ScenarioRunner<'_> {
     }
 
     /// Narrates each weight change until the region's weight is zero.
-    pub(super) async fn await_zero_weight(&mut self, region: &str, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn await_zero_weight(&mut self, region: &str, limit: Duration) -> anyhow::Result<()> {
         let mut last = weight(&self.before, region);
-        let end = tokio::time::Instant::now() + bound;
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let end = tokio::time::Instant::now() + limit;
+        let mut ticks = crate::clock::ticks(POLL_INTERVAL);
         while tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
             let Ok((generation, splits)) = self.deployment.server.splits().await else { continue };
             let now = weight(&splits, region);
             if splits.is_empty() || now == last {
                 continue;
             }
-            self.log(
-                Icon::Moved,
-                &format!("plan {generation}: the weight of {region} went from {last} to {now} basis points"),
-            );
+            self.log(Icon::Moved, &format!("plan {generation}: {region} goes from {last} to {now} basis points"));
             last = now;
             if now == 0 {
                 let status = self.deployment.server.status().await?;
@@ -83,7 +77,7 @@ impl ScenarioRunner<'_> {
                 return Ok(());
             }
         }
-        anyhow::bail!("{region} still carries {last} basis points after {} s", bound.as_secs())
+        anyhow::bail!("{region} still carries {last} basis points after {} s", limit.as_secs())
     }
 }
 

@@ -42,13 +42,8 @@ impl ProbeTally {
 impl std::fmt::Display for ProbeTally {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{} probes succeeded, ", self.good)?;
-        match self.failed.is_empty() {
-            true => write!(out, "none failed")?,
-            false => {
-                let entries: Vec<String> = self.failed.iter().map(|(outcome, n)| format!("{n} {outcome}")).collect();
-                write!(out, "{} failed", entries.join(", "))?;
-            }
-        }
+        let failed: Vec<String> = self.failed.iter().map(|(outcome, count)| format!("{count} {outcome}")).collect();
+        write!(out, "{} failed", if failed.is_empty() { "none".to_owned() } else { failed.join(", ") })?;
         match self.skipped {
             0 => Ok(()),
             some => write!(out, ", {some} were skipped"),
@@ -66,17 +61,12 @@ impl ScenarioRunner<'_> {
         let diff: Probes = after.iter().map(|(k, n)| (k.clone(), n - before.get(k).copied().unwrap_or(0))).collect();
         let tally = ProbeTally::of(&diff);
         self.check(&format!("{tally} in {} s", time.as_secs()), tally.is_healthy());
-        let suspects = self.deployment.feed.unhealthy_since(since);
-        self.check(
-            &with_exceptions("nothing is marked unhealthy while everything is up", &suspects),
-            suspects.is_empty(),
-        );
+        let suspects = self.deployment.event_log.unhealthy_since(since);
+        self.check_none("nothing is marked unhealthy while everything is up", &suspects);
         let status = self.deployment.server.status().await?;
         let unhealthy: Vec<String> = status.unhealthy.iter().map(|u| format!("{} {}", u.what, u.health)).collect();
-        self.check(
-            &with_exceptions("the server reports nothing as unhealthy", &unhealthy),
-            unhealthy.is_empty() && status.alarms.is_empty(),
-        );
+        let text = with_exceptions("the server reports nothing as unhealthy", &unhealthy);
+        self.check(&text, unhealthy.is_empty() && status.alarms.is_empty());
         let now = self.lost_members()?.len() - lost;
         self.check(&format!("{now} members were reported lost"), now == 0);
         Ok(())
@@ -89,19 +79,23 @@ impl ScenarioRunner<'_> {
             let region = self.deployment.topology.region_of(name).map_or(name.as_str(), |r| r.name.as_str());
             dead.iter().any(|p| is_within(region, p))
         };
-        let mut suspects = self.deployment.feed.unhealthy_since(self.zero_ns);
+        let mut suspects = self.deployment.event_log.unhealthy_since(self.zero_ns);
         suspects.retain(|name| !of_dead(name));
-        self.check(&with_exceptions("only what failed is marked unhealthy", &suspects), suspects.is_empty());
+        self.check_none("only what failed is marked unhealthy", &suspects);
         let site_of =
             |name: &String| self.deployment.topology.vantages.iter().find(|v| v.name == *name).map(|v| &v.site);
         let gone = |name: &String| site_of(name).is_some_and(|at| dead.iter().any(|p| is_within(at, p)));
         let lost = self.lost_members()?;
         let false_losses: Vec<String> =
             lost.iter().filter(|(_, member)| !gone(member)).map(|(by, member)| format!("{member} by {by}")).collect();
-        self.check(&with_exceptions("no live member is reported lost", &false_losses), false_losses.is_empty());
+        self.check_none("no live member is reported lost", &false_losses);
         let tally = lost.len() - false_losses.len();
         self.log(Icon::Note, &format!("dead members were reported lost {tally} times"));
         Ok(())
+    }
+
+    fn check_none(&self, claim: &str, exceptions: &[String]) {
+        self.check(&with_exceptions(claim, exceptions), exceptions.is_empty());
     }
 
     async fn probes(&self) -> anyhow::Result<Probes> {
@@ -126,8 +120,8 @@ impl ScenarioRunner<'_> {
     }
 }
 
-fn with_exceptions(held: &str, exceptions: &[String]) -> String {
-    if exceptions.is_empty() { held.to_owned() } else { format!("{held}, except {}", exceptions.join(", ")) }
+fn with_exceptions(claim: &str, exceptions: &[String]) -> String {
+    if exceptions.is_empty() { claim.to_owned() } else { format!("{claim}, except {}", exceptions.join(", ")) }
 }
 
 /// Parses probe counts by result from a prober's metrics.

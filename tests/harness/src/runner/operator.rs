@@ -22,16 +22,16 @@ impl ScenarioRunner<'_> {
         Ok(())
     }
 
-    pub(super) async fn drain_done(&mut self, location: &str, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn drain_done(&mut self, location: &str, limit: Duration) -> anyhow::Result<()> {
         let server = self.deployment.server.clone();
-        let (mut steps, mut widest) = (0_u32, 0_u64);
+        let (mut steps, mut largest) = (0_u32, 0_u64);
         let mut last = self.before.clone();
-        let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
+        let deadline = now_ns() + limit.as_nanos() as u64;
         loop {
             if let Ok((generation, now)) = server.splits().await {
                 if now != last {
                     steps += 1;
-                    widest = widest.max(points_moved(&last, &now));
+                    largest = largest.max(points_moved(&last, &now));
                     self.log(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
                     last = now;
                 }
@@ -40,26 +40,20 @@ impl ScenarioRunner<'_> {
                     break;
                 }
             }
-            anyhow::ensure!(now_ns() < deadline, "{location} still carries traffic after {} s", bound.as_secs());
+            anyhow::ensure!(now_ns() < deadline, "{location} still carries traffic after {} s", limit.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let cap = u64::from(self.deployment.fleet.rules.share_cap.get());
-        let text = format!(
-            "{location} is empty after {steps} steps; the largest moved {} percentage points (cap: {})",
-            widest / 100,
-            cap / 100
-        );
-        self.check(&text, steps >= 2 && widest <= cap);
-        let left = until("the drain completes", bound, || async {
+        let (moved, share_cap) = (largest / 100, cap / 100);
+        let text = format!("{location} is empty after {steps} steps of at most {moved} % each (cap: {share_cap} %)");
+        self.check(&text, steps >= 2 && largest <= cap);
+        let left = until("the drain completes", limit, || async {
             let drains = server.drains().await.ok()?;
             drains.iter().find(|d| d.location == location && d.phase == "done").map(|_| ())
         });
         let done = left.await.is_ok();
         self.mark(MarkKind::Emptied { provider: provider_of(location).to_owned() });
-        self.check(
-            &format!("{location} receives no new requests, and its streams have ended or their grace period is over"),
-            done,
-        );
+        self.check(&format!("{location} gets no new requests, and its open streams have ended or timed out"), done);
         Ok(())
     }
 
@@ -92,9 +86,9 @@ impl ScenarioRunner<'_> {
         Ok(())
     }
 
-    pub(super) async fn all_seen_down(&mut self, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn all_seen_down(&mut self, limit: Duration) -> anyhow::Result<()> {
         let (server, n) = (self.deployment.server.clone(), self.deployment.fleet.endpoints.len());
-        until("every endpoint seen down", bound, || async {
+        until("every endpoint seen down", limit, || async {
             let status = server.status().await.ok()?;
             let down = server.endpoints_down().await.ok()?;
             // If the edges' passive checks report first, a mass-failure hold begins and no further endpoints are marked
@@ -105,7 +99,7 @@ impl ScenarioRunner<'_> {
             (down == n || alarmed).then_some(())
         })
         .await?;
-        self.log(Icon::Seen, "the probers report everything down; the alarm is firing");
+        self.log(Icon::Seen, "the probers report every endpoint as down, so an alarm fires");
         Ok(())
     }
 

@@ -13,41 +13,32 @@ use crate::timeline::Icon;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tidegate_api::render::counted;
 
 impl ScenarioRunner<'_> {
     pub(super) async fn inject_fault(&mut self, fault: FailureMode, providers: &[&str]) -> anyhow::Result<()> {
         self.read_all_attempts().await;
-        self.start_clock();
         let names: Vec<String> = providers.iter().map(|p| (*p).to_owned()).collect();
-        self.mark_at(self.zero_ns, MarkKind::Fault { providers: names.clone() });
+        self.start_clock(names.clone());
         self.mark_at(self.zero_ns, MarkKind::FailureMode { way: fault.name().to_owned() });
         let mut dead: Vec<String> = Vec::new();
         for provider in &names {
             let affected = self.deployment.processes_at(provider);
-            match fault {
-                FailureMode::Refused => dead.extend(affected.clone()),
-                FailureMode::Hung => affected.iter().for_each(|n| self.deployment.signal(n, Signal::SIGSTOP)),
-                FailureMode::BlackHoled => self.deployment.network.drop_packets(provider, true)?,
-                FailureMode::ReturnsErrors | FailureMode::Gray | FailureMode::Shallow => {
-                    if fault == FailureMode::ReturnsErrors {
-                        self.deployment.refuse_control(provider, true)?;
-                    }
-                    self.deployment.send_command(provider, backend_command(fault, true)).await?
-                }
+            self.set_fault(fault, provider, true).await?;
+            if fault == FailureMode::Refused {
+                dead.extend(affected.clone());
             }
             self.failing.push((fault, provider.clone()));
             let what = match fault {
                 FailureMode::Refused => "killed",
-                FailureMode::Hung => "stopped",
-                FailureMode::BlackHoled => "cut off, every packet dropped",
+                FailureMode::Hung => "frozen (SIGSTOP)",
+                FailureMode::BlackHoled => "cut off from the network",
                 FailureMode::ReturnsErrors => "answering 503 to everything",
                 FailureMode::Gray => "failing some requests while passing health checks",
                 FailureMode::Shallow => "answering 503 to data requests while passing health checks",
             };
-            self.log(
-                Icon::Fault,
-                &format!("{provider}: {} {what}", describe_processes(&affected, fault == FailureMode::ReturnsErrors)),
-            );
+            let processes = describe_processes(&affected, fault == FailureMode::ReturnsErrors);
+            self.log(Icon::Fault, &format!("{provider}: {processes} are {what}"));
         }
         if !dead.is_empty() {
             // Signal every process before waiting for any of them.
@@ -58,27 +49,47 @@ impl ScenarioRunner<'_> {
         Ok(())
     }
 
-    pub(super) async fn await_verdict(&mut self, bound: Duration) -> anyhow::Result<()> {
+    /// Turns a fault on or off. For [`FailureMode::Refused`], the caller kills and restarts the processes.
+    async fn set_fault(&self, fault: FailureMode, location: &str, on: bool) -> anyhow::Result<()> {
+        match fault {
+            FailureMode::Refused => {}
+            FailureMode::Hung => {
+                let signal = if on { Signal::SIGSTOP } else { Signal::SIGCONT };
+                self.deployment.signal(&self.deployment.processes_at(location), signal);
+            }
+            FailureMode::BlackHoled => self.deployment.network.drop_packets(location, on)?,
+            FailureMode::ReturnsErrors | FailureMode::Gray | FailureMode::Shallow => {
+                if fault == FailureMode::ReturnsErrors {
+                    self.deployment.refuse_control(location, on)?;
+                }
+                self.deployment.send_command(location, &backend_command(fault, on)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn await_verdict(&mut self, limit: Duration) -> anyhow::Result<()> {
         let providers: Vec<String> = self.failing.iter().map(|(_, p)| p.clone()).collect();
-        let (feed, server, zero) = (self.deployment.feed.clone(), self.deployment.server.clone(), self.zero_ns);
+        let (event_log, server, zero) = (&self.deployment.event_log, &self.deployment.server, self.zero_ns);
         let mut last = 0_u64;
         for provider in providers {
             let what = format!("verdict on {provider}");
-            let at = until(&what, bound, || {
-                let (feed, server, provider) = (feed.clone(), server.clone(), provider.clone());
-                async move {
-                    if let Some(t) = feed.provider_down(&provider, zero) {
-                        return Some(t);
-                    }
-                    // Also poll the current state, because an event can arrive late.
-                    let down = server.providers_down().await.ok()?;
-                    down.contains(&provider).then(|| feed.provider_down(&provider, zero).unwrap_or_else(now_ns))
+            let at = until(&what, limit, || async {
+                if let Some(t) = event_log.provider_down(&provider, zero) {
+                    return Some(t);
                 }
+                // Also poll the current state, because an event can arrive late.
+                let down = server.providers_down().await.ok()?;
+                down.contains(&provider).then(|| event_log.provider_down(&provider, zero).unwrap_or_else(now_ns))
             })
             .await?;
-            if self.deployment.feed.provider_down(&provider, zero).is_none() {
+            if self.deployment.event_log.provider_down(&provider, zero).is_none() {
                 // Polling saw the verdict before its event arrived.
-                self.deployment.feed.write(&ServerLine::Verdict { t_ns: at, provider: provider.clone(), down: true });
+                self.deployment.event_log.write(&ServerLine::Verdict {
+                    t_ns: at,
+                    provider: provider.clone(),
+                    down: true,
+                });
             }
             let evidence = self.evidence(&provider).await;
             self.timeline.log_at(at, Icon::Seen, &format!("verdict: {provider} is down{evidence}"));
@@ -90,15 +101,15 @@ impl ScenarioRunner<'_> {
 
     pub(super) async fn evidence(&self, provider: &str) -> String {
         let Ok(status) = self.deployment.server.status().await else { return String::new() };
-        let of = format!("provider {provider}");
-        status.unhealthy.iter().find(|u| u.what == of).map_or_else(String::new, |u| format!(" ({})", u.evidence))
+        let subject = format!("provider {provider}");
+        status.unhealthy.iter().find(|u| u.what == subject).map_or_else(String::new, |u| format!(" ({})", u.evidence))
     }
 
     /// Waits until a plan without the failed provider is committed and acknowledged by all subscribers.
-    pub(super) async fn await_acks(&mut self, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn await_acks(&mut self, limit: Duration) -> anyhow::Result<()> {
         let dead: BTreeSet<String> = self.failing.iter().map(|(_, p)| p.clone()).collect();
         let server = self.deployment.server.clone();
-        let found: (u64, Vec<String>) = until("a plan without the dead provider", bound, || async {
+        let found: (u64, Vec<String>) = until("a plan without the dead provider", limit, || async {
             let (generation, splits) = server.splits().await.ok()?;
             let carries: BTreeSet<String> = splits.iter().flat_map(|s| s.shares.keys().cloned()).collect();
             let left = carries.iter().any(|r| dead.iter().any(|location| is_within(r, location)));
@@ -106,12 +117,12 @@ impl ScenarioRunner<'_> {
         })
         .await?;
         let (generation, carries) = found;
-        self.deployment.feed.write(&ServerLine::Plan { t_ns: now_ns(), generation, carries });
+        self.deployment.event_log.write(&ServerLine::Plan { t_ns: now_ns(), generation, carries });
         self.log(Icon::Moved, &format!("plan {generation} routes no traffic to the failed location"));
         let mut waiting: Vec<String> =
             self.deployment.proxies().into_iter().map(|p| p.name).filter(|n| n != BASELINE_PROXY).collect();
         let expected = self.deployment.subscribers();
-        let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
+        let deadline = now_ns() + limit.as_nanos() as u64;
         loop {
             if let Ok(edges) = server.edges().await {
                 let t = now_ns();
@@ -120,14 +131,13 @@ impl ScenarioRunner<'_> {
                 let all = edges.edges.iter().filter(|e| e.state == "synced").map(|e| &e.node).collect::<BTreeSet<_>>();
                 let all = all.len() as u64;
                 let proxies = self.deployment.proxies().into_iter().map(|p| p.name).filter(|n| synced(n)).collect();
-                self.deployment.feed.write(&ServerLine::Edges { t_ns: t, synced: proxies, all });
+                self.deployment.event_log.write(&ServerLine::Edges { t_ns: t, synced: proxies, all });
                 for proxy in waiting.extract_if(.., |n| synced(n)).collect::<Vec<_>>() {
                     self.mark_at(t, MarkKind::ProxyAcked { proxy: proxy.clone() });
                     // Read the baseline at the same moment, so that both counts have the same cut-off.
-                    for p in
-                        self.deployment.proxies().into_iter().filter(|p| p.name == proxy || p.name == BASELINE_PROXY)
-                    {
-                        self.read_proxy_attempts(&p).await;
+                    let all_proxies = self.deployment.proxies();
+                    for p in all_proxies.iter().filter(|p| p.name == proxy || p.name == BASELINE_PROXY) {
+                        self.read_proxy_attempts(p).await;
                     }
                 }
                 if waiting.is_empty() && all >= expected {
@@ -135,11 +145,7 @@ impl ScenarioRunner<'_> {
                     self.timeline.log_at(t, Icon::Passed, &format!("all {all} subscribers have acknowledged it"));
                     return Ok(());
                 }
-                anyhow::ensure!(
-                    t < deadline,
-                    "{all} of {expected} subscribers acknowledged in {} s, {waiting:?} have not",
-                    bound.as_secs()
-                );
+                anyhow::ensure!(t < deadline, "timed out at {all} of {expected} ACKs; missing {waiting:?}");
             }
             anyhow::ensure!(now_ns() < deadline, "the server does not respond");
             tokio::time::sleep(Duration::from_millis(25)).await;
@@ -153,7 +159,7 @@ impl ScenarioRunner<'_> {
             read_attempts(&self.http, &self.deployment.topology, proxy, counts, &lines).await;
         }
     }
-    /// Reads all proxies concurrently, because one read earlier would have more legitimate attempts counted against it.
+    /// Reads all proxies concurrently, so that attempts are counted from the same moment for each.
     pub(super) async fn read_all_attempts(&self) {
         let proxies = self.deployment.proxies();
         futures::future::join_all(proxies.iter().map(|proxy| self.read_proxy_attempts(proxy))).await;
@@ -165,21 +171,7 @@ impl ScenarioRunner<'_> {
             self.mark(MarkKind::Repaired);
         }
         for (fault, provider) in std::mem::take(&mut self.failing) {
-            match fault {
-                FailureMode::Refused => {}
-                FailureMode::Hung => self
-                    .deployment
-                    .processes_at(&provider)
-                    .iter()
-                    .for_each(|n| self.deployment.signal(n, Signal::SIGCONT)),
-                FailureMode::BlackHoled => self.deployment.network.drop_packets(&provider, false)?,
-                FailureMode::ReturnsErrors | FailureMode::Gray | FailureMode::Shallow => {
-                    if fault == FailureMode::ReturnsErrors {
-                        self.deployment.refuse_control(&provider, false)?;
-                    }
-                    self.deployment.send_command(&provider, backend_command(fault, false)).await?;
-                }
-            }
+            self.set_fault(fault, &provider, false).await?;
             self.log(Icon::Act, &format!("{provider} is back"));
         }
         let killed = std::mem::take(&mut self.killed);
@@ -203,17 +195,17 @@ impl ScenarioRunner<'_> {
         self.killed.push(name);
     }
 
-    pub(super) async fn server_back(&mut self, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn server_back(&mut self, limit: Duration) -> anyhow::Result<()> {
         let name = self.deployment.topology.servers[0].name.clone();
         self.killed.retain(|n| *n != name);
         self.deployment.restart(&[name])?;
         let server = self.deployment.server.clone();
-        until("the server's return", bound, || async { server.status().await.ok().map(|_| ()) }).await?;
+        until("the server's return", limit, || async { server.status().await.ok().map(|_| ()) }).await?;
         self.mark(MarkKind::ServerBack);
         self.log(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
         let (generation, splits) = self.deployment.server.splits().await.unwrap_or_default();
         let intact = !splits.is_empty() && generation >= self.last_generation;
-        self.check("its first plan is neither empty nor older than the last one", intact);
+        self.check("the server's first plan is neither empty nor older than the last one", intact);
         Ok(())
     }
 
@@ -229,14 +221,10 @@ impl ScenarioRunner<'_> {
             metrics.lines().any(|l| l == "tidegate_edge_booted_from_disk 1").then_some(())
         });
         let from_disk = from_disk.await.is_ok();
-        let response = http
-            .get(format!("http://{}/", edge.address))
-            .header("host", host)
-            .header(crate::backend::CLASS_HEADER, "eu")
-            .send()
-            .await;
+        let request = http.get(format!("http://{}/", edge.address)).header("host", host);
+        let response = request.header(crate::backend::CLASS_HEADER, "eu").send().await;
         let served = response.is_ok_and(|a| a.status() == 200);
-        self.check("it serves again from its last good snapshot on disk", from_disk && served);
+        self.check("the edge serves again, from the configuration that it saved on disk", from_disk && served);
         Ok(())
     }
 }
@@ -244,24 +232,13 @@ impl ScenarioRunner<'_> {
 /// Describes the affected processes. Probers are not affected when the fault only causes error responses.
 fn describe_processes(affected: &[String], errors_only: bool) -> String {
     let count = |kind: &str| affected.iter().filter(|n| n.starts_with(kind)).count();
-    let mut text = format!("{} regions", count("backend"));
-    if !errors_only {
-        text += &format!(", its {} probers", count("prober"));
-    }
-    if count("server") > 0 {
-        text += ", a server and an etcd member";
-    }
-    text
+    let mut parts = vec![counted(count("backend"), "region")];
+    parts.extend((!errors_only).then(|| counted(count("prober"), "prober")));
+    parts.extend((count("server") > 0).then(|| "a server with its etcd member".to_owned()));
+    parts.join(" and ")
 }
 
 /// The backend command that turns an application-level fault on or off.
-pub(super) fn backend_command(fault: FailureMode, on: bool) -> &'static str {
-    match (fault, on) {
-        (FailureMode::Gray, true) => "gray on",
-        (FailureMode::Gray, false) => "gray off",
-        (FailureMode::Shallow, true) => "shallow on",
-        (FailureMode::Shallow, false) => "shallow off",
-        (_, true) => "erring on",
-        (_, false) => "erring off",
-    }
+pub(super) fn backend_command(fault: FailureMode, on: bool) -> String {
+    format!("{} {}", fault.name(), if on { "on" } else { "off" })
 }

@@ -29,7 +29,7 @@ impl ScenarioRunner<'_> {
                 let (all, ready) = count_pods(cluster, deployment).await?;
                 let held = pods.contains(&ready) && pods.contains(&all);
                 let expected = if held { String::new() } else { format!(", {all} in all; expected {pods:?}") };
-                self.check(&format!("Kubernetes in {name} has {ready} ready pods of `{deployment}`{expected}"), held);
+                self.check(&format!("cluster {name} has {ready} ready pods of `{deployment}`{expected}"), held);
             }
             PodStep::NeverScaled { cluster: name, deployment } => {
                 let cluster = self.cluster(name)?;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 /// The new domain. A proxy that recognises it has the new configuration.
 const NEW_DOMAIN: &str = "pay.example";
-/// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The canary has ten seconds to accept a configuration and is then watched for the settle time.
 const TIMEOUT_NS: u64 = 60_000_000_000;
@@ -29,17 +28,14 @@ impl ScenarioRunner<'_> {
         let argv = programs::apply(&self.deployment.topology, &self.deployment.secrets, &dir, "demo: a new name");
         let mut command = tokio::process::Command::new(self.deployment.paths.program("tidegate")?);
         command.args(argv).stdin(Stdio::null()).kill_on_drop(true);
-        let relation = if replace { "instead of" } else { "beside" };
-        self.log(
-            Icon::Act,
-            &format!("tidegate config apply: {NEW_DOMAIN} {relation} {}", self.deployment.topology.host),
-        );
+        let relation = if replace { "instead of" } else { "in addition to" };
+        let old_domain = &self.deployment.topology.host;
+        self.log(Icon::Act, &format!("tidegate config apply: serve {NEW_DOMAIN} {relation} {old_domain}"));
         self.changed_config = true;
         self.mark(MarkKind::Applied);
         let deadline = now_ns() + TIMEOUT_NS;
         let mut applied = std::pin::pin!(command.output());
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = crate::clock::ticks(POLL_INTERVAL);
         let ended = loop {
             tokio::select! {
                 ended = &mut applied => break ended?,
@@ -73,9 +69,9 @@ impl ScenarioRunner<'_> {
             && last.as_ref().is_none_or(|(id, stage)| (*id, stage) != (row.id, &row.stage))
         {
             let (edge, stage) = (row.edge.clone(), row.stage.clone());
-            self.deployment.feed.write(&ServerLine::Rollout { t_ns: now_ns(), edge, stage });
+            self.deployment.event_log.write(&ServerLine::Rollout { t_ns: now_ns(), edge, stage });
             let why = if row.why.is_empty() { "all other proxies keep their configuration" } else { row.why.as_str() };
-            self.log(Icon::Seen, &format!("{}, {}: {why}", row.edge, row.stage));
+            self.log(Icon::Seen, &format!("the rollout on canary {} is at stage `{}`: {why}", row.edge, row.stage));
             *last = Some((row.id, row.stage));
         }
         let proxies = self.deployment.proxies().into_iter().filter(|p| p.name != BASELINE_PROXY);

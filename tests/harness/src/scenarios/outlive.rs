@@ -1,7 +1,7 @@
 //! Scenarios in which the control plane survives the loss of its own provider. They use three servers and three etcd
 //! members, one of each per provider.
 
-use super::{DemoScenario, FailureMode, RAMP_TIMEOUT, Step, VERDICT_TIMEOUT, s};
+use super::{DemoScenario, FailureMode, RAMP_TIMEOUT, Step, VERDICT_TIMEOUT, secs};
 use std::time::Duration;
 
 /// The provider that hosts the leader and carries most of the traffic.
@@ -26,17 +26,17 @@ pub(crate) fn dead_cloud(mode: FailureMode, store_leads: bool) -> DemoScenario {
     let steps = vec![
         Step::MoveLeader { provider: LEADER_PROVIDER, store_leads },
         Step::Before,
-        Step::Watch(s(5)),
+        Step::Watch(secs(5)),
         Step::Fault(mode, &[LEADER_PROVIDER]),
         Step::TakenOver(TAKEOVER_TIMEOUT),
         Step::Verdict(VERDICT_TIMEOUT),
         Step::Acked(VERDICT_TIMEOUT),
-        Step::Watch(s(5)),
+        Step::Watch(secs(5)),
         Step::After,
         Step::Repair,
         Step::AwaitSingleLeader(RAMP_TIMEOUT),
     ];
-    DemoScenario { name: DEAD_CLOUD, headline, short: false, steps }
+    DemoScenario::new(DEAD_CLOUD, headline, steps)
 }
 
 /// Name of [`dead_cloud`].
@@ -47,18 +47,14 @@ pub(crate) fn leader_killed() -> DemoScenario {
     let steps = vec![
         Step::MoveLeader { provider: LEADER_PROVIDER, store_leads: false },
         Step::Before,
-        Step::Watch(s(2)),
+        Step::Watch(secs(2)),
         Step::KillLeader,
         Step::TakenOver(TAKEOVER_TIMEOUT),
-        Step::Watch(s(5)),
+        Step::Watch(secs(5)),
         Step::SharesSame,
     ];
-    DemoScenario {
-        name: LEADER_KILLED,
-        headline: "The leader is killed: another server takes over, and no request fails",
-        short: false,
-        steps,
-    }
+    let headline = "The leader is killed: another server takes over, and no request fails";
+    DemoScenario::new(LEADER_KILLED, headline, steps)
 }
 
 /// Name of [`leader_killed`].
@@ -71,15 +67,11 @@ pub(crate) fn rolling_upgrade() -> DemoScenario {
         Step::Before,
         Step::Act("every etcd member and every server is restarted in turn"),
         Step::RollingRestart,
-        Step::Watch(s(3)),
+        Step::Watch(secs(3)),
         Step::SharesSame,
     ];
-    DemoScenario {
-        name: ROLLING_UPGRADE,
-        headline: "All servers and etcd members are restarted under load: no request fails",
-        short: false,
-        steps,
-    }
+    let headline = "All servers and etcd members are restarted under load: no request fails";
+    DemoScenario::new(ROLLING_UPGRADE, headline, steps)
 }
 
 /// Name of [`rolling_upgrade`].

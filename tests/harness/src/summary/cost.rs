@@ -26,10 +26,8 @@ impl RunRecords {
             let ServerLine::CostDecided { t_ns, class, group, hourly_micros, decision } = line else { continue };
             let is_move = decision.outcome == "moves";
             let begins = moving.insert((class, group), is_move) != Some(true) && is_move;
-            let justified = decision
-                .evidence
-                .as_ref()
-                .is_some_and(|e| e.has_micros >= e.needs_micros && e.saving_micros > e.cost_micros);
+            let evidence = decision.evidence.as_ref();
+            let justified = evidence.is_some_and(|e| e.has_micros >= e.needs_micros && e.saving_micros > e.cost_micros);
             m.unfounded_moves += u64::from(begins && !justified);
             if class == CLASS {
                 m.refusals += u64::from(!is_move && decision.outcome != "best" && decision.evidence.is_some());

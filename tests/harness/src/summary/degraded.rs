@@ -42,40 +42,39 @@ impl RunRecords {
         let in_region = |endpoint: &str| self.metadata.topology.region_of(endpoint).is_some_and(|r| r.name == region);
         for sent in self.sent.iter().filter(|s| includes(&s.proxy)) {
             if !sent.slow && in_region(&sent.endpoint) && sent.t_sched_ns >= scenario.begin && sent.t_sched_ns < until {
-                let of = if sent.t_sched_ns < from { &mut before_ns } else { &mut during_ns };
-                of.push(sent.t_done_ns.saturating_sub(sent.t_sched_ns));
+                let latencies = if sent.t_sched_ns < from { &mut before_ns } else { &mut during_ns };
+                latencies.push(sent.t_done_ns.saturating_sub(sent.t_sched_ns));
             }
             // A 451 cannot fail.
             if !(from..window_end).contains(&sent.t_sched_ns) || sent.outcome == RequestOutcome::Refused451 {
                 continue;
             }
             let failed = u64::from(sent.outcome == RequestOutcome::Failed);
-            let (n, of) = match sent.method.as_str() {
+            let (failures, total) = match sent.method.as_str() {
                 "GET" => (&mut out.failed_get, &mut out.get),
                 _ => (&mut out.failed_post, &mut out.post),
             };
-            *n += failed;
-            *of += 1;
+            *failures += failed;
+            *total += 1;
         }
         (out.p99_before_us, out.p99_during_us) = (p99_us(before_ns), p99_us(during_ns));
         for served in self.served.iter().filter(|s| includes(&s.proxy) && (from..until).contains(&s.t_ns)) {
-            if !in_region(&served.endpoint) {
-                continue;
+            if in_region(&served.endpoint) {
+                out.answered_there += 1;
+                out.errors_there += u64::from(served.status >= 500);
+                out.reached_after_15s += u64::from(served.t_ns >= from + EMPTY_BY_NS);
             }
-            out.answered_there += 1;
-            out.errors_there += u64::from(served.status >= 500);
-            out.reached_after_15s += u64::from(served.t_ns >= from + EMPTY_BY_NS);
         }
         Some(out)
     }
 
     /// The region's recorded weights during the scenario, with their times.
     fn weights(&self, region: &str, begin: u64, end: u64) -> Vec<(u64, u64)> {
-        let of = |line: &ServerLine| match line {
+        let weight = |line: &ServerLine| match line {
             ServerLine::Weight { t_ns, region: r, bps } if r == region => Some((*t_ns, *bps)),
             _ => None,
         };
-        self.server_lines.iter().filter_map(of).filter(|(t, _)| (begin..=end).contains(t)).collect()
+        self.server_lines.iter().filter_map(weight).filter(|(t, _)| (begin..=end).contains(t)).collect()
     }
 }
 

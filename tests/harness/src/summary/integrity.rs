@@ -41,13 +41,9 @@ impl RunRecords {
         }
         let wanted = |s: &String| self.metadata.scenarios.iter().filter(|w| *w == s).count();
         let missing = |s: &&String| ends.get(s.as_str()).copied().unwrap_or(0) < wanted(s);
-        let mut out: Vec<String> = self
-            .metadata
-            .scenarios
-            .iter()
-            .filter(missing)
-            .map(|s| format!("the scenario {s} was scheduled but has no end"))
-            .collect();
+        let unfinished = self.metadata.scenarios.iter().filter(missing);
+        let mut out: Vec<String> =
+            unfinished.map(|s| format!("the scenario {s} was scheduled but has no end")).collect();
         if self.metadata.scenarios.is_empty() {
             out.push("the run does not list its scenarios".to_owned());
         }
@@ -75,15 +71,9 @@ impl RunRecords {
 }
 
 /// Adds one message for all items with the same problem, naming the first few.
-fn report_all<T>(out: &mut Vec<String>, what: &str, of: impl Iterator<Item = T>, wrong: impl Fn(T) -> Option<String>) {
-    let (mut count, mut first) = (0_u64, Vec::new());
-    for name in of.filter_map(wrong) {
-        count += 1;
-        if first.len() < MAX_EXAMPLES {
-            first.push(name);
-        }
-    }
-    if count > 0 {
-        out.push(format!("{count} {what}: {}", first.join(", ")));
+fn report_all<T>(out: &mut Vec<String>, what: &str, all: impl Iterator<Item = T>, wrong: impl Fn(T) -> Option<String>) {
+    let names: Vec<String> = all.filter_map(wrong).collect();
+    if !names.is_empty() {
+        out.push(format!("{} {what}: {}", names.len(), names[..names.len().min(MAX_EXAMPLES)].join(", ")));
     }
 }

@@ -27,17 +27,18 @@ impl RunRecords {
         let end = scenario.repaired.unwrap_or(end);
         for proxy in self.metadata.proxies.iter().filter(|p| includes(p)) {
             for provider in &scenario.dead {
-                let of = self.tries.iter().filter(|t| &t.proxy == proxy && &t.provider == provider && t.t_ns <= end);
-                let of: Vec<&AttemptsLine> = of.collect();
-                let Some(first) = of.iter().rposition(|t| t.t_ns <= from) else { continue };
-                let acked = scenario.acked_by(proxy).and_then(|at| of.iter().position(|t| t.t_ns >= at));
-                let acked = acked.unwrap_or(of.len() - 1).max(first);
+                let readings =
+                    self.tries.iter().filter(|t| &t.proxy == proxy && &t.provider == provider && t.t_ns <= end);
+                let readings: Vec<&AttemptsLine> = readings.collect();
+                let Some(first) = readings.iter().rposition(|t| t.t_ns <= from) else { continue };
+                let acked = scenario.acked_by(proxy).and_then(|at| readings.iter().position(|t| t.t_ns >= at));
+                let acked = acked.unwrap_or(readings.len() - 1).max(first);
                 // Count by start time: a connection that fails after the acknowledgement may have been opened before
                 // it.
-                let after = growth(&of[acked..], |t| t.begun);
+                let after = growth(&readings[acked..], |t| t.begun);
                 // Started attempts may be counted twice, so take the smaller of the two counters.
-                let later = growth(&of[acked..], |t| t.tries).min(after);
-                let before = growth(&of[first..], |t| t.tries).saturating_sub(later);
+                let later = growth(&readings[acked..], |t| t.tries).min(after);
+                let before = growth(&readings[first..], |t| t.tries).saturating_sub(later);
                 m.reached_dead_before_ack += before;
                 m.reached_dead_after_ack += after;
                 let count = m.by_proxy.entry(proxy.clone()).or_default();
@@ -49,12 +50,12 @@ impl RunRecords {
 
     /// Requests that reached a drained provider after it was reported empty.
     pub(super) fn reached_drained(&self, scenario: &ScenarioSpan) -> u64 {
-        let of = |provider: &str, endpoint: &str| {
+        let hosts = |provider: &str, endpoint: &str| {
             self.metadata.topology.region_of(endpoint).is_some_and(|r| r.provider == provider)
         };
         let ours = self.served.iter().filter(|s| s.proxy != BASELINE_PROXY);
         let seen = |s: &&crate::raw::ServedRequest| {
-            scenario.emptied.iter().any(|(p, from, until)| (*from..*until).contains(&s.t_ns) && of(p, &s.endpoint))
+            scenario.emptied.iter().any(|(p, from, until)| (*from..*until).contains(&s.t_ns) && hosts(p, &s.endpoint))
         };
         ours.filter(seen).count() as u64
     }
@@ -73,16 +74,18 @@ impl RunRecords {
             if line.t_ns < killed {
                 let known = newest.entry(node).or_default();
                 *known = (*known).max(line.generation.unwrap_or(0));
-                let of = filled.entry(node).or_default();
+                let non_empty = filled.entry(node).or_default();
                 for name in assignments() {
-                    match line.empty.iter().any(|e| e == name) {
-                        true => of.remove(name),
-                        false => of.insert(name),
-                    };
+                    if line.empty.iter().any(|empty| empty == name) {
+                        non_empty.remove(name);
+                    } else {
+                        non_empty.insert(name);
+                    }
                 }
             } else if (back..=end).contains(&line.t_ns) {
                 let older = line.generation < newest.get(node).copied();
-                let emptied = line.empty.iter().any(|e| filled.get(node).is_some_and(|of| of.contains(e.as_str())));
+                let emptied =
+                    line.empty.iter().any(|e| filled.get(node).is_some_and(|names| names.contains(e.as_str())));
                 wrong += u64::from(older || emptied || !line.removed.is_empty());
             }
         }
@@ -99,14 +102,9 @@ impl RunRecords {
         let (from, to) = scenario.span();
         let belgium =
             |endpoint: &str| self.metadata.topology.region_of(endpoint).is_some_and(|r| r.jurisdiction == "BE");
-        let served: BTreeSet<u64> = self
-            .served
-            .iter()
-            .filter(|s| {
-                s.proxy != BASELINE_PROXY && s.status == 200 && (from..to).contains(&s.t_ns) && belgium(&s.endpoint)
-            })
-            .map(|s| (s.t_ns - from) / SECOND)
-            .collect();
+        let succeeded = self.served.iter().filter(|s| s.proxy != BASELINE_PROXY && s.status == 200);
+        let in_belgium = succeeded.filter(|s| (from..to).contains(&s.t_ns) && belgium(&s.endpoint));
+        let served: BTreeSet<u64> = in_belgium.map(|s| (s.t_ns - from) / SECOND).collect();
         (to.saturating_sub(from) / SECOND).saturating_sub(served.len() as u64)
     }
 }

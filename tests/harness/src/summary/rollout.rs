@@ -9,8 +9,8 @@ use crate::raw::{DomainCheck, RequestOutcome, ServerLine};
 use crate::schema::RolloutMeasures;
 use std::collections::BTreeSet;
 
-/// A proxy's threads switch configuration one by one. This long after one has reverted, all have.
-const THREADS_NS: u64 = 100_000_000;
+/// A proxy's threads switch configuration one by one. All have reverted this long after the first one.
+const THREAD_LAG_NS: u64 = 100_000_000;
 
 impl RunRecords {
     /// Returns `None` if no canary ran.
@@ -26,11 +26,9 @@ impl RunRecords {
         let named = |from: u64, to: u64| self.domain_checks.iter().filter(move |n| (from..to).contains(&n.t_ns));
         let on_canary: Vec<&DomainCheck> = named(bad, good).filter(|n| n.proxy == edge).collect();
         let reverted = on_canary.iter().rposition(|n| n.recognised).and_then(|last| on_canary.get(last + 1));
-        let reverted = reverted.map_or(good, |n| n.t_ns + THREADS_NS);
-        let failed = self
-            .sent
-            .iter()
-            .filter(|s| s.outcome == RequestOutcome::Failed && s.proxy != BASELINE_PROXY && scenario.contains(s));
+        let reverted = reverted.map_or(good, |n| n.t_ns + THREAD_LAG_NS);
+        let failed = self.sent.iter().filter(|s| s.outcome == RequestOutcome::Failed);
+        let failed = failed.filter(|s| s.proxy != BASELINE_PROXY && scenario.contains(s));
         let (failed_there, failed_elsewhere): (Vec<_>, Vec<_>) =
             failed.partition(|s| s.proxy == edge && s.t_sched_ns < reverted);
         let leaked: BTreeSet<&str> =

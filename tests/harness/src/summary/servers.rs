@@ -24,13 +24,12 @@ impl RunRecords {
         let leader = elections.iter().filter(|(t, _)| *t < from).max_by_key(|(t, _)| *t).map_or("", |(_, s)| *s);
         let later = || elections.iter().filter(|(t, _)| (from..to).contains(t));
         let taken = later().filter(|(_, s)| *s != leader).map(|(t, _)| *t).min();
+        let is_dead = |site: &str| scenario.dead.iter().any(|dead| is_within(site, dead));
         let (left, moved) = self.moved(leader, from, to);
         Some(ServerMeasures {
             failure_mode: scenario.failure_mode.clone(),
             leader: leader.to_owned(),
-            store_leader_died: self
-                .store_leader_at(from)
-                .is_some_and(|at| scenario.dead.iter().any(|dead| is_within(at, dead))),
+            store_leader_died: self.store_leader_at(from).is_some_and(is_dead),
             dead_share_bps: self.dead_share_bps(scenario),
             takeover_ms: taken.map(|t| ms_between(from, t)),
             terms: later().count() as u64,

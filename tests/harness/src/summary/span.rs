@@ -11,6 +11,7 @@ pub(super) struct ScenarioSpan {
     pub(super) name: String,
     pub(super) begin: u64,
     pub(super) fault: Option<u64>,
+    /// The providers or regions that the fault took down.
     pub(super) dead: Vec<String>,
     /// Failure mode of the failed providers.
     pub(super) failure_mode: Option<String>,
@@ -29,6 +30,7 @@ pub(super) struct ScenarioSpan {
     pub(super) next: Option<u64>,
     pub(super) skipped: Option<String>,
     pub(super) violations: Vec<String>,
+    /// Intervals in which load is not checked against the regions' limits.
     unchecked: Vec<(u64, u64)>,
     /// Times at which an operator applied a configuration.
     pub(super) applied: Vec<u64>,
@@ -57,15 +59,9 @@ impl ScenarioSpan {
             MarkKind::Degraded { region } => self.degraded = Some(region.clone()),
             // Informational only: these times are taken from the server's records.
             MarkKind::Verdict | MarkKind::ProxyAcked { .. } | MarkKind::AllAcked { .. } => {}
-            MarkKind::Repaired => {
-                self.repaired.get_or_insert(t);
-            }
-            MarkKind::ServerKilled => {
-                self.server_killed.get_or_insert(t);
-            }
-            MarkKind::ServerBack => {
-                self.server_back.get_or_insert(t);
-            }
+            MarkKind::Repaired => _ = self.repaired.get_or_insert(t),
+            MarkKind::ServerKilled => _ = self.server_killed.get_or_insert(t),
+            MarkKind::ServerBack => _ = self.server_back.get_or_insert(t),
             MarkKind::LimitsChecked { checked: false } => self.unchecked.push((t, u64::MAX)),
             MarkKind::LimitsChecked { checked: true } => {
                 if let Some(open) = self.unchecked.last_mut() {
@@ -148,8 +144,8 @@ impl ScenarioSpan {
     pub(super) fn span(&self) -> (u64, u64) {
         (self.fault.unwrap_or(self.begin), self.end.unwrap_or(u64::MAX))
     }
-    /// Time at which this proxy acknowledged the new plan. The baseline never acknowledges, so it uses the last steered
-    /// proxy's time and both are counted over the same interval.
+    /// Time at which this proxy acknowledged the new plan. The baseline never acknowledges, so it uses the time of the
+    /// last proxy that did, and both are counted over the same interval.
     pub(super) fn acked_by(&self, proxy: &str) -> Option<u64> {
         if proxy == crate::backend::BASELINE_PROXY {
             return self.proxy_acked.values().max().copied().or(self.all_acked);

@@ -1,11 +1,38 @@
 //! Tests the summary on small hand-written runs, in which every count traces to a specific line.
 
 use super::*;
+use crate::raw::RequestOutcome::{Failed, Refused451, Shed};
 use crate::raw::{LineWriter, ServerLine};
 use crate::topology::tests::{several, topology};
 
 const MS: u64 = 1_000_000;
 const FAULT: u64 = 5_000 * MS;
+
+fn lines(dir: &Path, file: &str) -> LineWriter {
+    LineWriter::append(&dir.join(file)).expect("the file opens")
+}
+
+fn summarise(dir: &Path) -> DemoJson {
+    RunRecords::read(dir).expect("the run is readable").summarise()
+}
+
+/// A temporary directory that `write_run` has filled.
+fn run_dir(write_run: fn(&Path)) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("dir");
+    write_run(dir.path());
+    dir
+}
+
+fn write_metadata(dir: &Path, proxies: &[&str], subscribers: u64, scenario: &str) {
+    let (proxies, scenarios) = (proxies.iter().map(|name| (*name).to_owned()).collect(), vec![scenario.to_owned()]);
+    let envoy_version = "1.40.0".into();
+    let metadata = RunMetadata { version: 2, envoy_version, topology: topology(), proxies, subscribers, scenarios };
+    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
+}
+
+fn attempts_to_aws(t_ms: u64, proxy: &str, tries: u64) -> AttemptsLine {
+    AttemptsLine { t_ns: t_ms * MS, proxy: proxy.into(), provider: "aws".into(), tries, begun: tries }
+}
 
 fn sent(
     proxy: &str,
@@ -23,12 +50,10 @@ fn sent(
         class: class.into(),
         method: method.into(),
         id: id.into(),
-        slow: false,
         status: if outcome == RequestOutcome::Ok { 200 } else { 503 },
-        error: String::new(),
-        refusal: String::new(),
         endpoint: if outcome == RequestOutcome::Ok { "payroll-azure-westeurope-0".into() } else { String::new() },
         outcome,
+        ..SentRequest::default()
     })
 }
 
@@ -48,8 +73,8 @@ fn served(at_ms: u64, endpoint: &str, id: &str, forbidden: bool) -> BackendLine 
 /// Writes the server's records of the outage: an old verdict, a plan that still includes the failed provider, and
 /// finally the new plan.
 fn write_server_lines(dir: &Path) {
-    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
-    let names = |of: &[&str]| of.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
+    let server = lines(dir, "server.jsonl");
+    let names = |list: &[&str]| list.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
     let verdict = |t_ms: u64, down| ServerLine::Verdict { t_ns: t_ms * MS, provider: "aws".into(), down };
     let plan = |t_ms: u64, carries| ServerLine::Plan { t_ns: t_ms * MS, generation: 2, carries: names(carries) };
     let edges = |t_ms: u64, synced, all| ServerLine::Edges { t_ns: t_ms * MS, synced: names(synced), all };
@@ -68,17 +93,10 @@ fn write_server_lines(dir: &Path) {
     }
 }
 
-fn write(dir: &Path) {
-    let metadata = RunMetadata {
-        version: 2,
-        envoy_version: "1.40.0".into(),
-        topology: topology(),
-        proxies: ["envoy", "edge", "anchor"].map(str::to_owned).to_vec(),
-        subscribers: 203,
-        scenarios: vec!["provider-refused".into()],
-    };
-    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
-    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+/// Writes a run in which AWS fails after 5 s.
+fn write_outage_run(dir: &Path) {
+    write_metadata(dir, &["envoy", "edge", "anchor"], 203, "provider-refused");
+    let marks = lines(dir, "marks.jsonl");
     let mark = |t_ms: u64, what: MarkKind| {
         marks.write(&Mark { t_ns: t_ms * MS, scenario: "provider-refused".into(), what });
     };
@@ -89,21 +107,21 @@ fn write(dir: &Path) {
     mark(5_002, MarkKind::AllAcked { subscribers: 203 });
     mark(25_000, MarkKind::End);
     write_server_lines(dir);
-    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
+    let load = lines(dir, "load.jsonl");
     for line in [
-        sent("envoy", 4_000, 5, "eu", "GET", "before", RequestOutcome::Failed),
+        sent("envoy", 4_000, 5, "eu", "GET", "before", Failed),
         sent("envoy", 5_100, 300, "eu", "GET", "late", RequestOutcome::Ok),
-        sent("envoy", 5_200, 5, "eu", "GET", "failed", RequestOutcome::Failed),
-        sent("envoy", 20_000, 5, "open", "POST", "long after", RequestOutcome::Failed),
-        sent("edge", 5_300, 5, "open", "GET", "shed", RequestOutcome::Shed),
-        sent("edge", 5_400, 5, "us-ca", "GET", "451", RequestOutcome::Refused451),
+        sent("envoy", 5_200, 5, "eu", "GET", "failed", Failed),
+        sent("envoy", 20_000, 5, "open", "POST", "long after", Failed),
+        sent("edge", 5_300, 5, "open", "GET", "shed", Shed),
+        sent("edge", 5_400, 5, "us-ca", "GET", "451", Refused451),
         sent("edge", 5_450, 5, "us-ca", "GET", "answered in DE", RequestOutcome::Ok),
-        sent("anchor", 5_500, 5, "eu", "GET", "anchor", RequestOutcome::Failed),
+        sent("anchor", 5_500, 5, "eu", "GET", "anchor", Failed),
         LoadLine::Stalled { proxy: "edge".into(), t_ns: 6_000 * MS, left_out: 7 },
     ] {
         load.write(&line);
     }
-    let backend = LineWriter::append(&dir.join("backend-azure.jsonl")).expect("backend");
+    let backend = lines(dir, "backend-azure.jsonl");
     backend.write(&served(5_050, "payroll-azure-westeurope-0", "once", false));
     backend.write(&served(5_060, "payroll-azure-westeurope-0", "twice", false));
     backend.write(&served(5_070, "payroll-gcp-europe-west4-0", "twice", false));
@@ -112,7 +130,7 @@ fn write(dir: &Path) {
     for n in 0..300 {
         backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &format!("rush-{n}"), false));
     }
-    let proxies = LineWriter::append(&dir.join("proxies.jsonl")).expect("proxies");
+    let proxies = lines(dir, "proxies.jsonl");
     for (t_ms, proxy, tries) in [
         (4_900, "envoy", 100),
         (6_000, "envoy", 120),
@@ -121,21 +139,14 @@ fn write(dir: &Path) {
         (4_900, "anchor", 50),
         (9_000, "anchor", 75),
     ] {
-        proxies.write(&AttemptsLine {
-            t_ns: t_ms * MS,
-            proxy: proxy.into(),
-            provider: "aws".into(),
-            tries,
-            begun: tries,
-        });
+        proxies.write(&attempts_to_aws(t_ms, proxy, tries));
     }
 }
 
 #[test]
 fn summary_is_computed_from_raw_lines_alone() {
-    let dir = tempfile::tempdir().expect("dir");
-    write(dir.path());
-    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    let dir = run_dir(write_outage_run);
+    let json = summarise(dir.path());
     assert_eq!(json.scenarios.len(), 1);
     let row = &json.scenarios[0];
     let m = &row.measures;
@@ -151,13 +162,9 @@ fn summary_is_computed_from_raw_lines_alone() {
     assert_eq!(m.left_out, 7);
     let baseline = row.baseline.as_ref().expect("anchor");
     assert_eq!((baseline.requests, baseline.failed_get, baseline.reached_dead_before_ack), (1, 1, 25));
-    for (violation, fragment) in row.violations.iter().zip([
-        "forbidden for their class",
-        "executed twice",
-        "over its limit",
-        "were shed",
-        "invalidates the run",
-    ]) {
+    let expected =
+        ["forbidden for their class", "executed twice", "over its limit", "were shed", "invalidates the run"];
+    for (violation, fragment) in row.violations.iter().zip(expected) {
         assert!(violation.contains(fragment), "{violation}");
     }
     assert!(!json.ok && row.violations.len() == 5, "{:?}", row.violations);
@@ -167,10 +174,9 @@ fn summary_is_computed_from_raw_lines_alone() {
 #[test]
 fn backlog_after_host_stall_does_not_count_as_overload() {
     let over_limit_ms = |last_ms: u64, due_apart_ms: u64| {
-        let dir = tempfile::tempdir().expect("dir");
-        write_consistent_run(dir.path());
-        let load = LineWriter::append(&dir.path().join("load.jsonl")).expect("load");
-        let backend = LineWriter::append(&dir.path().join("backend-all.jsonl")).expect("backend");
+        let dir = run_dir(write_consistent_run);
+        let load = lines(dir.path(), "load.jsonl");
+        let backend = lines(dir.path(), "backend-all.jsonl");
         // 300 requests arrive within a second at a region with a limit of 280.
         for n in 0..300 {
             let id = format!("edge-waited-{n}");
@@ -178,7 +184,7 @@ fn backlog_after_host_stall_does_not_count_as_overload() {
             load.write(&sent("edge", due, 8_300 - due, "eu", "POST", &id, RequestOutcome::Ok));
             backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &id, false));
         }
-        RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures.over_limit_ms
+        summarise(dir.path()).scenarios[0].measures.over_limit_ms
     };
     assert_eq!(over_limit_ms(8_000, 8), 0, "125 were due in each second");
     assert_eq!(over_limit_ms(4_999, 8), 0, "they were due before the scenario");
@@ -187,34 +193,24 @@ fn backlog_after_host_stall_does_not_count_as_overload() {
 
 #[test]
 fn truncated_run_is_reported() {
-    let dir = tempfile::tempdir().expect("dir");
-    write(dir.path());
+    let dir = run_dir(write_outage_run);
     let marks = std::fs::read_to_string(dir.path().join("marks.jsonl")).expect("read");
     let cut: Vec<&str> = marks.lines().filter(|l| !l.contains("\"end\"")).collect();
     std::fs::write(dir.path().join("marks.jsonl"), cut.join("\n")).expect("write");
-    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    let json = summarise(dir.path());
     assert!(json.scenarios[0].violations.iter().any(|b| b.contains("did not run to completion")));
 }
 
 /// Writes a consistent run: every region started, and every response came from a backend.
 fn write_consistent_run(dir: &Path) {
-    let topology = topology();
-    let metadata = RunMetadata {
-        version: 2,
-        envoy_version: "1.40.0".into(),
-        topology: topology.clone(),
-        proxies: vec!["edge".into()],
-        subscribers: 1,
-        scenarios: vec!["recovery".into()],
-    };
-    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
-    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+    write_metadata(dir, &["edge"], 1, "recovery");
+    let marks = lines(dir, "marks.jsonl");
     for (t_ms, what) in [(1_000, MarkKind::Begin), (20_000, MarkKind::End)] {
         marks.write(&Mark { t_ns: t_ms * MS, scenario: "recovery".into(), what });
     }
-    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
-    let backend = LineWriter::append(&dir.join("backend-all.jsonl")).expect("backend");
-    for region in &topology.regions {
+    let load = lines(dir, "load.jsonl");
+    let backend = lines(dir, "backend-all.jsonl");
+    for region in &topology().regions {
         let (region, jurisdiction) = (region.name.clone(), region.jurisdiction.clone());
         backend.write(&BackendLine::Started { t_ns: MS, region, jurisdiction, pid: 1 });
     }
@@ -227,11 +223,10 @@ fn write_consistent_run(dir: &Path) {
 
 #[test]
 fn modified_or_missing_files_invalidate_the_run() {
-    let summarise = |tamper: &dyn Fn(&Path)| {
-        let dir = tempfile::tempdir().expect("dir");
-        write_consistent_run(dir.path());
+    let summary_after = |tamper: &dyn Fn(&Path)| {
+        let dir = run_dir(write_consistent_run);
         tamper(dir.path());
-        RunRecords::read(dir.path()).expect("run").summarise()
+        summarise(dir.path())
     };
     let edit = |file: &'static str, from: &'static str, to: &'static str| {
         move |dir: &Path| {
@@ -240,13 +235,8 @@ fn modified_or_missing_files_invalidate_the_run() {
             std::fs::write(dir.join(file), text.replace(from, to)).expect("write");
         }
     };
-    let untouched = summarise(&|_| {});
-    assert!(
-        untouched.ok && untouched.inconsistencies.is_empty(),
-        "{:?} {:?}",
-        untouched.inconsistencies,
-        untouched.scenarios
-    );
+    let untouched = summary_after(&|_| {});
+    assert!(untouched.ok && untouched.inconsistencies.is_empty(), "{untouched:?}");
     type Tamper = Box<dyn Fn(&Path)>;
     let cases: [(&str, Tamper); 6] = [
         ("recorded its start", Box::new(|dir| std::fs::remove_file(dir.join("backend-all.jsonl")).expect("remove"))),
@@ -260,32 +250,21 @@ fn modified_or_missing_files_invalidate_the_run() {
         ("list its scenarios", Box::new(edit(RUN_FILE, "[\"recovery\"]", "[]"))),
     ];
     for (fragment, tamper) in cases {
-        let json = summarise(&tamper);
-        assert!(
-            !json.ok && json.inconsistencies.iter().any(|f| f.contains(fragment)),
-            "{fragment}: {:?}",
-            json.inconsistencies
-        );
+        let json = summary_after(&tamper);
+        assert!(!json.ok && json.inconsistencies.iter().any(|f| f.contains(fragment)), "{fragment}: {json:?}");
     }
 }
 
 #[test]
 fn handles_counter_resets_and_separates_in_flight_failures() {
-    let dir = tempfile::tempdir().expect("dir");
-    write(dir.path());
-    let load = LineWriter::append(&dir.path().join("load.jsonl")).expect("load");
-    load.write(&sent("envoy", 4_990, 40, "eu", "POST", "in flight", RequestOutcome::Failed));
-    let proxies = LineWriter::append(&dir.path().join("proxies.jsonl")).expect("proxies");
+    let dir = run_dir(write_outage_run);
+    let load = lines(dir.path(), "load.jsonl");
+    load.write(&sent("envoy", 4_990, 40, "eu", "POST", "in flight", Failed));
+    let proxies = lines(dir.path(), "proxies.jsonl");
     for (t_ms, tries) in [(4_950, 70), (5_500, 80), (7_000, 3), (9_000, 4)] {
-        proxies.write(&AttemptsLine {
-            t_ns: t_ms * MS,
-            proxy: "edge".into(),
-            provider: "aws".into(),
-            tries,
-            begun: tries,
-        });
+        proxies.write(&attempts_to_aws(t_ms, "edge", tries));
     }
-    let m = &RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures;
+    let m = &summarise(dir.path()).scenarios[0].measures;
     assert_eq!(m.failed_in_flight, 1);
     assert_eq!(m.failed_post, 1, "only the `long after` request");
     // Before the edge acknowledged: 10, plus 3 after its restart. After that: 1.
@@ -293,20 +272,25 @@ fn handles_counter_resets_and_separates_in_flight_failures() {
     assert_eq!(m.by_proxy["edge"].reached_dead_after_ack, 1);
 }
 
-/// A gray region whose weight falls after 4 s, reaches zero after 14 s and recovers after the repair. `relapse` makes
-/// it fall again.
-fn degraded(dir: &Path, late: bool, relapse: bool) -> ScenarioRow {
-    write(dir);
+fn write_run_without_marks_or_load(dir: &Path) {
+    write_outage_run(dir);
     std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");
     std::fs::remove_file(dir.join("load.jsonl")).expect("remove");
-    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+}
+
+/// A gray region whose weight falls after 4 s, reaches zero after 14 s and recovers after the repair. `relapse` makes
+/// it fall again.
+fn degraded(late: bool, relapse: bool) -> ScenarioRow {
+    let run = run_dir(write_run_without_marks_or_load);
+    let dir = run.path();
+    let marks = lines(dir, "marks.jsonl");
     let mark = |t_ms: u64, what: MarkKind| marks.write(&Mark { t_ns: t_ms * MS, scenario: "gray".into(), what });
     mark(1_000, MarkKind::Begin);
     mark(5_000, MarkKind::Fault { providers: Vec::new() });
     mark(5_000, MarkKind::Degraded { region: "aws/eu-central-1".into() });
     mark(60_000, MarkKind::Repaired);
     mark(160_000, MarkKind::End);
-    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
+    let server = lines(dir, "server.jsonl");
     let first = if late { 16_000 } else { 9_000 };
     let mut weights = vec![(4_900, 6_000), (first, 2_600), (19_000, 0), (121_000, 3_400), (131_000, 6_000)];
     if relapse {
@@ -315,14 +299,14 @@ fn degraded(dir: &Path, late: bool, relapse: bool) -> ScenarioRow {
     for (t_ms, bps) in weights {
         server.write(&ServerLine::Weight { t_ns: t_ms * MS, region: "aws/eu-central-1".into(), bps });
     }
-    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
+    let load = lines(dir, "load.jsonl");
     for n in 0..2_000 {
         load.write(&sent("envoy", 5_000 + n, 5, "eu", "GET", &format!("g-{n}"), RequestOutcome::Ok));
     }
     for (at_ms, method, id) in [(5_100, "GET", "one"), (5_200, "POST", "two"), (49_500, "POST", "after the window")] {
-        load.write(&sent("envoy", at_ms, 5, "eu", method, id, RequestOutcome::Failed));
+        load.write(&sent("envoy", at_ms, 5, "eu", method, id, Failed));
     }
-    let backend = LineWriter::append(&dir.join("backend-aws.jsonl")).expect("backend");
+    let backend = lines(dir, "backend-aws.jsonl");
     for (at_ms, status) in [(5_100, 500), (19_900, 200), (20_100, 200)] {
         let mut line = served(at_ms, "payroll-aws-eu-central-1-0", "x", false);
         if let BackendLine::Request(s) = &mut line {
@@ -330,37 +314,27 @@ fn degraded(dir: &Path, late: bool, relapse: bool) -> ScenarioRow {
         }
         backend.write(&line);
     }
-    RunRecords::read(dir).expect("run").summarise().scenarios.remove(0)
+    summarise(dir).scenarios.remove(0)
 }
 
 #[test]
 fn degraded_region_is_measured_from_server_and_backend_lines() {
-    let dir = tempfile::tempdir().expect("dir");
-    let row = degraded(dir.path(), false, false);
-    let a = row.measures.degraded.as_ref().expect("ailing");
+    let row = degraded(false, false);
+    let a = row.measures.degraded.as_ref().expect("a degraded region");
     assert_eq!((a.weight_before_bps, a.weight_falls_ms, a.weight_gone_ms), (6_000, Some(4_000), Some(14_000)));
-    assert_eq!((a.get, a.failed_get, a.post, a.failed_post), (2_001, 1, 1, 1), "44 s from the fault on");
+    assert_eq!((a.get, a.failed_get, a.post, a.failed_post), (2_001, 1, 1, 1), "counted for 44 s after the fault");
     assert_eq!((a.answered_there, a.errors_there, a.reached_after_15s), (3, 1, 1));
     assert_eq!((a.back_after_repair_ms, a.falls_after_repair), (Some(71_000), 0));
     let baseline = row.baseline.as_ref().and_then(|m| m.degraded.as_ref()).expect("anchor");
-    assert_eq!(
-        (baseline.weight_falls_ms, baseline.window_ms),
-        (None, 44_000),
-        "the baseline is not steered but uses the same window"
-    );
+    assert_eq!((baseline.weight_falls_ms, baseline.window_ms), (None, 44_000), "the baseline uses the same window");
     let reports = |row: &ScenarioRow, fragment: &str| row.violations.iter().any(|b| b.contains(fragment));
     assert!(reports(&row, "1 requests reached aws/eu-central-1 later than 15 s"), "{:?}", row.violations);
-    assert!(
-        !reports(&row, "flaps") && !reports(&row, "not within 10 s") && !reports(&row, "among GETs"),
-        "{:?}",
-        row.violations
-    );
+    assert!(!["flaps", "not within 10 s", "among GETs"].iter().any(|text| reports(&row, text)), "{:?}", row.violations);
 }
 
 #[test]
 fn late_or_flapping_weight_fails_the_scenario() {
-    let dir = tempfile::tempdir().expect("dir");
-    let row = degraded(dir.path(), true, true);
+    let row = degraded(true, true);
     for fragment in ["fell after 11000 ms, not within 10 s", "fell 1 times after the repair"] {
         assert!(row.violations.iter().any(|b| b.contains(fragment)), "{fragment}: {:?}", row.violations);
     }
@@ -372,11 +346,11 @@ fn several_servers(dir: &Path) {
     let mut metadata: RunMetadata = serde_json::from_slice(&text).expect("json");
     metadata.topology = several();
     std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
-    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+    let marks = lines(dir, "marks.jsonl");
     let mark = |what| marks.write(&Mark { t_ns: FAULT, scenario: "recovery".into(), what });
     mark(MarkKind::Fault { providers: vec!["aws".into()] });
     mark(MarkKind::FailureMode { way: "hung".into() });
-    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
+    let server = lines(dir, "server.jsonl");
     let elected =
         |t_ms: u64, server: &str, term| ServerLine::LeaderElected { t_ns: t_ms * MS, server: server.into(), term };
     for line in [
@@ -388,12 +362,12 @@ fn several_servers(dir: &Path) {
     ] {
         server.write(&line);
     }
-    let backend = LineWriter::append(&dir.join("backend-more.jsonl")).expect("backend");
+    let backend = lines(dir, "backend-more.jsonl");
     for n in 0..10 {
         let at = if n < 6 { "payroll-aws-eu-central-1-0" } else { "payroll-azure-westeurope-0" };
         backend.write(&served(4_000 + n, at, &format!("before-{n}"), false));
     }
-    let subscribers = LineWriter::append(&dir.join("subscribers.jsonl")).expect("subscribers");
+    let subscribers = lines(dir, "subscribers.jsonl");
     let ads: Vec<String> = metadata.topology.servers.iter().map(|s| format!("http://{}", s.ads)).collect();
     for (t_ms, kind, names, versions) in [
         (2_000, "CDS", vec!["eu"], vec!["a"]),
@@ -403,7 +377,7 @@ fn several_servers(dir: &Path) {
         (8_500, "LDS", vec![], vec![]),
         (8_600, "EDS", vec!["eu"], vec!["b"]),
     ] {
-        let texts = |of: Vec<&str>| of.into_iter().map(str::to_owned).collect::<Vec<_>>();
+        let texts = |list: Vec<&str>| list.into_iter().map(str::to_owned).collect::<Vec<_>>();
         subscribers.write(&ReceivedResponse {
             t_ns: t_ms * MS,
             node: "subscriber-000".into(),
@@ -416,7 +390,7 @@ fn several_servers(dir: &Path) {
             removed: Vec::new(),
         });
     }
-    let traffic = LineWriter::append(&dir.join("traffic.jsonl")).expect("traffic");
+    let traffic = lines(dir, "traffic.jsonl");
     for (t_ms, read, written) in [(2_100, 9_000, 500), (8_100, 9_100, 700), (8_580, 9_200, 750), (9_000, 20_000, 800)] {
         traffic.write(&Traffic { t_ns: t_ms * MS, read, written });
     }
@@ -424,15 +398,10 @@ fn several_servers(dir: &Path) {
 
 #[test]
 fn takeover_is_measured_from_server_and_subscriber_lines() {
-    let dir = tempfile::tempdir().expect("dir");
-    write_consistent_run(dir.path());
-    assert_eq!(
-        RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures.servers,
-        None,
-        "one server"
-    );
+    let dir = run_dir(write_consistent_run);
+    assert_eq!(summarise(dir.path()).scenarios[0].measures.servers, None, "one server");
     several_servers(dir.path());
-    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    let json = summarise(dir.path());
     let servers = json.scenarios[0].measures.servers.as_ref().expect("several servers");
     let expected = crate::schema::ServerMeasures {
         failure_mode: Some("hung".into()),
@@ -452,11 +421,10 @@ fn takeover_is_measured_from_server_and_subscriber_lines() {
 
 /// The edge is the canary for a bad configuration from 5.3 s to 8.2 s, and Envoy for a good one from 20.3 s. With
 /// `leaks`, Envoy also gets the bad one and the edge does not recover.
-fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
-    write(dir);
-    std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");
-    std::fs::remove_file(dir.join("load.jsonl")).expect("remove");
-    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+fn rollout(leaks: bool) -> ScenarioRow {
+    let run = run_dir(write_run_without_marks_or_load);
+    let dir = run.path();
+    let marks = lines(dir, "marks.jsonl");
     for (t_ms, what) in [
         (1_000, MarkKind::Begin),
         (5_000, MarkKind::Fault { providers: Vec::new() }),
@@ -466,7 +434,7 @@ fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
     ] {
         marks.write(&Mark { t_ns: t_ms * MS, scenario: "bad-rollout".into(), what });
     }
-    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
+    let server = lines(dir, "server.jsonl");
     for (t_ms, edge, stage) in [
         (5_300, "edge", "trying"),
         (5_400, "edge", "watched"),
@@ -476,7 +444,7 @@ fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
     ] {
         server.write(&ServerLine::Rollout { t_ns: t_ms * MS, edge: edge.into(), stage: stage.into() });
     }
-    let names = LineWriter::append(&dir.join("names.jsonl")).expect("names");
+    let names = lines(dir, "names.jsonl");
     for (t_ms, edge, envoy) in [
         (5_200, false, false),
         (5_350, true, false),
@@ -489,24 +457,23 @@ fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
             names.write(&DomainCheck { t_ns: t_ms * MS, proxy: proxy.into(), recognised });
         }
     }
-    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
-    let late = if leaks { RequestOutcome::Failed } else { RequestOutcome::Ok };
+    let load = lines(dir, "load.jsonl");
+    let late = if leaks { Failed } else { RequestOutcome::Ok };
     for (proxy, at_ms, outcome) in [
-        ("edge", 5_290, RequestOutcome::Failed),
-        ("edge", 8_190, RequestOutcome::Failed),
+        ("edge", 5_290, Failed),
+        ("edge", 8_190, Failed),
         ("envoy", 8_190, late),
         ("edge", 8_400, late),
-        ("anchor", 8_400, RequestOutcome::Failed),
+        ("anchor", 8_400, Failed),
     ] {
         load.write(&sent(proxy, at_ms, 5, "eu", "GET", &format!("{proxy}-{at_ms}"), outcome));
     }
-    RunRecords::read(dir).expect("run").summarise().scenarios.remove(0)
+    summarise(dir).scenarios.remove(0)
 }
 
 #[test]
 fn bad_rollout_is_measured_by_reach_and_failed_requests() {
-    let dir = tempfile::tempdir().expect("dir");
-    let row = rollout(dir.path(), false);
+    let row = rollout(false);
     let expected = crate::schema::RolloutMeasures {
         edge: "edge".into(),
         tried_ms: 300,
@@ -520,8 +487,7 @@ fn bad_rollout_is_measured_by_reach_and_failed_requests() {
     assert_eq!(row.measures.rollout.as_ref(), Some(&expected));
     let reports = |row: &ScenarioRow| row.violations.iter().filter(|b| b.contains("bad configuration")).count();
     assert_eq!(reports(&row), 0, "{:?}", row.violations);
-    let dir = tempfile::tempdir().expect("dir");
-    let row = rollout(dir.path(), true);
+    let row = rollout(true);
     let leaked = crate::schema::RolloutMeasures { failed_elsewhere: 2, leaked_to: vec!["envoy".into()], ..expected };
     assert_eq!(row.measures.rollout.as_ref(), Some(&leaked));
     assert_eq!(reports(&row), 2, "{:?}", row.violations);

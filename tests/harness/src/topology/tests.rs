@@ -29,13 +29,13 @@ const REGIONS: [(&str, &str, usize, u64); 9] = [
 const PROVIDERS: [&str; 4] = ["aws", "azure", "gcp", "outside"];
 
 fn regions() -> Vec<tidegate_domain::Region> {
-    let of = |p: &str| ProviderIx::from(PROVIDERS.iter().position(|x| *x == p).expect("provider"));
+    let provider_index = |p: &str| ProviderIx::from(PROVIDERS.iter().position(|x| *x == p).expect("provider"));
     let mut regions: Vec<tidegate_domain::Region> = Vec::new();
     for (region, jurisdiction, area, rps) in REGIONS.into_iter().chain([("outside/fra", "DE", 0, 0)]) {
         let (provider, own) = region.split_once('/').expect("region");
         regions.push(tidegate_domain::Region {
             name: RegionName { provider: name(provider), region: name(own) },
-            provider: of(provider),
+            provider: provider_index(provider),
             jurisdiction: jurisdiction_code(jurisdiction),
             area: AreaIx::from(area),
             zone: None,
@@ -59,11 +59,7 @@ fn classes() -> Vec<tidegate_domain::Class> {
         matched_by: ClassMatch::Header { name: "x-residency-class".into(), value: n.into() },
         client_can_set: false,
         priority,
-        demand: demand
-            .iter()
-            .enumerate()
-            .map(|(g, rps)| Demand { group: GroupIx::from(g), load: MilliRps(rps * 1000) })
-            .collect(),
+        demand: [0, 1].map(|group| Demand { group: GroupIx::from(group), load: MilliRps(demand[group] * 1000) }).into(),
         provider_share_max: Bps::FULL,
         migration_cost: PicoDollars(0),
     };
@@ -95,47 +91,36 @@ fn endpoints(regions: &[tidegate_domain::Region]) -> Vec<Endpoint> {
 pub(crate) fn fleet() -> Fleet {
     let regions = regions();
     let endpoints = endpoints(&regions);
-    let vantage = |n: &str, r: usize| tidegate_domain::Vantage {
-        name: name(n),
-        region: RegionIx::from(r),
+    let vantage = |(site, region): (&str, usize)| tidegate_domain::Vantage {
+        name: name(site),
+        region: RegionIx::from(region),
         gossip: "192.0.2.1:7946".into(),
     };
-    let vantages = [
-        ("aws-1", 0),
-        ("aws-2", 1),
-        ("azure-1", 3),
-        ("azure-2", 4),
-        ("gcp-1", 6),
-        ("gcp-2", 7),
-        ("out-1", 9),
-        ("out-2", 9),
-    ];
+    let in_clouds = [("aws-1", 0), ("aws-2", 1), ("azure-1", 3), ("azure-2", 4), ("gcp-1", 6), ("gcp-2", 7)];
+    let area = |(i, area): (usize, &str)| Area { name: name(area), rings: vec![vec![AreaIx::from(i)]] };
+    let reference = |i: u8| ReferenceHost {
+        name: name(&format!("ref-{i}")),
+        address: "192.0.2.1:443".into(),
+        network: name(&format!("net-{i}")),
+    };
+    let group = |group: &str, code: &str, area: usize| ClientGroup {
+        name: name(group),
+        area: AreaIx::from(area),
+        jurisdiction: jurisdiction_code(code),
+    };
     Fleet {
         economics: None,
         apis: Vec::new(),
         revision: Revision::default(),
         providers: PROVIDERS.iter().map(|p| Provider { name: name(p) }).collect(),
-        areas: ["europe", "america", "asia"]
-            .iter()
-            .enumerate()
-            .map(|(i, a)| Area { name: name(a), rings: vec![vec![AreaIx::from(i)]] })
-            .collect(),
+        areas: ["europe", "america", "asia"].into_iter().enumerate().map(area).collect(),
         regions,
         services: vec![service()],
         classes: classes(),
         endpoints,
-        vantages: vantages.iter().map(|(n, r)| vantage(n, *r)).collect(),
-        references: (1..=3)
-            .map(|i| ReferenceHost {
-                name: name(&format!("ref-{i}")),
-                address: "192.0.2.1:443".into(),
-                network: name(&format!("net-{i}")),
-            })
-            .collect(),
-        groups: [("de", "DE", 0), ("us", "US", 1)]
-            .iter()
-            .map(|(g, j, a)| ClientGroup { name: name(g), area: AreaIx::from(*a), jurisdiction: jurisdiction_code(j) })
-            .collect(),
+        vantages: in_clouds.into_iter().chain([("out-1", 9), ("out-2", 9)]).map(vantage).collect(),
+        references: (1..=3).map(reference).collect(),
+        groups: vec![group("de", "DE", 0), group("us", "US", 1)],
         rules: SafetyRules::default(),
         kubernetes: Default::default(),
     }
@@ -167,8 +152,7 @@ fn service() -> Service {
 }
 
 pub(crate) fn topology() -> Topology {
-    let fleet = fleet();
-    laid_out(&fleet, ControlPlane::Single)
+    laid_out(&fleet(), ControlPlane::Single)
 }
 
 /// The same with a server in each provider.
@@ -177,7 +161,7 @@ pub(crate) fn several() -> Topology {
 }
 
 fn laid_out(fleet: &Fleet, control: ControlPlane) -> Topology {
-    let layout = Layout { groups: Groups::of(fleet).expect("groups"), by: Sites::Provider, control };
+    let layout = Layout { groups: Groups::of(fleet).expect("groups"), site_per: Sites::Provider, control };
     lay_out(fleet, &Network::Loopback { slot: 0 }, &layout).expect("laid out")
 }
 
@@ -206,19 +190,15 @@ fn each_provider_site_hosts_one_server() {
     all_differ(&topology);
     let sites: Vec<(&str, &str)> = topology.servers.iter().map(|s| (s.name.as_str(), s.site.as_str())).collect();
     assert_eq!(sites, [("server-aws", "aws"), ("server-azure", "azure"), ("server-gcp", "gcp")]);
-    assert_eq!(topology.sites()["aws"].len(), 6 + 2 + 1, "and a server");
+    assert_eq!(topology.sites()["aws"].len(), 6 + 2 + 1, "AWS also hosts a server");
 }
 
 #[test]
 fn proxy_load_follows_demand_and_includes_forbidden_classes() {
     let topology = topology();
-    let envoy = topology.proxy("envoy").expect("envoy");
-    let refused: Vec<String> =
-        topology.class_shares(envoy).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
-    assert_eq!(refused, ["us-ca"]);
-    let us = topology.proxy("edge-us").expect("edge-us");
-    let refused: Vec<String> = topology.class_shares(us).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
-    assert_eq!(refused, ["eu"]);
-    let anchor = topology.proxy("anchor").expect("anchor");
-    assert!(topology.class_shares(anchor).iter().all(|p| !p.refused));
+    for (proxy, expected) in [("envoy", &["us-ca"][..]), ("edge-us", &["eu"]), ("anchor", &[])] {
+        let shares = topology.class_shares(topology.proxy(proxy).expect(proxy));
+        let refused: Vec<String> = shares.into_iter().filter(|share| share.refused).map(|share| share.class).collect();
+        assert_eq!(refused, expected, "{proxy}");
+    }
 }

@@ -2,9 +2,9 @@
 //! overhead.
 
 use super::testbed::{GossipTestbed, MemberEvent, MemberKind, TARGET_PORT, last_octet};
-use super::{HEADER_BYTES, N};
+use super::{HEADER_BYTES, MEMBERS};
 use crate::clock::now_ns;
-use anyhow::Context;
+use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,13 +66,13 @@ impl GossipOverhead {
 }
 
 impl GossipCluster {
-    pub(super) async fn start(testbed: &GossipTestbed, kind: MemberKind) -> anyhow::Result<Self> {
+    pub(super) async fn start(testbed: &GossipTestbed, kind: MemberKind) -> Result<Self> {
         let mut cluster = Self { kind, members: Vec::new(), downs: Vec::new(), false_downs: 0 };
         if kind == MemberKind::OursReporting {
             let listener = tokio::net::TcpListener::bind((testbed.network.address(1), TARGET_PORT)).await?;
             tokio::spawn(async move { while listener.accept().await.is_ok() {} });
         }
-        for i in 0..N {
+        for i in 0..MEMBERS {
             let child = Some(testbed.start(kind, i, 0)?);
             cluster.members.push(Member { child, alive: true, ..Member::default() });
         }
@@ -117,7 +117,7 @@ impl GossipCluster {
     }
 
     /// Sends SIGKILL and returns the time it was sent.
-    pub(super) async fn kill(&mut self, member: usize) -> anyhow::Result<u64> {
+    pub(super) async fn kill(&mut self, member: usize) -> Result<u64> {
         let m = &mut self.members[member];
         let mut child = m.child.take().context("the member is not running")?;
         let pid = child.id().and_then(|p| i32::try_from(p).ok()).context("the member has already exited")?;
@@ -128,32 +128,32 @@ impl GossipCluster {
         Ok(at)
     }
 
-    pub(super) fn restart(&mut self, testbed: &GossipTestbed, member: usize) -> anyhow::Result<()> {
+    pub(super) fn restart(&mut self, testbed: &GossipTestbed, member: usize) -> Result<()> {
         let incarnation = self.members[member].incarnation + 1;
         let child = Some(testbed.start(self.kind, member, incarnation)?);
         self.members[member] = Member { child, alive: true, incarnation, peers: BTreeSet::new() };
         Ok(())
     }
 
-    /// Waits for `settled`, then measures the resources used by this cluster and by `peer` during `time`.
+    /// Waits for `settle_time`, then measures the resources used by this cluster and by `peer` during `window`.
     pub(super) async fn measure_overhead(
         &mut self,
         testbed: &GossipTestbed,
-        (settled, time): (Duration, Duration),
+        (settle_time, window): (Duration, Duration),
         peer: Option<&Self>,
-    ) -> anyhow::Result<GossipOverhead> {
-        self.listen_for(testbed, settled).await;
+    ) -> Result<GossipOverhead> {
+        self.listen_for(testbed, settle_time).await;
         let peer_cpu = || peer.map_or(Ok(0.0), Self::cpu);
         let (before, peer_before, began) = (self.usage(testbed).await?, peer_cpu()?, now_ns());
-        self.listen_for(testbed, time).await;
+        self.listen_for(testbed, window).await;
         let (after, seconds) = (self.usage(testbed).await?, (now_ns() - began) as f64 / 1e9);
-        let of = |i: usize| after[i] - before[i];
+        let increase = |i: usize| after[i] - before[i];
         Ok(GossipOverhead {
             node_seconds: seconds * self.members.len() as f64,
-            datagrams: of(0),
-            sealed: of(1),
-            payload: of(2),
-            cpu_s: of(3),
+            datagrams: increase(0),
+            sealed: increase(1),
+            payload: increase(2),
+            cpu_s: increase(3),
             peer_cpu_s: peer_cpu()? - peer_before,
             false_downs: self.false_downs,
         })
@@ -167,13 +167,13 @@ impl GossipCluster {
     }
 
     /// Total datagrams, encrypted bytes, payload bytes and CPU seconds since the members started.
-    async fn usage(&self, testbed: &GossipTestbed) -> anyhow::Result<[f64; 4]> {
+    async fn usage(&self, testbed: &GossipTestbed) -> Result<[f64; 4]> {
         const NAMES: [&str; 3] = [
             "tidegate_gossip_datagrams_total{direction=\"sent\"}",
             "tidegate_gossip_sent_bytes_total",
             "tidegate_gossip_payload_bytes_total",
         ];
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(2)).no_proxy().build()?;
+        let http = crate::http_client(Duration::from_secs(2))?;
         let mut sum = [0.0; 4];
         for i in 0..self.members.len() {
             let url = format!("http://{}:9102/metrics", testbed.network.address(last_octet(i)));
@@ -188,7 +188,7 @@ impl GossipCluster {
     }
 
     /// Total CPU seconds since the members started.
-    fn cpu(&self) -> anyhow::Result<f64> {
+    fn cpu(&self) -> Result<f64> {
         let pid = |m: &Member| m.child.as_ref().and_then(Child::id).context("a member exited unexpectedly");
         self.members.iter().map(|m| cpu_seconds(pid(m)?)).sum()
     }
@@ -205,7 +205,7 @@ impl GossipCluster {
 }
 
 /// User plus system time from `/proc/PID/stat`, in seconds.
-fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
+fn cpu_seconds(pid: u32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The parenthesised name may contain spaces.
     let (_, rest) = stat.rsplit_once(')').context("/proc/PID/stat has no name")?;
@@ -220,13 +220,8 @@ mod tests {
     use super::*;
 
     fn cluster() -> GossipCluster {
-        let member = || Member { alive: true, incarnation: 1, ..Member::default() };
-        GossipCluster {
-            kind: MemberKind::Serf,
-            members: vec![member(), member(), member()],
-            downs: Vec::new(),
-            false_downs: 0,
-        }
+        let members = (0..3).map(|_| Member { alive: true, incarnation: 1, ..Member::default() }).collect();
+        GossipCluster { kind: MemberKind::Serf, members, downs: Vec::new(), false_downs: 0 }
     }
     fn member_event(observer: usize, incarnation: u64, subject: usize, up: bool) -> MemberEvent {
         MemberEvent { at_ns: 5, kind: MemberKind::Serf, observer, incarnation, subject, up }
@@ -234,29 +229,29 @@ mod tests {
 
     #[test]
     fn cluster_converges_when_all_live_members_see_each_other() {
-        let mut c = cluster();
-        assert!(!c.is_converged());
+        let mut cluster = cluster();
+        assert!(!cluster.is_converged());
         for (observer, subject) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0)] {
-            c.record(&member_event(observer, 1, subject, true));
+            cluster.record(&member_event(observer, 1, subject, true));
         }
-        assert!(!c.is_converged());
-        c.record(&member_event(2, 1, 1, true));
-        assert!(c.is_converged());
-        c.members[2].alive = false;
-        assert!(!c.is_converged(), "the dead member is still considered up");
-        c.record(&member_event(0, 1, 2, false));
-        c.record(&member_event(1, 1, 2, false));
-        assert!(c.is_converged());
-        assert_eq!((c.seen_down(2, 5).len(), c.seen_down(2, 6).len(), c.false_downs), (2, 0, 0));
+        assert!(!cluster.is_converged());
+        cluster.record(&member_event(2, 1, 1, true));
+        assert!(cluster.is_converged());
+        cluster.members[2].alive = false;
+        assert!(!cluster.is_converged(), "the dead member is still considered up");
+        cluster.record(&member_event(0, 1, 2, false));
+        cluster.record(&member_event(1, 1, 2, false));
+        assert!(cluster.is_converged());
+        assert_eq!((cluster.seen_down(2, 5).len(), cluster.seen_down(2, 6).len(), cluster.false_downs), (2, 0, 0));
     }
     #[test]
     fn counts_false_downs_and_ignores_stale_events() {
-        let mut c = cluster();
-        c.record(&member_event(0, 0, 1, false));
-        c.record(&MemberEvent { kind: MemberKind::Ours, ..member_event(0, 1, 1, false) });
-        assert_eq!((c.downs.len(), c.false_downs), (0, 0), "events from another incarnation or cluster are ignored");
-        c.record(&member_event(0, 1, 1, false));
-        assert_eq!(c.false_downs, 1);
+        let mut cluster = cluster();
+        cluster.record(&member_event(0, 0, 1, false));
+        cluster.record(&MemberEvent { kind: MemberKind::Ours, ..member_event(0, 1, 1, false) });
+        assert_eq!((cluster.downs.len(), cluster.false_downs), (0, 0), "stale and foreign events must be ignored");
+        cluster.record(&member_event(0, 1, 1, false));
+        assert_eq!(cluster.false_downs, 1);
     }
     #[test]
     fn reads_cpu_time_of_running_process() {

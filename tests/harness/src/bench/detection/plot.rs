@@ -2,7 +2,7 @@
 
 use super::DetectionSamples;
 use super::cluster::GossipOverhead;
-use anyhow::Context;
+use anyhow::{Context, Result};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub(super) fn write(
     swim: &GossipOverhead,
     reports: &GossipOverhead,
     peer: &str,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     let save = |name: &str, text: String| {
         let path = dir.join(name);
@@ -53,41 +53,24 @@ fn times(all: &[DetectionSamples], peer: &str) -> String {
     let x = |ms: f64| LEFT + ms / end * (WIDTH - LEFT - RIGHT);
     let y = |share: f64| HEIGHT - BOTTOM - share * (HEIGHT - TOP - BOTTOM);
     let mut out = frame("Time until all 31 other members detect a killed one", HEIGHT);
-    let mut tick = 0.0;
-    while tick <= end {
-        let _ = writeln!(
-            out,
-            "<path d=\"M{0:.1} {1:.1}V{2:.1}\" stroke=\"#ddd\"/><text x=\"{0:.1}\" y=\"{3:.1}\" text-anchor=\"middle\">{4:.0} s</text>",
-            x(tick),
-            y(0.0),
-            y(1.0),
-            y(0.0) + 16.0,
-            tick / 1_000.0
-        );
-        tick += 2_000.0;
+    let (bottom, top, right) = (y(0.0), y(1.0), WIDTH - RIGHT);
+    for seconds in (0..=(end / 1_000.0) as u32).step_by(2) {
+        let (at, label_y) = (x(f64::from(seconds) * 1_000.0), bottom + 16.0);
+        out += &format!(r##"<path d="M{at:.1} {bottom:.1}V{top:.1}" stroke="#ddd"/>"##);
+        let _ = writeln!(out, r#"<text x="{at:.1}" y="{label_y:.1}" text-anchor="middle">{seconds} s</text>"#);
     }
     for share in [0.0, 0.5, 1.0] {
-        let _ = writeln!(
-            out,
-            "<path d=\"M{LEFT} {0:.1}H{1:.1}\" stroke=\"#ddd\"/><text x=\"{2}\" y=\"{3:.1}\" text-anchor=\"end\">{4:.0} %</text>",
-            y(share),
-            WIDTH - RIGHT,
-            LEFT - 6.0,
-            y(share) + 4.0,
-            share * 100.0
-        );
+        let (at, label_x, percent) = (y(share), LEFT - 6.0, share * 100.0);
+        out += &format!(r##"<path d="M{LEFT} {at:.1}H{right:.1}" stroke="#ddd"/>"##);
+        let _ = writeln!(out, r#"<text x="{label_x}" y="{:.1}" text-anchor="end">{percent:.0} %</text>"#, at + 4.0);
     }
-    let _ = writeln!(
-        out,
-        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">time since kill -9; share of samples</text>",
-        x(end / 2.0),
-        HEIGHT - 10.0
-    );
+    let (middle, caption) = (x(end / 2.0), "time since kill -9; share of samples");
+    let _ = writeln!(out, r#"<text x="{middle:.1}" y="{:.1}" text-anchor="middle">{caption}</text>"#, HEIGHT - 10.0);
     let mut line = 0.0;
     for kills in all {
         let dash = ["", "6 3", "2 3"][(kills.loss_percent as usize / 5).min(2)];
-        for (of, colour, name) in [(&kills.ours, OURS, "Tidegate"), (&kills.serf, PEER, peer)] {
-            let mut sorted: Vec<f64> = of.iter().map(|t| t.all).collect();
+        for (samples, colour, name) in [(&kills.ours, OURS, "Tidegate"), (&kills.serf, PEER, peer)] {
+            let mut sorted: Vec<f64> = samples.iter().map(|t| t.all).collect();
             sorted.sort_by(f64::total_cmp);
             let mut path = format!("M{:.1} {:.1}", x(0.0), y(0.0));
             for (i, ms) in sorted.iter().enumerate() {

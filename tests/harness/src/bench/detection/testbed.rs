@@ -6,7 +6,7 @@ use crate::clock::now_ns;
 use crate::ledger::{Slot, home};
 use crate::network::{Network, on_path};
 use crate::relay::Relay;
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) enum MemberKind {
     Ours,
     /// `health-prober` with targets that stay healthy.
     OursReporting,
-    /// Debian's serf.
+    /// HashiCorp Serf, as packaged by Debian.
     Serf,
 }
 
@@ -62,7 +62,7 @@ pub(super) struct GossipTestbed {
 }
 
 impl GossipTestbed {
-    pub(super) fn new(slot: Arc<Slot>, network: Network) -> anyhow::Result<Self> {
+    pub(super) fn new(slot: Arc<Slot>, network: Network) -> Result<Self> {
         let work = home().join(format!("slot-{}.d", slot.number));
         let _ = std::fs::remove_dir_all(&work);
         std::fs::create_dir_all(&work)?;
@@ -77,18 +77,15 @@ impl GossipTestbed {
         Ok(Self { slot, network, work, prober, serf, peer, event_tx, event_rx: Mutex::new(event_rx) })
     }
 
-    pub(super) fn relay(&self) -> anyhow::Result<&Relay> {
+    pub(super) fn relay(&self) -> Result<&Relay> {
         self.network.relay().context("the testbed has no relay")
     }
 
     /// Waits for the next event from any member.
     pub(super) async fn next_event(&self) -> MemberEvent {
-        let event = self.event_rx.lock().await.recv().await;
-        match event {
-            Some(event) => event,
-            // Unreachable: the testbed holds a sender.
-            None => std::future::pending().await,
-        }
+        // The channel never closes, because the testbed holds a sender.
+        let Some(event) = self.event_rx.lock().await.recv().await else { return std::future::pending().await };
+        event
     }
 
     /// Command line of a member.
@@ -124,13 +121,8 @@ impl GossipTestbed {
         argv
     }
 
-    pub(super) fn start(&self, kind: MemberKind, member: usize, incarnation: u64) -> anyhow::Result<Child> {
-        let mut argv: Vec<String> = Vec::new();
-        if on_path("setpriv").is_some() {
-            argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
-        }
-        argv.extend(self.network.prefix(&format!("n{member}")));
-        argv.extend(self.command(kind, member));
+    pub(super) fn start(&self, kind: MemberKind, member: usize, incarnation: u64) -> Result<Child> {
+        let argv = [self.network.prefix(&format!("n{member}")), self.command(kind, member)].concat();
         let mut command = Command::new(&argv[0]);
         command.args(&argv[1..]).env("NO_COLOR", "1").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -138,18 +130,16 @@ impl GossipTestbed {
         if let Some(pid) = child.id() {
             self.slot.process(pid);
         }
-        self.listen(child.stdout.take(), (kind, member, incarnation));
-        self.listen(child.stderr.take(), (kind, member, incarnation));
+        let source = (kind, member, incarnation);
+        self.listen(child.stdout.take(), source);
+        self.listen(child.stderr.take(), source);
         Ok(child)
     }
 
     /// Timestamps each line on arrival and forwards membership events. Other lines are written to disk for debugging
     /// when the member exits.
-    fn listen<R: AsyncRead + Send + Unpin + 'static>(
-        &self,
-        from: Option<R>,
-        (kind, observer, incarnation): (MemberKind, usize, u64),
-    ) {
+    fn listen(&self, from: Option<impl AsyncRead + Send + Unpin + 'static>, source: (MemberKind, usize, u64)) {
+        let (kind, observer, incarnation) = source;
         let (Some(from), event_tx) = (from, self.event_tx.clone()) else { return };
         let log = self.work.join(format!("{kind:?}-{observer}.log"));
         tokio::spawn(async move {
@@ -184,7 +174,7 @@ fn targets(network: &Network) -> String {
 }
 
 /// Returns a label such as `serf 0.9.4~ds1-1+b13 (reports itself as Serf v0.8.2-dev)`.
-fn peer(serf: &Path) -> anyhow::Result<String> {
+fn peer(serf: &Path) -> Result<String> {
     let out = std::process::Command::new(serf).arg("version").output().context("cannot run serf")?;
     let own = String::from_utf8_lossy(&out.stdout).lines().next().unwrap_or("").trim().to_owned();
     let package = std::fs::read_to_string(serf.with_file_name("serf.version")).unwrap_or_default();
@@ -234,7 +224,7 @@ mod tests {
     }
     #[test]
     fn member_addresses_and_target_count() {
-        assert_eq!((last_octet(0), last_octet(super::super::N - 1)), (10, 41));
+        assert_eq!((last_octet(0), last_octet(super::super::MEMBERS - 1)), (10, 41));
         let text = targets(&Network::Loopback { slot: 3 });
         assert_eq!(text.matches("target-").count(), TARGETS);
     }

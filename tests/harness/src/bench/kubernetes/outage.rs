@@ -39,7 +39,7 @@ impl Outage {
         goal(&tidegate).await?;
         let done = now_ns();
         let first_verdict = || async {
-            [PROVIDER, SOURCE].into_iter().filter_map(|subject| tidegate.feed.provider_down(subject, fault)).min()
+            [PROVIDER, SOURCE].into_iter().filter_map(|subject| tidegate.event_log.provider_down(subject, fault)).min()
         };
         let verdict = until("the verdict", Duration::from_secs(10), first_verdict).await?;
         tidegate.close().await;
@@ -79,31 +79,34 @@ pub(super) async fn warm(bench: &Bench<'_>, cluster: &Cluster) -> Result<BenchRo
     bench.note(&format!(
         "{WARM}: from the kill until Envoy and an edge have acknowledged weights on {pods} standby pods"
     ));
-    let shipped = fleet(&names(), pods, "gateway", "scaledBy: tidegate, standby: 100 %")?;
+    let config = fleet(&names(), pods, "gateway", "scaledBy: tidegate, standby: 100 %")?;
+    let sample = async || {
+        let tidegate = bench.deploy(&config, cluster, true).await?;
+        wait_for_ready_pods(&tidegate, pods).await?;
+        Ok(Outage::run(tidegate, async |tidegate| wait_for_move(tidegate, pods).await).await?.since_fault_ms())
+    };
+    timed_row(bench, WARM, sample).await
+}
+
+/// Takes one sample in milliseconds per run, and prints each.
+async fn timed_row(bench: &Bench<'_>, id: &str, sample: impl AsyncFn() -> Result<f64>) -> Result<BenchRow> {
     let mut samples = Vec::new();
     for _ in 0..bench.runs {
-        let tidegate = bench.deploy(&shipped, cluster, true).await?;
-        wait_for_ready_pods(&tidegate, pods).await?;
-        let ms = Outage::run(tidegate, async |tidegate| wait_for_move(tidegate, pods).await).await?.since_fault_ms();
+        let ms = sample().await?;
         bench.note(&format!("  {ms} ms"));
         samples.push(ms);
     }
-    Ok(row(WARM.to_owned(), samples, "ms", None))
+    Ok(row(id.to_owned(), samples, "ms", None))
 }
 
 pub(super) async fn scale_writes(bench: &Bench<'_>) -> Result<BenchRow> {
     let pods = bench.size(12_000);
     bench.note(&format!("{SCALE_WRITES}: from the verdict until {DEPLOYMENTS} Deployments ask for {pods} pods"));
-    let mut samples = Vec::new();
-    for _ in 0..bench.runs {
-        let cluster = bench.cold_cluster(Rates::Default, pods).await?;
-        let tidegate = bench.deploy(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
-        ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
-        let ms = Outage::run(tidegate, async |_| replicas_written(&cluster, pods).await).await?.since_verdict_ms();
-        bench.note(&format!("  {ms} ms"));
-        samples.push(ms);
-    }
-    Ok(row(SCALE_WRITES.to_owned(), samples, "ms", None))
+    let sample = async || {
+        let (cluster, tidegate) = deploy_cold(bench, Rates::Default, pods).await?;
+        Ok(Outage::run(tidegate, async |_| replicas_written(&cluster, pods).await).await?.since_verdict_ms())
+    };
+    timed_row(bench, SCALE_WRITES, sample).await
 }
 
 async fn replicas_written(cluster: &Cluster, pods: u32) -> Result<()> {
@@ -117,39 +120,39 @@ async fn replicas_written(cluster: &Cluster, pods: u32) -> Result<()> {
     Ok(())
 }
 
-async fn cold_outage(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<Outage> {
+/// Starts Tidegate with a receiving cluster that has room for `pods`, but runs none.
+async fn deploy_cold(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<(Cluster, TestDeployment)> {
     let cluster = bench.cold_cluster(rates, pods).await?;
     let tidegate = bench.deploy(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
     ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
+    Ok((cluster, tidegate))
+}
+
+async fn cold_outage(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<Outage> {
+    let (_cluster, tidegate) = deploy_cold(bench, rates, pods).await?;
     Outage::run(tidegate, async |tidegate| wait_for_move(tidegate, pods).await).await
 }
 
 pub(super) async fn cold(bench: &Bench<'_>) -> Result<BenchRow> {
     let pods = bench.size(500);
     bench.note(&format!(
-        "{COLD}: from the kill until {pods} new pods are ready and weighted, at Kubernetes' default rates"
+        "{COLD}: from the kill until {pods} new pods are ready and get traffic, at Kubernetes' default rates"
     ));
-    let mut samples = Vec::new();
-    for _ in 0..bench.runs {
-        let ms = cold_outage(bench, Rates::Default, pods).await?.since_fault_ms();
-        bench.note(&format!("  {ms} ms"));
-        samples.push(ms);
-    }
-    Ok(row(COLD.to_owned(), samples, "ms", None))
+    timed_row(bench, COLD, async || Ok(cold_outage(bench, Rates::Default, pods).await?.since_fault_ms())).await
 }
 
 pub(super) async fn overhead(bench: &Bench<'_>) -> Result<BenchRow> {
     let pods = bench.size(1_200);
     bench.note(&format!(
-        "{OVERHEAD}: from the verdict until {pods} new pods are weighted, over the time from plain scale writes until they \
-         are ready in EndpointSlices. Rates are raised, each sample has a new control plane, and plain scaling runs \
-         without Tidegate or load beside it."
+        "{OVERHEAD}: from the verdict until {pods} new pods get traffic, divided by the time that plain scaling \
+         takes to make them ready in EndpointSlices. Rates are raised, each sample has a new control plane, and plain \
+         scaling runs without Tidegate or load."
     ));
     let (mut ours, mut plain) = (Vec::new(), Vec::new());
     for _ in 0..bench.runs {
         let baseline = plain_scaling_ms(bench, pods).await?;
         let ms = cold_outage(bench, Rates::Raised, pods).await?.since_verdict_ms();
-        bench.note(&format!("  {ms} ms over {baseline} ms"));
+        bench.note(&format!("  {ms} ms, against {baseline} ms for plain scaling"));
         ours.push(ms);
         plain.push(baseline);
     }

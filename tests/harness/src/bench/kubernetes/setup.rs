@@ -1,6 +1,6 @@
 //! The clusters, fleets and waits that the rows of `bench kubernetes` share.
 
-use crate::bench::{BenchOptions, BenchRunner, default_options};
+use crate::bench::{BenchOptions, BenchRunner};
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
@@ -43,7 +43,7 @@ pub(super) struct Bench<'a> {
 impl<'a> Bench<'a> {
     pub(super) fn new(runner: &'a BenchRunner, options: &BenchOptions) -> Self {
         let (timeline, base) = (&runner.timeline, runner.base.clone());
-        Self { timeline, base, directories: Cell::new(0), scale_down: options.scale_down, runs: options.runs }
+        Self { timeline, base, directories: Cell::new(0), scale_down: options.scale_down, runs: options.runs() }
     }
 
     pub(super) fn note(&self, text: &str) {
@@ -104,13 +104,14 @@ impl<'a> Bench<'a> {
     }
 
     /// Starts Tidegate with a real Envoy, and with an edge if `edges` is set.
-    pub(super) async fn deploy(&self, shipped: &FleetConfig, cluster: &Cluster, edges: bool) -> Result<TestDeployment> {
+    pub(super) async fn deploy(&self, config: &FleetConfig, cluster: &Cluster, edges: bool) -> Result<TestDeployment> {
         let runs = self.directory("run");
-        let options = DeploymentOptions { runs, loopback: true, edges, subscribers: 0, rate: 20, ..default_options() };
-        let mut deployment = TestDeployment::prepare(options, shipped.clone(), self.timeline)?;
+        let options =
+            DeploymentOptions { runs, loopback: true, edges, subscribers: 0, rate: 20, ..DeploymentOptions::default() };
+        let mut deployment = TestDeployment::prepare(options, config.clone(), self.timeline)?;
         ensure!(deployment.envoy.is_some(), "no Envoy: `cargo xtask setup` installs it, or name one in TIDEGATE_ENVOY");
         deployment.attach(cluster).await?;
-        deployment.start_all(shipped, self.timeline).await?;
+        deployment.start_all(config, self.timeline).await?;
         deployment.await_edges().await?;
         Ok(deployment)
     }
@@ -127,16 +128,16 @@ fn nodes(count: u32, pods_per_node: u32) -> NodeOptions {
 
 /// A fleet whose classes need `pods` in all. The source has listed endpoints, and the receiver has the cluster.
 pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) -> Result<FleetConfig> {
-    let mut shipped = two_regions(classes, u64::from(pods) / classes.len() as u64)?;
-    shipped.keep_demand = true;
+    let mut config = two_regions(classes, u64::from(pods) / classes.len() as u64)?;
+    config.keep_demand = true;
     if reach == "pods" {
         // The rows about pod addresses have no outage: all traffic goes to the cluster.
-        shipped.fleet.endpoints.clear();
-        shipped.fleet.regions.iter_mut().for_each(|region| region.vantage_only = region.name.to_string() != RECEIVER);
+        config.fleet.endpoints.clear();
+        config.fleet.regions.iter_mut().for_each(|region| region.vantage_only = region.name.to_string() != RECEIVER);
     }
     let settings = format!("perPod: 1 rps, {settings}");
     let placements: String = classes.iter().map(|class| placement_document(class, &settings)).collect();
-    shipped.with_file("kubernetes.yaml", cluster_document(CLUSTER, RECEIVER, reach) + &placements)
+    config.with_file("kubernetes.yaml", cluster_document(CLUSTER, RECEIVER, reach) + &placements)
 }
 
 /// Waits until the server reports at least `pods` ready pods.

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 /// Twice Patroni's `ttl`. Patroni never fails over from a primary that responds but does not commit.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(40);
-const STORES: [usize; 3] = [0, 1, 2];
+const ETCD_MEMBERS: [usize; 3] = [0, 1, 2];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
@@ -70,11 +70,8 @@ pub(super) struct PatroniComparison {
 
 impl PatroniComparison {
     pub(super) async fn start(testbed: Arc<DatabaseTestbed>) -> Result<Self> {
-        let db = TestDatabase::start(
-            testbed,
-            &TestDatabaseSpec { store_members: STORES.len(), ..TestDatabaseSpec::default() },
-        )
-        .await?;
+        let spec = TestDatabaseSpec { store_members: ETCD_MEMBERS.len(), ..TestDatabaseSpec::default() };
+        let db = TestDatabase::start(testbed, &spec).await?;
         let peer = Patroni::start(&db.testbed, &db.store, "patroni", 3, Mode::Synchronous).await?;
         Ok(Self { peer, db, acked: Vec::new(), lost: Vec::new(), split_brain: BTreeSet::new(), late_commits: 0 })
     }
@@ -87,7 +84,7 @@ impl PatroniComparison {
     /// on timeout.
     pub(super) async fn outage(&mut self, side: Side, outage: Outage, run: u32) -> Result<Option<i64>> {
         let old = self.steady(side).await?;
-        let next = (old + 1) % STORES.len();
+        let next = (old + 1) % ETCD_MEMBERS.len();
         // Kill the etcd leader in every third run, matching the odds with three members.
         self.db.store.move_leader(if run % 3 == 1 { old } else { next }).await?;
         let (load, host, data) = match side {
@@ -162,9 +159,9 @@ impl PatroniComparison {
             Disruption::Watchdog => pause(&[MemberProcess::Watchdog]).await,
             Disruption::Machine => pause(ALL_PROCESSES).await,
             Disruption::Store => {
-                STORES.into_iter().for_each(|i| self.db.store.freeze(i));
+                ETCD_MEMBERS.into_iter().for_each(|i| self.db.store.freeze(i));
                 sleep(time).await;
-                STORES.into_iter().for_each(|i| self.db.store.thaw(i));
+                ETCD_MEMBERS.into_iter().for_each(|i| self.db.store.thaw(i));
             }
             Disruption::StoreLeaderKilled => {
                 let leader = self.db.store.leader().await?;
@@ -199,11 +196,11 @@ impl PatroniComparison {
             self.db.wait_for("the standby is evicted", |line| !line.members[standby].counted).await?;
         }
         load.run_for(SECOND).await?;
-        for i in STORES {
+        for i in ETCD_MEMBERS {
             self.db.store.kill(i).await;
         }
         sleep(time).await;
-        self.db.restart_store(&STORES).await?;
+        self.db.restart_store(&ETCD_MEMBERS).await?;
         self.db.members[standby].start()?;
         load.run_for(5 * SECOND).await?;
         self.db.steady().await?;
@@ -219,6 +216,7 @@ impl PatroniComparison {
         }
     }
 
+    /// Adds the lost rows and the signs of split brain from one Tidegate run to the totals.
     async fn audit(&mut self, load: &WriteLoad) -> Result<()> {
         let evidence = WriteEvidence::gather(&self.db, load).await?;
         self.acked.push(evidence.acks.len() as f64);
