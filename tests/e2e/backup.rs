@@ -21,7 +21,7 @@ async fn lost_store_is_restored_from_backup_and_edges_accept_it() -> Result<()> 
 
     // Changes after the backup are lost with the store, but the edges have already seen them.
     testbed.tidegate(&["restore", "one", "--reason", "practice"])?;
-    let lost = until("a later plan", TIMEOUT, || async {
+    let lost = until("a later plan is committed", TIMEOUT, || async {
         let now = testbed.splits().await?;
         ensure!(now.generation > before.generation, "{}", now.generation);
         Ok(now.generation)
@@ -30,12 +30,8 @@ async fn lost_store_is_restored_from_backup_and_edges_accept_it() -> Result<()> 
     testbed.server.sigkill()?;
     fs::remove_dir_all(testbed.store())?;
     let restore = || -> Result<(bool, String)> {
-        let done = Command::new(program("xds-server")?)
-            .arg("--store")
-            .arg(testbed.store())
-            .arg("--restore")
-            .arg(&backup)
-            .output()?;
+        let mut server = Command::new(program("xds-server")?);
+        let done = server.arg("--store").arg(testbed.store()).arg("--restore").arg(&backup).output()?;
         Ok((done.status.success(), String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned()))
     };
     let (done, output) = restore()?;

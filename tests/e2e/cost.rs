@@ -1,14 +1,13 @@
 //! Cost end to end: from an HTTP feed to a move and its CLI output, cost state across a restart, and eviction notices.
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::Signal::SIGTERM;
 use std::fs;
 use tidegate_api::tokens::{Role, new_token};
 use tidegate_api::{AccountLine, CostReport, WhatIf};
 use tidegate_domain::{FeedValue, Millis, PicoDollars};
 use tidegate_e2e::process::{Process, program};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{TestEtcd, Testbed, until};
+use tidegate_e2e::{TestEtcd, Testbed, until, until_value};
 use tidegate_feeds::{FeedKind, fake::FakeFeeds};
 
 /// 100 instances, 60 of them initially in `one/a`. Moving 20 costs $2.
@@ -25,17 +24,11 @@ fn spot(cents: u64) -> FeedValue {
 }
 
 async fn await_output(testbed: &Testbed, args: &[&str], expected: &str) -> Result<()> {
-    until(expected, TIMEOUT, || async {
-        let output = testbed.tidegate(args)?;
-        ensure!(output.contains(expected), "{output}");
-        Ok(())
-    })
-    .await
+    until_value(expected, || async { testbed.tidegate(args) }, |output| output.contains(expected)).await
 }
 
 async fn restart(testbed: &mut Testbed) -> Result<()> {
-    testbed.server.signal(SIGTERM)?;
-    testbed.server.wait_for_exit(TIMEOUT).await?;
+    testbed.stop_server().await?;
     testbed.restart_server()?;
     testbed.await_healthy().await
 }
@@ -57,12 +50,8 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
     let (mut testbed, fake) = (Testbed::start().await?, FakeFeeds::start().await?);
     fake.set("one/a", spot(30));
     fake.set("two/b", spot(40));
-    let file = fake.write_settings(
-        &testbed.file(""),
-        &[(FeedKind::AwsSpot, &["one/a", "two/b"])],
-        Millis(200),
-        Millis(60_000),
-    )?;
+    let feeds = [(FeedKind::AwsSpot, &["one/a", "two/b"][..])];
+    let file = fake.write_settings(&testbed.file(""), &feeds, Millis(200), Millis(60_000))?;
     testbed.server_flags = vec![format!("--signals={}", file.display())];
     let (token, line) = new_token("shop-b-0", Role::Machine, None)?;
     fs::write(testbed.file("tokens"), fs::read_to_string(testbed.file("tokens"))? + &line)?;
@@ -76,10 +65,8 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
 
     let forecast: WhatIf = serde_json::from_str(&testbed.tidegate(&["plan", "--price", "one=4x", "-o", "json"])?)?;
     let cost = forecast.cost.context("no outlook")?;
-    ensure!(
-        (cost.moves.len(), cost.hourly_at_once_micros, cost.hourly_end_micros) == (1, 88_000_000, 72_000_000),
-        "{cost:?}"
-    );
+    let outlook = (cost.moves.len(), cost.hourly_at_once_micros, cost.hourly_end_micros);
+    ensure!(outlook == (1, 88_000_000, 72_000_000), "{cost:?}");
     fake.set("one/a", spot(120));
     await_output(&testbed, &["cost", "explain", "shop/eu"], "100 rps, $72.00 an hour").await?;
     ensure!(testbed.share("two/b").await? == 6_000);
@@ -101,8 +88,8 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_leader_inherits_cost_state_and_makes_the_pending_move() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let (mut testbed, mut prices) = (Testbed::with_three_servers(&remote).await?, PRICES);
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let (mut testbed, mut prices) = (Testbed::with_three_servers(&cluster).await?, PRICES);
     (prices[1].2, prices[2].2) = ("listPrice: $1.20", "listPrice: $0.40");
     testbed.tidegate(&["automation", "pause", "--only", "economic", "--reason", "not yet"])?;
     write_prices(&testbed, prices)?;
@@ -118,15 +105,8 @@ async fn new_leader_inherits_cost_state_and_makes_the_pending_move() -> Result<(
     await_output(&testbed, &["automation", "resume", "--only", "economic", "--reason", "now"], "").await?;
     await_output(&testbed, &["cost", "explain", "shop"], "100 rps, $72.00 an hour").await?;
     // Do not check the number of moves: on an overloaded host, regions briefly turn gray and lose traffic.
-    until("the move and the cost of the pause are both recorded", TIMEOUT, || async {
-        let totals = account(&testbed)?;
-        ensure!(
-            totals.moves > 0 && totals.forgone_micros != 0 && totals.paid_micros <= totals.bound_micros,
-            "{totals:?}"
-        );
-        Ok(())
-    })
-    .await?;
+    let complete = |a: AccountLine| a.moves > 0 && a.forgone_micros != 0 && a.paid_micros <= a.bound_micros;
+    until_value("the move and the cost of the pause are recorded", || async { account(&testbed) }, complete).await?;
     testbed.tidegate(&["replay", "all"]).map(drop)
 }
 
@@ -142,10 +122,8 @@ fn check_export(testbed: &Testbed) -> Result<()> {
     };
     ensure!(sum(",migration,")? == 2.0 && sum(",two,b,b,Migration")? == 2.0, "{costs}");
     // The totals differ: ticks just after startup have no price, so they are in the export but not in the report.
-    ensure!(
-        (paid * 0.8..total_paid()? * 1.5).contains(&sum("")?),
-        "the export does not match the reported total of ${paid}: {costs}"
-    );
+    let plausible = paid * 0.8..total_paid()? * 1.5;
+    ensure!(plausible.contains(&sum("")?), "the export does not match the reported total of ${paid}: {costs}");
     ensure!(fs::read_to_string(testbed.file("out/readings.csv"))?.contains(",one/a,spot,1.2"));
     Ok(())
 }
@@ -168,9 +146,6 @@ async fn check_eviction(testbed: &Testbed, fake: &FakeFeeds) -> Result<()> {
     testbed.tidegate(&["notice", "give", "shop-b-1", "--reason", "it goes too"])?;
     await_output(testbed, &["cost", "explain", "shop"], "100 rps, $120.00 an hour").await?;
     testbed.tidegate(&["notice", "withdraw", "shop-b-1", "--reason", "it stays"])?;
-    until("one notice is left", TIMEOUT, || async {
-        ensure!(testbed.get("/metrics").await?.contains("tidegate_cost_endpoints_evicted 1"));
-        Ok(())
-    })
-    .await
+    let one_left = |page: String| page.contains("tidegate_cost_endpoints_evicted 1");
+    until_value("one notice is left", || testbed.get("/metrics"), one_left).await
 }

@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(300);
 
 /// Runs one scenario, requires its own checks to pass, and returns its summary row.
 async fn run_scenario(args: &[&str]) -> Result<Value> {
-    let _machine = exclusive_host().await;
+    let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     let (summary, _) = scenarios::demo(args, dir.path(), LIMIT).await?;
     let recomputed = scenarios::verify(dir.path()).await?;

@@ -3,9 +3,9 @@
 
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
-use tidegate_api::Splits;
+use tidegate_api::{Splits, Status};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, Testbed, until};
+use tidegate_e2e::{Backend, Testbed, until, until_value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_prober_minority_causes_no_missed_or_false_verdict() -> Result<()> {
@@ -16,19 +16,9 @@ async fn dead_prober_minority_causes_no_missed_or_false_verdict() -> Result<()> 
     for i in [0, 1, 3] {
         testbed.probers[i].sigkill()?;
     }
-    until("the verdict comes", TIMEOUT, || async {
-        ensure!(testbed.verdict("provider", "one").await? == "down");
-        ensure!(testbed.share("one/a").await? == 0);
-        Ok(())
-    })
-    .await?;
+    await_evacuation(&testbed, "provider", "one").await?;
     testbed.probers[7].sigkill()?;
-    until("four votes are left", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        ensure!(status.vantages_eligible == 4, "{status:?}");
-        Ok(())
-    })
-    .await?;
+    testbed.await_status("four votes are left", |status| status.vantages_eligible == 4).await?;
     let seen = testbed.status().await?.generation;
     until("the verdict has held for two more seconds", TIMEOUT, || async {
         let status = testbed.status().await?;
@@ -56,10 +46,7 @@ async fn await_false_votes(testbed: &Testbed, region: &str, liars: &[usize]) -> 
             ensure!(votes.iter().any(|v| v.vantage == name && v.vote == "down"), "{name} does not vote: {votes:?}");
         }
         let status = testbed.status().await?;
-        ensure!(
-            status.vantages_eligible == status.vantages_configured,
-            "the faulty prober must be eligible: {status:?}"
-        );
+        ensure!(status.vantages_eligible == status.vantages_configured, "a faulty prober has no vote: {status:?}");
         Ok(())
     })
     .await
@@ -79,14 +66,10 @@ async fn nothing_moves(testbed: &Testbed, before: &Splits) -> Result<()> {
     Ok(())
 }
 
-/// Control case: enough votes from two providers do move traffic, which shows that the earlier votes were counted.
-async fn await_move(testbed: &Testbed) -> Result<()> {
-    until("enough votes move the traffic", TIMEOUT, || async {
-        ensure!(testbed.verdict("region", "one/a").await? == "down");
-        ensure!(testbed.share("one/a").await? == 0);
-        Ok(())
-    })
-    .await
+/// Waits until the provider or region `name` is down and `one/a` has no weight.
+pub(crate) async fn await_evacuation(testbed: &Testbed, kind: &str, name: &str) -> Result<()> {
+    let state = || async { Ok((testbed.verdict(kind, name).await?, testbed.share("one/a").await?)) };
+    until_value("traffic leaves the failed region", state, |(health, share)| health == "down" && share == 0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,8 +79,9 @@ async fn one_lying_vantage_moves_nothing() -> Result<()> {
     testbed.make_prober_lie(3, &testbed.at.one.clone()).await?;
     await_false_votes(&testbed, "one/a", &[3]).await?;
     nothing_moves(&testbed, &before).await?;
+    // Enough votes from two providers do move traffic, which shows that the earlier vote was counted.
     testbed.make_prober_lie(1, &testbed.at.one.clone()).await?;
-    await_move(&testbed).await
+    await_evacuation(&testbed, "region", "one/a").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,8 +93,7 @@ async fn isolated_vantage_loses_its_vote() -> Result<()> {
     until("its vote is discarded", TIMEOUT, || async {
         let verdicts = testbed.verdicts().await?.verdicts;
         let votes: Vec<_> = verdicts.iter().filter(|v| v.kind == "region").flat_map(|v| &v.votes).collect();
-        let discarded = |v: &&&tidegate_api::VoteLine| v.vantage == liar && v.vote == "cut-off";
-        ensure!(votes.iter().any(|v| discarded(&v)), "{votes:?}");
+        ensure!(votes.iter().any(|v| v.vantage == liar && v.vote == "cut-off"), "{votes:?}");
         Ok(())
     })
     .await?;
@@ -122,7 +105,7 @@ async fn votes_from_one_provider_alone_move_nothing() -> Result<()> {
     let mut testbed = Testbed::wide().await?;
     let before = testbed.splits().await?;
     let biggest = testbed.at.one.clone();
-    ensure!(testbed.share("one/a").await? == 6_000, "the biggest carries 60 %: {before:?}");
+    ensure!(testbed.share("one/a").await? == 6_000, "the biggest provider must carry 60 %: {before:?}");
     // Both vantages of one provider lose their path to the largest provider but still see everything else.
     for i in [4, 5] {
         testbed.make_prober_lie(i, &biggest).await?;
@@ -132,7 +115,7 @@ async fn votes_from_one_provider_alone_move_nothing() -> Result<()> {
     for i in [2, 3] {
         testbed.make_prober_lie(i, &biggest).await?;
     }
-    await_move(&testbed).await
+    await_evacuation(&testbed, "region", "one/a").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,11 +123,7 @@ async fn backends_that_accept_and_never_answer_are_down_within_four_seconds() ->
     let testbed = Testbed::start().await?;
     testbed.one.iter().for_each(Backend::hang);
     let hung = Instant::now();
-    until("nothing goes to the hung region", TIMEOUT, || async {
-        ensure!(testbed.share("one/a").await? == 0);
-        Ok(())
-    })
-    .await?;
+    testbed.await_share("one/a", |share| share == 0).await?;
     let took = hung.elapsed();
     eprintln!("moved {} ms after it hung", took.as_millis());
     ensure!(testbed.verdict("region", "one/a").await? == "down");
@@ -161,24 +140,17 @@ async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> 
     // Keep its prober alive. Without it this small fleet soon cannot confirm that the other provider is healthy, and
     // holds its weights.
     testbed.one.clear();
-    until("the verdict has held for two seconds", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        let seen = status.unhealthy.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 2_000);
-        ensure!(seen, "{:?}", status.unhealthy);
-        Ok(())
-    })
-    .await?;
-    ensure!(testbed.splits().await?.splits == before.splits, "a paused automation moved traffic");
+    let long_down = |status: Status| {
+        status.unhealthy.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 2_000)
+    };
+    testbed.await_status("the verdict has held for two seconds", long_down).await?;
+    ensure!(testbed.splits().await?.splits == before.splits, "traffic moved while automation was paused");
     let shown = testbed.tidegate(&["status"])?;
     ensure!(shown.contains("hands off") && shown.contains("admin-person"), "{shown}");
     ensure!(shown.lines().any(|l| l.starts_with("down") && l.contains("one")), "{shown}");
     testbed.tidegate(&["automation", "resume", "--only", "safety", "--reason", "go on"])?;
     let resumed = Instant::now();
-    until("traffic leaves the failed region", TIMEOUT, || async {
-        ensure!(testbed.share("one/a").await? == 0);
-        Ok(())
-    })
-    .await?;
+    testbed.await_share("one/a", |share| share == 0).await?;
     let took = resumed.elapsed();
     ensure!(took < Duration::from_millis(1_500), "traffic moved only after {took:?}");
     testbed.verify_records()
@@ -189,12 +161,7 @@ async fn join_token_admits_a_new_prober_once() -> Result<()> {
     let mut testbed = Testbed::wide().await?;
     let name = testbed.vantage(0).to_owned();
     testbed.probers[0].sigkill()?;
-    until("its vote is missing", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        ensure!(status.vantages_eligible + 1 == status.vantages_configured, "{status:?}");
-        Ok(())
-    })
-    .await?;
+    testbed.await_status("one vote is missing", |now| now.vantages_eligible + 1 == now.vantages_configured).await?;
     let token = testbed.tidegate(&["join-token", &name, "--for", "10m", "--reason", "a new machine"])?;
     let unknown = testbed.cli(&["join-token", "nobody", "--reason", "a typing error"])?;
     ensure!(!unknown.status.success() && String::from_utf8_lossy(&unknown.stderr).contains(&name), "{unknown:?}");
@@ -202,11 +169,8 @@ async fn join_token_admits_a_new_prober_once() -> Result<()> {
     testbed.await_healthy().await?;
     // A copy of the token cannot be used again.
     let duplicate = testbed.new_prober(0, "thief", &token)?;
-    until("the copy is refused", TIMEOUT, || async {
-        ensure!(duplicate.printed().contains("used already"), "{}", duplicate.printed());
-        Ok(())
-    })
-    .await?;
+    until_value("the copy is refused", || async { Ok(duplicate.printed()) }, |log| log.contains("used already"))
+        .await?;
     let audit = testbed.tidegate(&["audit"])?;
     for expected in [format!("join token for vantage {name}"), format!("vantage {name} joined"), "nobody".to_owned()] {
         ensure!(audit.contains(&expected), "no `{expected}` in\n{audit}");

@@ -1,6 +1,7 @@
 //! With the store's disk full, the server keeps running and rejects operator requests, but an outage still moves
 //! traffic.
 
+use crate::refusals::refused;
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use tidegate_e2e::testbed::TIMEOUT;
@@ -43,13 +44,11 @@ async fn full_disk_rejects_intents_but_still_records_an_outage() -> Result<()> {
     // Consume part of the space freed by the reserve, so that the store does not consider itself recovered.
     let more = disk.fill("others-2", 8 * MEBIBYTE)?;
     eprintln!("filler files took {} and then {} KiB", full / 1024, more / 1024);
-    let out = testbed.cli(&["drain", "one", "--reason", "on a full disk"])?;
-    let stderr = String::from_utf8_lossy(&out.stderr);
-    ensure!(out.status.code() == Some(1) && stderr.contains("TG-3001") && stderr.contains("free space"), "{stderr}");
+    refused(&testbed.cli(&["drain", "one", "--reason", "on a full disk"])?, 1, &["TG-3001", "free space"])?;
     let status = testbed.status().await?;
     ensure!(status.drains.is_empty() && status.store.starts_with("FULL"), "{status:?}");
     if envoy.is_some() {
-        ensure!(testbed.request("eu").await?.0 == 200, "the proxy stopped serving");
+        ensure!(testbed.request().await?.0 == 200, "the proxy stopped serving");
     }
     let before = status.generation;
     let dead: Vec<_> = testbed.one.iter().map(|b| b.address).collect();
@@ -64,12 +63,7 @@ async fn full_disk_rejects_intents_but_still_records_an_outage() -> Result<()> {
     .await?;
     disk.free("others-1")?;
     disk.free("others-2")?;
-    until("the store is healthy again", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        ensure!(status.store == "ok", "{}", status.store);
-        Ok(())
-    })
-    .await?;
+    testbed.await_status("the store is healthy again", |status| status.store == "ok").await?;
     for address in dead {
         testbed.one.push(Backend::start("one/a", address).await.context("the backend's address")?);
     }

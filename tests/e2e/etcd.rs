@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{TestEtcd, Testbed, until};
+use tidegate_e2e::{TestEtcd, Testbed, until, until_value};
 use tidegate_harness::etcd::EtcdTls;
 use tidegate_store::conformance::{CHECKS, ConformanceEnv};
 use tidegate_store::{Embedded, HealthMode, Op, Options, Store, StoreError, Txn, UnavailableReason, Urgency};
@@ -42,12 +42,12 @@ impl ConformanceEnv for RealEnvironment {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_conforms() -> Result<()> {
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let env = RealEnvironment { runtime: Handle::current(), client: remote.client(0).await? };
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let env = RealEnvironment { runtime: Handle::current(), client: cluster.client(0).await? };
     let checks = move || {
         for (i, (name, check)) in CHECKS.iter().enumerate() {
             let started = Instant::now();
-            let store = remote.open(&format!("/check-{i}"))?;
+            let store = cluster.open(&format!("/check-{i}"))?;
             check(&*store, &env);
             println!("{name}: {:?}", started.elapsed());
         }
@@ -58,11 +58,11 @@ async fn etcd_conforms() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()> {
-    let Some(mut remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::on_store(Path::new(&remote.etcd.store_url("/cell"))).await?;
+    let Some(mut cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/cell"))).await?;
     testbed.tidegate(&["drain", "one", "--reason", "before the leader dies"])?;
-    let leader = remote.etcd.leader().await?;
-    remote.etcd.kill(leader).await;
+    let leader = cluster.etcd.leader().await?;
+    cluster.etcd.kill(leader).await;
     until("an intent is persisted again", TIMEOUT, || async {
         let out = testbed.cli(&["restore", "one", "--reason", "after the leader died"])?;
         let known = testbed.status().await?.drains.is_empty();
@@ -74,8 +74,8 @@ async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()>
     testbed.server.sigkill()?;
     testbed.restart_server()?;
     testbed.await_healthy().await?;
-    ensure!(testbed.status().await?.generation >= before, "the committed plan survived");
-    remote.etcd.start(leader)?;
+    ensure!(testbed.status().await?.generation >= before, "the committed plan was lost");
+    cluster.etcd.start(leader)?;
     testbed.verify_records()
 }
 
@@ -83,20 +83,15 @@ async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()>
 /// without their data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&cluster).await?;
     testbed.tidegate(&["drain", "one", "--reason", "it outlives its store"])?;
-    until("the drained region has no weight", TIMEOUT, || testbed.check_no_weight("one/a")).await?;
+    testbed.await_share("one/a", |share| share == 0).await?;
     let before = testbed.status().await?.generation;
     let all = etcd_client::DeleteOptions::new().with_prefix();
-    let gone = remote.client(0).await?.delete("/cell/", Some(all)).await?.deleted();
-    ensure!(gone > 10, "{gone} keys");
-    until("a plan is persisted again", TIMEOUT, || async {
-        let now = testbed.status().await?;
-        ensure!(now.generation > before && now.drains.len() == 1, "{now:?}");
-        Ok(())
-    })
-    .await?;
+    let gone = cluster.client(0).await?.delete("/cell/", Some(all)).await?.deleted();
+    ensure!(gone > 10, "only {gone} keys were deleted");
+    testbed.await_status("a plan is persisted again", |now| now.generation > before && now.drains.len() == 1).await?;
     testbed.server.sigkill()?;
     for mut other in std::mem::take(&mut testbed.others) {
         other.process.sigkill()?;
@@ -105,14 +100,14 @@ async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
     testbed.await_healthy().await?;
     let now = testbed.status().await?;
     ensure!(now.generation > before && now.drains.len() == 1, "{now:?}");
-    testbed.check_no_weight("one/a").await?;
+    ensure!(testbed.share("one/a").await? == 0, "the drained region has weight again");
     testbed.verify_records()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_etcd_does_not_revert_the_configuration() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let testbed = Testbed::on_store(Path::new(&remote.etcd.store_url("/emptied"))).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/emptied"))).await?;
     let first = testbed.status().await?;
     fs::create_dir_all(testbed.file("fleet/policy"))?;
     fs::write(testbed.file("fleet/policy.yaml"), crate::reloads::POLICY)?;
@@ -120,63 +115,50 @@ async fn emptied_etcd_does_not_revert_the_configuration() -> Result<()> {
     testbed.tidegate(&["config", "reload", "--reason", "it outlives its store"])?;
     let before = testbed.status().await?;
     ensure!(before.policy != first.policy);
-    remote.client(0).await?.delete("/emptied/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
+    cluster.client(0).await?.delete("/emptied/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
     let now = until("a plan is persisted again", TIMEOUT, || async {
         let now = testbed.status().await?;
         ensure!(now.generation > before.generation, "{now:?}");
         Ok(now)
     })
     .await?;
-    ensure!(
-        (&now.policy, &now.fleet) == (&before.policy, &before.fleet),
-        "the startup configuration came back: {now:?}"
-    );
+    ensure!(now.policy == before.policy && now.fleet == before.fleet, "the startup configuration came back: {now:?}");
     testbed.verify_records()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::on_store(Path::new(&remote.etcd.store_url("/cell"))).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/cell"))).await?;
     let before = testbed.splits().await?;
     testbed.server.sigkill()?;
-    let mut client = remote.client(0).await?;
+    let mut client = cluster.client(0).await?;
     client.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
     ensure!(client.put("more", "", None).await.is_err(), "the alarm did not block writes");
     testbed.restart_server()?;
-    let serves = until("the previous plan is served", TIMEOUT, || async {
-        ensure!(testbed.splits().await? == before);
-        Ok(())
-    });
+    let serves = until_value("the previous plan is served", || testbed.splits(), |splits| splits == before);
     serves.await.with_context(|| testbed.server.printed())?;
     client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await?;
-    until("an intent is persisted again", TIMEOUT, || async {
-        testbed.tidegate(&["drain", "one", "--reason", "room"])
-    })
-    .await?;
+    until("a drain is accepted", TIMEOUT, || async { testbed.tidegate(&["drain", "one", "--reason", "room"]) }).await?;
     testbed.verify_records()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quota_reserve_accepts_only_safety_writes() -> Result<()> {
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let mut location: EtcdLocation = remote.etcd.store_url("/nearly-full").parse()?;
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let mut location: EtcdLocation = cluster.etcd.store_url("/nearly-full").parse()?;
     // A freshly started cluster already exceeds this.
     location.access.quota = Some(1_000);
     let store = Etcd::open(location)?;
-    until("the store reports that it is full", TIMEOUT, || async {
-        let health = store.health();
-        ensure!(health.mode == HealthMode::Full && health.reserve_wanted == 150, "{health:?}");
-        Ok(())
-    })
-    .await?;
+    let health = || async { Ok(store.health()) };
+    until_value("the store is full", health, |now| now.mode == HealthMode::Full && now.reserve_wanted == 150).await?;
     let put = || Txn::of(vec![Op::put("a", "1")]);
     let refused = store.txn(put());
     ensure!(matches!(refused, Err(StoreError::Full { .. })), "{refused:?}");
     ensure!(matches!(store.put_blob(b"plan", Urgency::Ordinary), Err(StoreError::Full { .. })));
     store.put_blob(b"plan", Urgency::Safety)?;
     ensure!(store.txn(put().urgent())?.succeeded && store.get("a")?.is_some());
-    ensure!(store.txn(Txn::of(vec![Op::delete("a")]))?.succeeded, "deletes are still accepted");
+    ensure!(store.txn(Txn::of(vec![Op::delete("a")]))?.succeeded, "deletes must still be accepted");
     Ok(())
 }
 
@@ -211,8 +193,8 @@ fn private(path: &Path, text: &str) -> Result<PathBuf> {
 async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let tls = certificates(dir.path())?;
-    let Some(remote) = TestEtcd::start_unlocked(Some(&tls)).await? else { return Ok(()) };
-    let mut location: EtcdLocation = remote.etcd.store_url("/prod/tidegate").parse()?;
+    let Some(cluster) = TestEtcd::start_unlocked(Some(&tls)).await? else { return Ok(()) };
+    let mut location: EtcdLocation = cluster.etcd.store_url("/prod/tidegate").parse()?;
     let etcdctl = |args: &[&str]| -> Result<()> {
         let mut command = Command::new("etcdctl");
         let members: Vec<String> = location.members.iter().map(|m| format!("https://{m}")).collect();
@@ -224,7 +206,7 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
         ensure!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
         Ok(())
     };
-    // Follows the documented procedure.
+    // These commands follow the documented procedure for securing etcd.
     until("the members answer", TIMEOUT, || async { etcdctl(&["endpoint", "health"]) }).await?;
     etcdctl(&["user", "add", "root:of-all"])?;
     etcdctl(&["user", "add", "tidegate:of-one"])?;
@@ -266,10 +248,10 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
 async fn commit_latency_on_etcd_and_embedded() -> Result<()> {
     const ROUNDS: usize = 300;
     let _quiet = exclusive_host().await;
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
     let clock: tidegate_store::Clock = Arc::new(|| Mono(0));
-    let embedded = Embedded::open(&remote.dir().join("embedded"), Options::default(), clock)?;
-    let etcd = remote.open("/times")?;
+    let embedded = Embedded::open(&cluster.dir().join("embedded"), Options::default(), clock)?;
+    let etcd = cluster.open("/times")?;
     let mut times = [Vec::new(), Vec::new()];
     let entry = vec![7_u8; 2_000];
     for round in 0..ROUNDS {

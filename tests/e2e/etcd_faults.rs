@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Process, TestEtcd, until};
+use tidegate_e2e::{Process, TestEtcd, until, until_value};
 use tidegate_store::{
     Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEndedError, WriteEffect,
 };
@@ -58,38 +58,35 @@ fn write_until_stopped(store: &dyn Store, stop: &AtomicBool) -> Result<WriterRes
 }
 
 fn nothing_lost_nothing_twice(store: &dyn Store, written: &WriterResults) -> Result<()> {
-    let there: BTreeSet<u64> =
+    let stored: BTreeSet<u64> =
         store.range("n/")?.1.iter().filter_map(|(key, _)| key.strip_prefix("n/")?.parse().ok()).collect();
-    ensure!(there == written.committed, "committed {} but found {}", written.committed.len(), there.len());
+    ensure!(stored == written.committed, "committed {} but found {}", written.committed.len(), stored.len());
     let count = store.get("count")?.context("the count")?.version;
-    ensure!(count == there.len() as u64, "{} numbers by {count} writes", there.len());
-    println!(
-        "{} writes, {} with unknown outcome, the longest took {:?}",
-        count, written.unknown_outcomes, written.longest
-    );
+    ensure!(count == stored.len() as u64, "{count} writes stored only {} numbers", stored.len());
+    println!("{count} writes, {} with unknown outcome; slowest {:?}", written.unknown_outcomes, written.longest);
     Ok(())
 }
 
 fn has_progressed(store: &dyn Store, since: u64) -> Result<()> {
     let now = store.revision()?;
-    ensure!(now > since + 20, "{now}, and was {since}");
+    ensure!(now > since + 20, "the revision only went from {since} to {now}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leaders_lose_nothing_and_no_write_happens_twice() -> Result<()> {
-    let Some(mut remote) = TestEtcd::start().await? else { return Ok(()) };
-    let (store, stop) = (remote.open("/kills")?, Arc::new(AtomicBool::new(false)));
+    let Some(mut cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let (store, stop) = (cluster.open("/kills")?, Arc::new(AtomicBool::new(false)));
     let (own, stop_flag) = (Arc::clone(&store), Arc::clone(&stop));
     let writer = tokio::task::spawn_blocking(move || write_until_stopped(&*own, &stop_flag));
     for _ in 0..3 {
-        let leader = remote.etcd.leader().await?;
+        let leader = cluster.etcd.leader().await?;
         let before = store.revision()?;
         until("writes go on", TIMEOUT, || async { has_progressed(&*store, before) }).await?;
-        remote.etcd.kill(leader).await;
+        cluster.etcd.kill(leader).await;
         let after = until("a new leader is elected", TIMEOUT, || async { Ok(store.revision()?) }).await?;
         until("writes go on", TIMEOUT, || async { has_progressed(&*store, after) }).await?;
-        remote.etcd.start(leader)?;
+        cluster.etcd.start(leader)?;
     }
     stop.store(true, Ordering::Relaxed);
     nothing_lost_nothing_twice(&*store, &writer.await??)
@@ -98,11 +95,11 @@ async fn killed_leaders_lose_nothing_and_no_write_happens_twice() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_member_is_abandoned_and_its_queued_writes_never_apply() -> Result<()> {
     const WRITERS: usize = 16;
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let store = remote.open("/still")?;
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let store = cluster.open("/still")?;
     store.txn(Txn::of(vec![Op::put("a", "1")]))?;
     // The store uses the first listed member as long as it responds.
-    remote.etcd.freeze(0);
+    cluster.etcd.freeze(0);
     let started = Instant::now();
     let late = std::thread::scope(|scope| {
         let write = |i| store.txn(Txn::of(vec![Op::put(format!("late/{i}"), "1")]));
@@ -120,12 +117,12 @@ async fn paused_member_is_abandoned_and_its_queued_writes_never_apply() -> Resul
     let found = until("the others answer", TIMEOUT, || async { Ok(store.range("late/")?.1) }).await?;
     ensure!(found.is_empty(), "timed-out writes were visible on the first read");
     ensure!(started.elapsed() < Duration::from_secs(12), "another member answered after {:?}", started.elapsed());
-    remote.etcd.thaw(0);
+    cluster.etcd.thaw(0);
     // The member processes the requests queued in its sockets before this one.
-    let itself = remote.client(0).await?;
+    let thawed = cluster.client(0).await?;
     until("the member responds again", TIMEOUT, || {
-        let mut itself = itself.clone();
-        async move { Ok(itself.put("/other/key", "", None).await?) }
+        let mut thawed = thawed.clone();
+        async move { Ok(thawed.put("/other/key", "", None).await?) }
     })
     .await?;
     let (_, late) = store.range("late/")?;
@@ -140,33 +137,33 @@ fn write(store: &dyn Store, times: usize) -> Result<Vec<u64>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let leader = remote.etcd.leader().await?;
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let leader = cluster.etcd.leader().await?;
     let follower = (leader + 1) % 3;
-    let writer = remote.open_at("/watch", leader)?;
+    let writer = cluster.open_at("/watch", leader)?;
     // Pausing a follower does not delay the other members.
-    let reader = remote.open_at("/watch", follower)?;
+    let reader = cluster.open_at("/watch", follower)?;
     let first = write(&*writer, 1)?[0];
     let mut watch = reader.watch("", first)?;
     ensure!(watch.next().await?.revision == first);
-    remote.etcd.freeze(follower);
+    cluster.etcd.freeze(follower);
     for revision in write(&*writer, 5)? {
         let next = tokio::time::timeout(TIMEOUT, watch.next()).await??;
-        ensure!(next.revision == revision, "no gap and nothing twice: {} for {revision}", next.revision);
+        ensure!(next.revision == revision, "expected revision {revision}, got {}", next.revision);
     }
-    remote.etcd.thaw(follower);
+    cluster.etcd.thaw(follower);
 
-    let reader = remote.open_at("/watch", follower)?;
+    let reader = cluster.open_at("/watch", follower)?;
     let seen = write(&*writer, 1)?[0];
     let mut passed = reader.watch("", seen)?;
     ensure!(passed.next().await?.revision == seen);
-    remote.etcd.freeze(follower);
+    cluster.etcd.freeze(follower);
     let missed = write(&*writer, 5)?;
     let last = missed[4];
-    remote.client(leader).await?.compact(i64::try_from(last)?, None).await?;
+    cluster.client(leader).await?.compact(i64::try_from(last)?, None).await?;
     let end = tokio::time::timeout(TIMEOUT, passed.next()).await?;
     ensure!(end == Err(WatchEndedError::Compacted { oldest: last + 1 }), "{end:?}");
-    remote.etcd.thaw(follower);
+    cluster.etcd.thaw(follower);
     let (at, rows) = reader.range("")?;
     ensure!((at, rows.len()) == (last, 1));
     let mut resumed = reader.watch("", at + 1)?;
@@ -175,15 +172,15 @@ async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
     // The first watch moved to another member and saw every revision, so the compaction does not affect it.
     for revision in [seen].into_iter().chain(missed).chain([next]) {
         let observed = tokio::time::timeout(TIMEOUT, watch.next()).await??;
-        ensure!(observed.revision == revision, "{} for {revision}", observed.revision);
+        ensure!(observed.revision == revision, "expected revision {revision}, got {}", observed.revision);
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_recovers_after_all_members_restart() -> Result<()> {
-    let Some(mut remote) = TestEtcd::start().await? else { return Ok(()) };
-    let store = remote.open("/all")?;
+    let Some(mut cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let store = cluster.open("/all")?;
     let before = write(&*store, 3)?[2];
     let mut watch = store.watch("", before + 1)?;
     let lease = store.grant(Millis(60_000))?;
@@ -194,46 +191,40 @@ async fn store_recovers_after_all_members_restart() -> Result<()> {
         Err(StoreError::Unavailable { reason, changed: WriteEffect::No, .. }) => Ok(reason),
         other => bail!("{other:?}"),
     };
-    remote.etcd.kill(0).await;
-    remote.etcd.kill(1).await;
-    until("the last member reports no quorum", TIMEOUT, || async {
-        let reason = reason()?;
-        ensure!(reason == UnavailableReason::NoQuorum, "{reason:?}");
-        Ok(())
-    })
-    .await?;
-    remote.etcd.kill(2).await;
+    cluster.etcd.kill(0).await;
+    cluster.etcd.kill(1).await;
+    until_value("the last member has no quorum", || async { reason() }, |why| why == UnavailableReason::NoQuorum)
+        .await?;
+    cluster.etcd.kill(2).await;
     let started = Instant::now();
     ensure!(reason()? == UnavailableReason::Unreachable);
     let refused = store.txn(Txn::of(vec![Op::put("a", "")])).err();
-    ensure!(
-        refused.is_some_and(|e| e.changed() == WriteEffect::No && e.retry()),
-        "the write must be reported as definitely not applied"
-    );
+    let safe_to_retry = refused.is_some_and(|e| e.changed() == WriteEffect::No && e.retry());
+    ensure!(safe_to_retry, "the write must be reported as definitely not applied");
     ensure!(started.elapsed() < Duration::from_secs(12), "a call hung: {:?}", started.elapsed());
 
-    (0..3).try_for_each(|i| remote.etcd.start(i))?;
+    (0..3).try_for_each(|i| cluster.etcd.start(i))?;
     let after = until("writes succeed again", TIMEOUT, || async { write(&*store, 1) }).await?;
     // Earlier writes with an unknown outcome may have been applied, and arrive first.
     let mut observed = 0;
     while observed < after[0] {
         observed = tokio::time::timeout(TIMEOUT, watch.next()).await.context("the watch did not resume")??.revision;
     }
-    ensure!(observed == after[0], "{observed} for {}", after[0]);
+    ensure!(observed == after[0], "got revision {observed}, expected {}", after[0]);
     store.keep_alive(lease)?;
-    ensure!(store.get("leased")?.is_some(), "a lease outlives a restart");
+    ensure!(store.get("leased")?.is_some(), "the lease must outlive a restart");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_down_at_startup_causes_no_delay() -> Result<()> {
-    let Some(mut remote) = TestEtcd::with_first_stopped().await? else { return Ok(()) };
+    let Some(mut cluster) = TestEtcd::with_first_stopped().await? else { return Ok(()) };
     let started = Instant::now();
-    let store = remote.open("/away")?;
+    let store = cluster.open("/away")?;
     write(&*store, 1)?;
     ensure!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
-    remote.etcd.start(0)?;
-    remote.etcd.kill(1).await;
+    cluster.etcd.start(0)?;
+    cluster.etcd.kill(1).await;
     until("the late member provides quorum when another stops", TIMEOUT, || async { write(&*store, 1) }).await?;
     Ok(())
 }
@@ -274,11 +265,11 @@ fn holder() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Result<()> {
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let store = remote.open("/lease")?;
-    let log = remote.dir().join("holder.log");
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let store = cluster.open("/lease")?;
+    let log = cluster.dir().join("holder.log");
     let args = ["etcd_faults::holder", "--exact", "--nocapture"].map(str::to_owned);
-    let env = [(HOLDER.to_owned(), remote.etcd.store_url("/lease"))];
+    let env = [(HOLDER.to_owned(), cluster.etcd.store_url("/lease"))];
     let mut holder = Process::start_with(&std::env::current_exe()?, &args, &env, &log)?;
     let taken = until("the lock is taken", TIMEOUT, || async { store.get("office")?.context("nobody") }).await?;
     // The busy holder keeps the lock for three times its TTL.
@@ -290,61 +281,55 @@ async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Resul
     ensure!(take_lock(&store)?.is_none(), "two holders of one lock");
     holder.signal(Signal::SIGSTOP)?;
     let stopped = Instant::now();
-    let held = until("the lock is free", TIMEOUT, || async { take_lock(&store)?.context("taken") }).await?;
+    let held = until("the lock is free", TIMEOUT, || async { take_lock(&store)?.context("it is held") }).await?;
     let after = stopped.elapsed();
     println!("free {after:?} after the holder was paused, with a lease of {TTL}");
-    ensure!(after > Duration::from_millis(TTL.0 / 2), "the last renewal was at most a third of the TTL ago");
+    ensure!(after > Duration::from_millis(TTL.0 / 2), "the lease expired early, or was not renewed in time");
     holder.signal(Signal::SIGCONT)?;
-    ensure!(
-        !holder.wait_for_exit(TIMEOUT).await?.success() && holder.printed().contains("lost its lease"),
-        "the holder notices the loss immediately"
-    );
+    let status = holder.wait_for_exit(TIMEOUT).await?;
+    ensure!(!status.success() && holder.printed().contains("lost its lease"), "the holder did not notice the loss");
     held.release()?;
-    ensure!(store.get("office")?.is_none(), "releasing frees the lock");
+    ensure!(store.get("office")?.is_none(), "releasing must free the lock");
     Ok(())
 }
 
 /// Pauses the etcd leader, the only member the holder knows, for `pause_ms`. It briefly acts as leader after resuming.
 /// Returns whether the lock became free.
-async fn freed(remote: &TestEtcd, pause_ms: u64) -> Result<bool> {
-    let leader = remote.etcd.leader().await?;
-    let holder = remote.open_alone("/office", leader)?;
-    let held = until("the lock is taken", TIMEOUT, || async { take_lock(&holder)?.context("taken") }).await?;
-    let other = remote.open_at("/office", (leader + 1) % 3)?;
-    remote.etcd.freeze(leader);
+async fn is_freed_by_pause(cluster: &TestEtcd, pause_ms: u64) -> Result<bool> {
+    let leader = cluster.etcd.leader().await?;
+    let holder = cluster.open_alone("/office", leader)?;
+    let held = until("the lock is taken", TIMEOUT, || async { take_lock(&holder)?.context("it is held") }).await?;
+    let other = cluster.open_at("/office", (leader + 1) % 3)?;
+    cluster.etcd.freeze(leader);
     let started = Instant::now();
     let (mut frozen, mut free) = (true, false);
     while !free && started.elapsed() < Duration::from_millis(2 * TTL.0 + pause_ms) {
         if frozen && started.elapsed() > Duration::from_millis(pause_ms) {
-            remote.etcd.thaw(leader);
+            cluster.etcd.thaw(leader);
             frozen = false;
         }
         // Order matters: a lease that is alive after the lock was seen free was also alive while it was free.
         free = matches!(other.get("office"), Ok(None));
-        ensure!(
-            !free || !held.is_held(),
-            "after {:?} the lock is free, but its holder has not noticed",
-            started.elapsed()
-        );
+        ensure!(!free || !held.is_held(), "the lock is free after {:?}, before its holder noticed", started.elapsed());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    remote.etcd.thaw(leader);
+    cluster.etcd.thaw(leader);
     println!("paused for {pause_ms} ms: free {free} after {:?}", started.elapsed());
     Ok(free)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_is_not_freed_before_holder_considers_lease_lost() -> Result<()> {
-    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
     for (pause_ms, lost) in [(800, false), (1_600, false), (12_000, true)] {
-        let mut free = freed(&remote, pause_ms).await?;
+        let mut free = is_freed_by_pause(&cluster, pause_ms).await?;
         // A busy host may pause for longer than intended, which never grants the lock too early.
         for _ in 0..2 {
             if free != lost {
-                free = freed(&remote, pause_ms).await?;
+                free = is_freed_by_pause(&cluster, pause_ms).await?;
             }
         }
-        ensure!(free == lost, "leader paused for {pause_ms} ms, three times: free is {free}");
+        ensure!(free == lost, "in three pauses of {pause_ms} ms, the lock was freed: {free}");
     }
     Ok(())
 }

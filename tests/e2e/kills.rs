@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use std::time::Duration;
 use tidegate_e2e::extras::{Edge, SeededRng, await_serving};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, Load, Process, Testbed, until};
+use tidegate_e2e::{Backend, Load, Process, Testbed, until, until_true};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
@@ -46,12 +46,7 @@ impl Victims {
         }
         self.testbed.await_healthy().await?;
         let wanted = 1 + u32::from(self.envoy.is_some());
-        until("every edge holds the plan", TIMEOUT, || async {
-            let status = self.testbed.status().await?;
-            ensure!(status.edges == wanted && status.edges_acked == wanted, "{status:?}");
-            Ok(())
-        })
-        .await
+        self.testbed.await_acks(wanted).await
     }
 }
 
@@ -76,8 +71,8 @@ async fn any_program_may_be_killed_under_load() -> Result<()> {
         processes.kill_and_restart(victim).await?;
         let (edge_lost, envoy_lost) = (at_edge.counts().1 - edge_before, failed(&at_envoy) - envoy_before);
         eprintln!("{victim:?}: {edge_lost} failed at the edge, {envoy_lost} at the Envoy");
-        ensure!(edge_lost == 0 || victim == Victim::Edge, "{victim:?} cost the edge {edge_lost} requests");
-        ensure!(envoy_lost == 0 || victim == Victim::Envoy, "{victim:?} cost the Envoy {envoy_lost} requests");
+        ensure!(edge_lost == 0 || victim == Victim::Edge, "killing {victim:?} failed {edge_lost} edge requests");
+        ensure!(envoy_lost == 0 || victim == Victim::Envoy, "killing {victim:?} failed {envoy_lost} Envoy requests");
         ensure!(envoy_lost > 0 || victim != Victim::Envoy || at_envoy.is_none(), "the load did not see the Envoy die");
         ensure!(processes.testbed.splits().await?.splits == before.splits, "{victim:?} moved traffic");
     }
@@ -97,16 +92,17 @@ async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
         let command: &[&str] =
             if drained { &["restore", "two", "--reason", "r"] } else { &["drain", "two", "--reason", "d"] };
         let generation = testbed.status().await?.generation;
-        let (token, api) = (testbed.file("token-admin"), testbed.api);
+        // The command runs asynchronously, so that the kill can race with it.
+        let mut cli = tokio::process::Command::from(testbed.command("token-admin")?);
         let delay = Duration::from_millis(rng.below(60));
         let killing = async {
             tokio::time::sleep(delay).await;
             testbed.server.sigkill()
         };
-        let request = run_cli(&token, api, command);
+        let request = async { cli.args(command).output().await };
         let (killed, acknowledged) = tokio::join!(killing, request);
         killed?;
-        let acknowledged = acknowledged?;
+        let acknowledged = acknowledged?.status.success();
         testbed.restart_server()?;
         let status = until("the server is back", TIMEOUT, || testbed.status()).await?;
         let now = !status.drains.is_empty();
@@ -136,7 +132,7 @@ async fn server_killed_during_outage_completes_failover_after_restart() -> Resul
     testbed.restart_server()?;
     let after = until("the server is back", TIMEOUT, || testbed.splits()).await?;
     let moved = after.splits != before.splits;
-    eprintln!("killed after {delay:?}; the move was {}", if moved { "on record" } else { "not yet on record" });
+    eprintln!("killed after {delay:?}; the move was {}", if moved { "committed" } else { "not yet committed" });
     ensure!(after.generation >= generation && (!moved || after.generation > generation), "{after:?}");
     until("traffic has left the failed region", TIMEOUT, || async {
         ensure!(testbed.share("one/a").await? == 0);
@@ -149,24 +145,9 @@ async fn server_killed_during_outage_completes_failover_after_restart() -> Resul
     let carried = |testbed: &Testbed| testbed.two.iter().map(Backend::count).sum::<u64>();
     let served = carried(&testbed);
     let load = Load::start(edge.listener)?;
-    until("a hundred requests", TIMEOUT, || async {
-        ensure!(load.counts().0 >= 100);
-        Ok(())
-    })
-    .await?;
+    until_true("a hundred requests are sent", || load.counts().0 >= 100).await?;
     let (sent, failed) = load.end().await?;
     ensure!(failed == 0, "{failed} of {sent} failed after the move");
     ensure!(carried(&testbed) >= served + sent, "the requests did not reach the healthy region");
     testbed.verify_records()
-}
-
-/// Runs `tidegate` asynchronously so that the kill can race with it. Returns whether the command succeeded.
-async fn run_cli(token: &std::path::Path, api: std::net::SocketAddr, command: &[&str]) -> Result<bool> {
-    let out = tokio::process::Command::new(tidegate_e2e::program("tidegate")?)
-        .args(command)
-        .env("TIDEGATE_SERVER", format!("http://{api}"))
-        .env("TIDEGATE_TOKEN_FILE", token)
-        .output()
-        .await?;
-    Ok(out.status.success())
 }

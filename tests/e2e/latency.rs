@@ -47,7 +47,7 @@ async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()
     if let Some(missing) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
         return skip(missing);
     }
-    let _machine = exclusive_host().await;
+    let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     // Use a low rate, because every packet passes through one unoptimised thread. This tests probes and gossip, not
     // load.

@@ -1,32 +1,24 @@
 //! Metrics exposed during an outage, and the alert rules that use them.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::process::Command;
-use tidegate_e2e::testbed::{TIMEOUT, client};
-use tidegate_e2e::{Testbed, real_dependencies_required, until};
+use tidegate_e2e::testbed::{TIMEOUT, admin_page};
+use tidegate_e2e::{Testbed, skip, until};
 
 fn rules(name: &str) -> Result<PathBuf> {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
-    Ok(root.join("deploy/prometheus").canonicalize()?.join(name))
+    tidegate_e2e::paging::shipped(&format!("prometheus/{name}"))
 }
 
 /// All Tidegate metric names that the rules mention.
 fn metrics_in_rules() -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(rules("alerts.yml")?)?;
-    let tokens = text
-        .split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
-        .filter(|w| w.starts_with("tidegate_"))
-        .map(str::to_owned);
-    let found: BTreeSet<String> = tokens.collect();
+    let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+    let found: BTreeSet<String> = words.filter(|word| word.starts_with("tidegate_")).map(str::to_owned).collect();
     ensure!(found.len() > 10, "the rules only use {found:?}");
     Ok(found)
-}
-
-async fn page(address: SocketAddr) -> Result<String> {
-    Ok(client()?.get(format!("http://{address}/metrics")).send().await?.error_for_status()?.text().await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +42,8 @@ async fn alert_rule_metrics_are_exported_during_an_outage() -> Result<()> {
     })
     .await?;
     ensure!(shown.contains("tidegate_automation_on{kind=\"safety\"} 1"), "{shown}");
-    let pages = shown + &page(testbed.prober_metrics[3]).await? + &page(edge.admin).await?;
+    let prober = admin_page(testbed.prober_metrics[3], "/metrics").await?;
+    let pages = shown + &prober + &admin_page(edge.admin, "/metrics").await?;
     let names: BTreeSet<&str> =
         pages.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split(['{', ' ']).next()).collect();
     // This fleet has no cluster. tests/e2e/kubernetes/fleet/residency.rs checks these two.
@@ -66,11 +59,7 @@ fn the_alert_rules_pass_promtool() -> Result<()> {
     for (verb, file) in [("check", "alerts.yml"), ("test", "alerts_test.yml"), ("test", "cost_alerts_test.yml")] {
         let out = match Command::new("promtool").args([verb, "rules"]).arg(rules(file)?).output() {
             Ok(out) => out,
-            Err(_) if !real_dependencies_required() => {
-                eprintln!("skipped: promtool not found; `cargo xtask test` installs it");
-                return Ok(());
-            }
-            Err(error) => bail!("promtool: {error}: run `cargo xtask setup`"),
+            Err(error) => return skip(&format!("promtool cannot be run ({error}): run `cargo xtask setup`")),
         };
         let output = [out.stdout, out.stderr].concat();
         ensure!(out.status.success(), "promtool {verb} rules {file}: {}", String::from_utf8_lossy(&output));

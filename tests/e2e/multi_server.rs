@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tidegate_api::{Edges, EventLine, Members};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
+use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until, until_true, until_value};
 
 /// Waits until another server is leader. Returns its address and the time taken.
 async fn await_takeover(testbed: &Testbed, began: Instant) -> Result<(SocketAddr, Duration)> {
@@ -23,11 +23,9 @@ async fn await_takeover(testbed: &Testbed, began: Instant) -> Result<(SocketAddr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_is_replaced_without_failed_requests() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::with_three_servers(&remote).await?;
-    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
-    let edge = testbed.edge().await?;
-    let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&cluster).await?;
+    let Some((_proxies, loads)) = testbed.proxies_under_load().await? else { return Ok(()) };
     let before = testbed.splits().await?.splits;
     testbed.server.sigkill()?;
     let began = Instant::now();
@@ -42,7 +40,7 @@ async fn killed_leader_is_replaced_without_failed_requests() -> Result<()> {
     .await?;
     // The first listed server is dead and the next may be a follower. The command must still find the leader.
     let output = testbed.cli(&["drain", "two", "--dry-run", "--reason", "is anybody there"])?;
-    ensure!(output.status.code() == Some(3), "changes are pending: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.code() == Some(3), "a dry run with pending changes must exit with 3: {output:?}");
     until("both edges have found another server", TIMEOUT, || async {
         for other in &testbed.others {
             let edges = testbed.status_at(other.api).await?.edges;
@@ -52,12 +50,8 @@ async fn killed_leader_is_replaced_without_failed_requests() -> Result<()> {
     })
     .await?;
     testbed.restart_server()?;
-    until("the restarted server is a follower", TIMEOUT, || async {
-        let leader = testbed.leader_at(testbed.api).await?;
-        ensure!(!leader.here && !leader.name.is_empty(), "{leader:?}");
-        Ok(())
-    })
-    .await?;
+    let leader = || testbed.leader_at(testbed.api);
+    until_value("the restarted server follows", leader, |leader| !leader.here && !leader.name.is_empty()).await?;
     ensure!(testbed.leader_at(next).await?.here, "a live leader must not be replaced");
     for api in testbed.apis() {
         check_events(&testbed, api, "became leader in term 2").await?;
@@ -76,15 +70,15 @@ async fn killed_leader_is_replaced_without_failed_requests() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn region_that_dies_with_the_leader_is_evacuated() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&cluster).await?;
     ensure!(testbed.share("one/a").await? > 0);
     testbed.server.sigkill()?;
     testbed.one.clear();
     let began = Instant::now();
     let (next, took) = await_takeover(&testbed, began).await?;
     testbed.api = next;
-    until("the failed region has no weight", TIMEOUT, || testbed.check_no_weight("one/a")).await?;
+    testbed.await_share("one/a", |share| share == 0).await?;
     let left = began.elapsed();
     eprintln!("takeover after {} ms, region evacuated after {} ms", took.as_millis(), left.as_millis());
     ensure!(left < Duration::from_secs(12), "{left:?}");
@@ -93,7 +87,7 @@ async fn region_that_dies_with_the_leader_is_evacuated() -> Result<()> {
 
 /// The edges known to the server at `api`, each with the server it is connected to.
 async fn edges(testbed: &Testbed, api: SocketAddr) -> Result<Vec<(String, String)>> {
-    let edges: Edges = serde_json::from_str(&testbed.get_at(api, "/v1/edges").await?)?;
+    let edges: Edges = testbed.json_at(api, "/v1/edges").await?;
     ensure!(edges.edges.iter().all(|e| e.state == "synced"), "{edges:?}");
     let mut found: Vec<(String, String)> = edges.edges.into_iter().map(|e| (e.node, e.server)).collect();
     found.sort();
@@ -117,7 +111,7 @@ async fn check_events(testbed: &Testbed, api: SocketAddr, expected: &str) -> Res
 /// Checks that every server sees the others and serves the journal.
 async fn all_know_each_other(testbed: &Testbed) -> Result<()> {
     for api in testbed.apis() {
-        let members: Members = serde_json::from_str(&testbed.get_at(api, "/v1/members").await?)?;
+        let members: Members = testbed.json_at(api, "/v1/members").await?;
         ensure!(members.servers.len() == 3 && members.servers.iter().all(|s| s.state == "alive"), "{members:?}");
         ensure!(members.servers.iter().filter(|s| s.is_leader).map(|s| &s.name).eq(["server-1"]), "{members:?}");
         // All servers share one host and so one clock.
@@ -129,8 +123,8 @@ async fn all_know_each_other(testbed: &Testbed) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&cluster).await?;
     testbed.edges_at = vec![testbed.others[0].xds];
     let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
     testbed.edges_at = vec![testbed.others[1].xds];
@@ -138,19 +132,10 @@ async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
     let pair = |node: &str, server: &str| (node.to_owned(), server.to_owned());
     let all = [pair("edge-1", "server-3"), pair("envoy-1", "server-2")];
     for api in testbed.apis() {
-        until("each server shows all edges", TIMEOUT, || async {
-            let found = edges(&testbed, api).await?;
-            ensure!(found == all, "{found:?}");
-            Ok(())
-        })
-        .await?;
+        until_value("each server shows all edges", || edges(&testbed, api), |found| found == all).await?;
     }
     let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
-    until("requests go to both regions", TIMEOUT, || async {
-        ensure!([&testbed.one, &testbed.two].iter().all(|place| place[0].count() >= 50));
-        Ok(())
-    })
-    .await?;
+    until_true("both regions get requests", || testbed.one[0].count() >= 50 && testbed.two[0].count() >= 50).await?;
     let began = Instant::now();
     let wait = ["drain", "two", "--reason", "empty it", "--wait", "--grace", "10m", "--timeout", "60s"];
     let drained = testbed.tidegate(&wait)?;
@@ -158,18 +143,11 @@ async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
     eprintln!("drained after {} ms: {drained}", took.as_millis());
     all_know_each_other(&testbed).await?;
     testbed.tidegate(&["restore", "two", "--reason", "it is empty"])?;
-    until("the drained region fills again", TIMEOUT, || async {
-        let share = testbed.share("two/b").await?;
-        ensure!(share >= 4_000, "{share}");
-        Ok(())
-    })
-    .await?;
+    testbed.await_share("two/b", |share| share >= 4_000).await?;
     // Every request fails there, while every probe succeeds.
     testbed.one.iter().for_each(Backend::fail_requests);
     let began = Instant::now();
-    until("a region that only edges see failing loses its weight", TIMEOUT, || testbed.check_no_weight("one/a"))
-        .await
-        .with_context(|| testbed.server.printed())?;
+    testbed.await_share("one/a", |share| share == 0).await.with_context(|| testbed.server.printed())?;
     eprintln!("a region that only edges see failing was evacuated after {} ms", began.elapsed().as_millis());
     ensure!(testbed.leader_at(testbed.api).await?.here, "the leader is still the server without edges");
     for load in loads {

@@ -4,20 +4,14 @@
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Load, Testbed, until};
+use tidegate_e2e::{Testbed, until, until_true};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()> {
     let testbed = Testbed::start().await?;
-    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
-    let edge = testbed.edge().await?;
-    let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
+    let Some((_proxies, loads)) = testbed.proxies_under_load().await? else { return Ok(()) };
     let before = testbed.splits().await?;
-    until("every endpoint of the region serves", TIMEOUT, || async {
-        ensure!(testbed.one.iter().all(|b| b.count() >= 50));
-        Ok(())
-    })
-    .await?;
+    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 50)).await?;
     testbed.one[0].fail_requests();
     let began = Instant::now();
     until("the endpoint is detected and removed", TIMEOUT, || async {
@@ -32,11 +26,7 @@ async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()>
     let took = began.elapsed();
     let count = testbed.one[0].count();
     let sibling = testbed.one[1].count();
-    until("the other endpoint keeps serving", TIMEOUT, || async {
-        ensure!(testbed.one[1].count() >= sibling + 200);
-        Ok(())
-    })
-    .await?;
+    until_true("the other endpoint keeps serving", || testbed.one[1].count() >= sibling + 200).await?;
     // Allow for requests in flight when the last edge applied the assignment.
     ensure!(testbed.one[0].count() <= count + 5, "{} requests after it was removed", testbed.one[0].count() - count);
     ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");

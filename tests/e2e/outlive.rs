@@ -15,7 +15,7 @@ async fn control_plane_survives_provider_outage_and_upgrade() -> Result<()> {
     if envoy().is_none() {
         return skip(NO_ENVOY);
     }
-    let _machine = exclusive_host().await;
+    let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     // Refusing connections works without root; dropping packets does not.
     let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];

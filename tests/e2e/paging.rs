@@ -1,39 +1,35 @@
 //! An outage pages the on-call, both through a real Prometheus and Alertmanager with the shipped configuration, and
 //! directly from the server when Prometheus is down.
 
+use crate::references::items;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::path::Path;
-use tidegate_api::Checks;
-use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, OnCall, Testbed, until};
 
-/// Returns the grade and finding of the Alertmanager check.
-async fn check(testbed: &Testbed) -> Result<(String, String)> {
-    let checks: Checks = serde_json::from_str(&testbed.get("/v1/checks").await?)?;
-    let line = checks.checks.into_iter().find(|c| c.name == "alerts reach the Alertmanagers");
-    line.map(|l| (l.grade, l.found)).context("there is no such check")
-}
+use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::{Backend, OnCall, Testbed, until, until_value};
 
 async fn await_check(testbed: &Testbed, grade: &str, fragment: &str) -> Result<()> {
-    until(&format!("`tidegate check` says {grade}: {fragment}"), TIMEOUT, || async {
-        let (is, found) = check(testbed).await?;
-        ensure!(is == grade && found.contains(fragment), "{is}: {found}");
-        Ok(())
-    })
-    .await
+    let what = format!("`tidegate check` reports {grade}: {fragment}");
+    let check = || testbed.check("alerts reach the Alertmanagers");
+    until_value(&what, check, |(actual, finding)| actual == grade && finding.contains(fragment)).await
 }
 
 fn named(alert: &Value, name: &str) -> bool {
     alert["labels"]["alertname"] == name
 }
 
+/// The server sets the label `server` on its alerts, and Prometheus sets `instance`.
+fn is_provider_down(alert: &Value, label: &str) -> bool {
+    named(alert, "TidegateProviderDown") && alert["labels"][label].is_string()
+}
+
 /// Waits for the provider-down alert that has the label `by`, and checks its runbook.
 async fn await_page(on_call: &OnCall, by: &str) -> Result<()> {
     let alert = until(&format!("the on-call is paged by {by}"), TIMEOUT, || async {
         let received = on_call.received("/on-call");
-        let found = received.iter().find(|a| named(a, "TidegateProviderDown") && a["labels"][by].is_string());
+        let found = received.iter().find(|alert| is_provider_down(alert, by));
         found.cloned().with_context(|| format!("received: {received:?}"))
     })
     .await?;
@@ -63,17 +59,11 @@ async fn outage_pages_via_server_and_prometheus() -> Result<()> {
     testbed.one.clear();
     await_page(&on_call, "server").await?;
     // Both alerts are in one notification, so nobody is paged twice.
-    until("Prometheus fires the alert too, in the same group", TIMEOUT, || async {
-        let groups = on_call.groups().await?;
-        let has = |group: &Value, by: &str| {
-            let all = group["alerts"].as_array();
-            all.is_some_and(|all| all.iter().any(|a| named(a, "TidegateProviderDown") && a["labels"][by].is_string()))
-        };
-        ensure!(groups.iter().any(|g| has(g, "server") && has(g, "instance")), "{groups:?}");
-        Ok(())
-    })
-    .await
-    .with_context(|| prometheus.printed())?;
+    let has = |group: &Value, label| items(&group["alerts"]).any(|alert| is_provider_down(alert, label));
+    let has_both = |groups: Vec<Value>| groups.iter().any(|group| has(group, "server") && has(group, "instance"));
+    until_value("Prometheus fires in the same group", || on_call.groups(), has_both)
+        .await
+        .with_context(|| prometheus.printed())?;
     // The provider's alert inhibits its region's.
     let received = on_call.received("/on-call");
     ensure!(received.iter().all(|a| !named(a, "TidegateRegionDown")), "{received:?}");
@@ -99,12 +89,8 @@ async fn recovered_alertmanager_receives_firing_and_resolved_alerts() -> Result<
     testbed.await_healthy().await?;
     await_check(&testbed, "failed", "timed out").await?;
     on_call.alertmanager.signal(Signal::SIGCONT)?;
-    until("the alert is resolved", TIMEOUT, || async {
-        let alerts = on_call.alerts().await?;
-        // Resolved alerts are no longer listed.
-        ensure!(alerts.iter().all(|a| !named(a, "TidegateProviderDown")), "{alerts:?}");
-        Ok(())
-    })
-    .await?;
+    // Resolved alerts are no longer listed.
+    let resolved = |alerts: Vec<Value>| alerts.iter().all(|alert| !named(alert, "TidegateProviderDown"));
+    until_value("the alert is resolved", || on_call.alerts(), resolved).await?;
     await_check(&testbed, "ok", "1 of 1").await
 }

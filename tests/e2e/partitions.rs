@@ -11,8 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_e2e::extras::{SeededRng, exclusive_host};
-use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{skip, until};
+use tidegate_e2e::{skip, until_value};
 use tidegate_harness::etcd::{NamespacedEtcd, PartitionScope};
 use tidegate_store::{Condition, HeldLease, Op, Store, StoreError, Txn, WriteEffect};
 use tidegate_store_etcd::{Etcd, EtcdLocation};
@@ -137,12 +136,8 @@ fn open(etcd: &NamespacedEtcd, first: usize) -> Result<Arc<Etcd>> {
 /// Waits until `calls` more calls have been answered.
 async fn await_calls(run: &Run, calls: u64) -> Result<()> {
     let since = run.answered.load(Ordering::Relaxed);
-    until("calls are answered", TIMEOUT, || async {
-        let answered = run.answered.load(Ordering::Relaxed) - since;
-        ensure!(answered >= calls, "{answered}");
-        Ok(())
-    })
-    .await
+    let answered = || async { Ok(run.answered.load(Ordering::Relaxed) - since) };
+    until_value("calls are answered", answered, |answered| answered >= calls).await
 }
 
 /// Repeats the faults until they affect the clients, since a write is rarely in flight at the moment a member is lost.
@@ -193,7 +188,7 @@ fn check_histories(all: &BTreeMap<String, KeyHistory>) -> Result<usize> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_is_linearizable_under_member_faults() -> Result<()> {
-    let _machine = exclusive_host().await;
+    let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     let mut etcd = match NamespacedEtcd::start(dir.path(), 3).await? {
         Ok(etcd) => etcd,
@@ -220,8 +215,6 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
     let (unknown_outcomes, taken) =
         (run.unknown_outcomes.into_inner(), run.lock_holder.into_inner().unwrap_or_else(PoisonError::into_inner).1);
     let calls = check_histories(&run.record.end())?;
-    println!(
-        "{calls} calls are linearizable, including {unknown_outcomes} writes with unknown outcome; the lock was taken {taken} times"
-    );
+    println!("{calls} calls are linearizable ({unknown_outcomes} with unknown outcome); {taken} locks were taken");
     Ok(())
 }

@@ -49,10 +49,8 @@ fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String
         }
     }
     let (level, text) = (if command.contains(' ') { "###" } else { "##" }, lines.join("\n"));
-    blocks.push(format!(
-        "{level} {command}\n\n```text\n{}\n```",
-        text.trim_end().trim_end_matches("Options:").trim_end()
-    ));
+    let text = text.trim_end().trim_end_matches("Options:").trim_end();
+    blocks.push(format!("{level} {command}\n\n```text\n{text}\n```"));
     let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     for name in commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next()) {
         if name != "help" {
@@ -101,7 +99,8 @@ fn older_command_line_names_are_hidden_aliases() -> Result<()> {
     Ok(())
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
+/// The elements of a JSON array, or none for any other value.
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -142,11 +141,8 @@ fn key_table(spec: &Value) -> String {
         let required = if required.any(|name| name == key) { "yes" } else { "no" };
         let default = schema.get("default").filter(|value| !value.is_null());
         let default = default.map(|value| format!(" Default: `{value}`.")).unwrap_or_default();
-        rows.push(format!(
-            "| `{key}` | {} | {required} | {}{default} |",
-            type_name(schema),
-            cell(&schema["description"])
-        ));
+        let (kind, description) = (type_name(schema), cell(&schema["description"]));
+        rows.push(format!("| `{key}` | {kind} | {required} | {description}{default} |"));
     }
     rows.join("\n")
 }

@@ -6,7 +6,8 @@ use std::process::Output;
 use tidegate_e2e::Testbed;
 use tidegate_e2e::testbed::TIMEOUT;
 
-fn refused(out: &Output, exit: i32, fragments: &[&str]) -> Result<()> {
+/// Checks a command's exit code, and that its error output contains all `fragments`.
+pub(crate) fn refused(out: &Output, exit: i32, fragments: &[&str]) -> Result<()> {
     let text = String::from_utf8_lossy(&out.stderr);
     ensure!(out.status.code() == Some(exit), "exit {:?}, expected {exit}: {text}", out.status.code());
     for fragment in fragments {
@@ -35,7 +36,7 @@ async fn refusals_state_reason_and_remedy() -> Result<()> {
     testbed.tidegate(&["restore", "one", "--reason", "done"])?;
     reloads_are_atomic(&testbed).await?;
     let audit = testbed.tidegate(&["audit"])?;
-    ensure!(audit.contains("viewer-person"), "refused attempts are audited: {audit}");
+    ensure!(audit.contains("viewer-person"), "refused attempts must be audited: {audit}");
     ensure!(before.splits.len() == testbed.splits().await?.splits.len());
     Ok(())
 }
@@ -61,6 +62,6 @@ async fn two_servers_never_share_a_store() -> Result<()> {
     let ended = second.wait_for_exit(TIMEOUT).await?;
     ensure!(!ended.success());
     ensure!(second.printed().contains("two servers must not share one store"), "{}", second.printed());
-    ensure!(testbed.status().await?.summary == "ok", "the first server is unaffected");
+    ensure!(testbed.status().await?.summary == "ok", "the first server must be unaffected");
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Reloads that are rejected atomically (a broken or failing policy, an uncovered provider loss), and one that switches
 //! a region to host names.
 
-use anyhow::{Result, ensure};
+use crate::refusals::refused;
+use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::process::Output;
-use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, Load, Testbed, until};
+use tidegate_e2e::{Backend, Load, Testbed, until_true};
 
 pub(crate) const POLICY: &str =
     "apiVersion: tidegate/v1\nkind: Policy\nname: residency\nspec:\n  files: [policy/test.rego]\n";
@@ -29,6 +29,10 @@ fn reload(testbed: &Testbed, more: &[&str]) -> Result<Output> {
     testbed.cli(&[&["config", "reload", "--reason", "test"], more].concat())
 }
 
+fn expect_reload(testbed: &Testbed, more: &[&str]) -> Result<()> {
+    testbed.tidegate(&[&["config", "reload", "--reason", "test"], more].concat()).map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
     let testbed = Testbed::start().await?;
@@ -37,13 +41,7 @@ async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
     fs::write(testbed.file("fleet/policy.yaml"), POLICY)?;
     for (what, text, fragment) in BROKEN {
         fs::write(testbed.file("fleet/policy/test.rego"), text)?;
-        let out = reload(&testbed, &[])?;
-        let message = String::from_utf8_lossy(&out.stderr);
-        ensure!(out.status.code() == Some(4), "{what}: exit {:?}: {message}", out.status.code());
-        ensure!(
-            message.contains("TG-2004") && message.contains(fragment) && message.contains("next:"),
-            "{what}: {message}"
-        );
+        refused(&reload(&testbed, &[])?, 4, &["TG-2004", fragment, "next:"]).context(*what)?;
         let now = testbed.status().await?;
         ensure!(now.policy == before.policy && now.fleet == before.fleet, "{what}: it was applied anyway");
         ensure!(testbed.splits().await? == splits, "{what}: traffic moved");
@@ -52,8 +50,7 @@ async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
     }
     // A valid policy is accepted, which shows that the errors above were not caused by how it is supplied.
     fs::write(testbed.file("fleet/policy/test.rego"), ALLOWS)?;
-    let out = reload(&testbed, &[])?;
-    ensure!(out.status.success(), "{out:?}");
+    expect_reload(&testbed, &[])?;
     ensure!(testbed.status().await?.policy != before.policy);
     testbed.verify_records()
 }
@@ -66,28 +63,20 @@ async fn capacity_gap_is_refused_unless_accepted_and_then_listed() -> Result<()>
     let path = testbed.file("fleet/places.yaml");
     let good = fs::read_to_string(&path)?;
     // Demand is 100 rps, and a 60 rps region at 80% carries 48, so losing the other region leaves a gap.
-    let small = good.replacen(
-        "capacity: 1000 rps\n  safeUtilisation: 80 %\n  costPerMillion: $0.30",
-        "capacity: 60 rps\n  safeUtilisation: 80 %\n  costPerMillion: $0.30",
-        1,
-    );
+    let region = |rps: u32| format!("capacity: {rps} rps\n  safeUtilisation: 80 %\n  costPerMillion: $0.30");
+    let small = good.replacen(&region(1000), &region(60), 1);
     ensure!(small != good);
     fs::write(&path, small)?;
-    let out = reload(&testbed, &[])?;
-    let message = String::from_utf8_lossy(&out.stderr);
-    ensure!(out.status.code() == Some(6), "exit {:?}: {message}", out.status.code());
-    ensure!(message.contains("TG-2005") && message.contains("--accept-gap") && message.contains("one"), "{message}");
+    refused(&reload(&testbed, &[])?, 6, &["TG-2005", "--accept-gap", "one"])?;
     ensure!(testbed.status().await?.fleet == before.fleet, "a refused reload changed the fleet");
-    let out = reload(&testbed, &["--accept-gap"])?;
-    ensure!(out.status.success(), "{out:?}");
+    expect_reload(&testbed, &["--accept-gap"])?;
     let status = testbed.status().await?;
     ensure!(status.fleet != before.fleet);
     ensure!(status.unprotected.iter().any(|u| u.starts_with("losing one")), "{:?}", status.unprotected);
     let shown = testbed.tidegate(&["status"])?;
     ensure!(shown.lines().any(|l| l.starts_with("unprotected") && l.contains("losing one")), "{shown}");
     fs::write(&path, good)?;
-    let out = reload(&testbed, &[])?;
-    ensure!(out.status.success(), "{out:?}");
+    expect_reload(&testbed, &[])?;
     ensure!(testbed.status().await?.unprotected.is_empty());
     testbed.verify_records()
 }
@@ -108,14 +97,8 @@ async fn region_switching_to_host_names_always_has_an_address() -> Result<()> {
         named.push(new);
     }
     fs::write(&path, &text)?;
-    let out = reload(&testbed, &["--yes-remove"])?;
-    ensure!(out.status.success(), "{out:?}");
-    until("requests go to the names", TIMEOUT, || async {
-        let counts: Vec<u64> = named.iter().map(Backend::count).collect();
-        ensure!(counts.iter().all(|count| *count >= 20), "{counts:?}");
-        Ok(())
-    })
-    .await?;
+    expect_reload(&testbed, &["--yes-remove"])?;
+    until_true("requests go to the host names", || named.iter().all(|backend| backend.count() >= 20)).await?;
     let log = testbed.server.printed();
     ensure!(!log.contains("has no address"), "{log}");
     // An unresolvable name is reported before the configuration is applied.
@@ -123,7 +106,6 @@ async fn region_switching_to_host_names_always_has_an_address() -> Result<()> {
     let out = reload(&testbed, &["--yes-remove", "--dry-run"])?;
     let message = String::from_utf8_lossy(&out.stdout);
     ensure!(out.status.code() == Some(3) && message.contains("until they are: no-such-host.invalid"), "{out:?}");
-    let (sent, failed) = load.end().await?;
-    ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
+    load.expect_no_failure().await?;
     testbed.verify_records()
 }

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use tidegate_e2e::extras::await_serving;
-use tidegate_e2e::testbed::{TIMEOUT, client};
-use tidegate_e2e::{Testbed, until};
+use tidegate_e2e::testbed::{TIMEOUT, admin_page, shop_request};
+use tidegate_e2e::{Testbed, until, until_value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_server_restarts_with_its_published_plan() -> Result<()> {
@@ -15,7 +15,7 @@ async fn killed_server_restarts_with_its_published_plan() -> Result<()> {
     testbed.server.sigkill()?;
     if envoy.is_some() {
         for _ in 0..20 {
-            let (status, region) = testbed.request("eu").await?;
+            let (status, region) = testbed.request().await?;
             ensure!(status == 200 && region == "two/b", "without a server: {status} {region}");
         }
     }
@@ -26,18 +26,13 @@ async fn killed_server_restarts_with_its_published_plan() -> Result<()> {
         ensure!(after.splits == before.splits, "{after:?}");
         let status = testbed.status().await?;
         ensure!(status.vantages_eligible == 4, "{status:?}");
-        ensure!(!status.automation_economic.on && status.drains.len() == 1, "intents are lost: {status:?}");
+        ensure!(!status.automation_economic.on && status.drains.len() == 1, "an intent was lost: {status:?}");
         ensure!(status.term == 2, "{}", status.term);
         Ok(())
     })
     .await?;
     if envoy.is_some() {
-        until("the Envoy is back", TIMEOUT, || async {
-            let status = testbed.status().await?;
-            ensure!(status.edges == 1 && status.edges_acked == 1, "{status:?}");
-            Ok(())
-        })
-        .await?;
+        testbed.await_acks(1).await?;
     }
     ensure!(testbed.cli(&["audit"])?.status.success(), "the journal's hash chain must survive the kill");
     ensure!(testbed.tidegate(&["replay", "all"])?.lines().all(|l| l.starts_with("+ ok")));
@@ -49,12 +44,7 @@ async fn a_killed_prober_changes_no_verdict() -> Result<()> {
     let mut testbed = Testbed::start().await?;
     let before = testbed.splits().await?;
     testbed.probers[2].sigkill()?;
-    until("its vote is gone", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        ensure!(status.vantages_eligible == 3, "{status:?}");
-        Ok(())
-    })
-    .await?;
+    testbed.await_status("its vote is gone", |status| status.vantages_eligible == 3).await?;
     let after = testbed.splits().await?;
     ensure!(before == after, "{after:?}");
     ensure!(testbed.status().await?.unhealthy.is_empty());
@@ -86,12 +76,7 @@ async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<(
     edge.process.sigkill()?;
     edge.restart()?;
     await_serving(edge.listener).await?;
-    let http = client()?;
-    let region = async || -> Result<String> {
-        let request =
-            http.get(format!("http://{}/x", edge.listener)).header("host", "shop.test").header("x-class", "eu");
-        Ok(request.send().await?.error_for_status()?.text().await?)
-    };
+    let region = async || anyhow::Ok(shop_request(edge.listener)?.send().await?.error_for_status()?.text().await?);
     for _ in 0..50 {
         ensure!(region().await? == "two/b", "an edge that started from disk sent a request to the drained region");
     }
@@ -117,24 +102,13 @@ async fn prober_restarted_without_server_uses_cached_targets() -> Result<()> {
     testbed.server.sigkill()?;
     testbed.probers[2].sigkill()?;
     testbed.restart_prober(2)?;
-    let url = format!("http://{}/metrics", testbed.prober_metrics[2]);
-    let http = client()?;
-    until("it probes all endpoints", TIMEOUT, || async {
-        let page = http.get(&url).send().await?.text().await?;
-        for state in ["unseen", "failing"] {
-            ensure!(page.contains(&format!("tidegate_prober_targets{{state=\"{state}\"}} 0")), "{page}");
-        }
-        Ok(())
-    })
-    .await?;
+    let is_zero = |page: &str, state| page.contains(&format!("tidegate_prober_targets{{state=\"{state}\"}} 0"));
+    let metrics = || admin_page(testbed.prober_metrics[2], "/metrics");
+    until_value("all targets are probed", metrics, |page| is_zero(&page, "unseen") && is_zero(&page, "failing"))
+        .await?;
     // An outage that began while no server was running is known as soon as one starts.
     testbed.one.clear();
     testbed.restart_server()?;
-    until("the outage is detected and traffic has moved", TIMEOUT, || async {
-        ensure!(testbed.share("one/a").await? == 0);
-        ensure!(testbed.verdict("region", "one/a").await? == "down");
-        Ok(())
-    })
-    .await?;
+    crate::detection::await_evacuation(&testbed, "region", "one/a").await?;
     testbed.verify_records()
 }

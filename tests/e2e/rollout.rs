@@ -4,11 +4,11 @@
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use tidegate_api::Rollouts;
+use std::process::{Output, Stdio};
+use tidegate_api::{Edges, Rollouts};
 use tidegate_e2e::extras::Edge;
-use tidegate_e2e::testbed::{TIMEOUT, client};
-use tidegate_e2e::{Load, Process, Testbed, program, until};
+use tidegate_e2e::testbed::admin_page;
+use tidegate_e2e::{Load, Process, Testbed, until_value};
 
 /// Copies the fleet to a new directory, replacing `from` with `to` in all its files.
 fn fleet(testbed: &Testbed, name: &str, (from, to): (&str, &str)) -> Result<PathBuf> {
@@ -34,10 +34,10 @@ fn output_text(out: &Output) -> String {
 }
 
 async fn history(testbed: &Testbed) -> Result<Rollouts> {
-    Ok(serde_json::from_str(&testbed.get("/v1/config/rollouts").await?)?)
+    testbed.json("/v1/config/rollouts").await
 }
 
-/// A Pingora edge and, if installed, an Envoy, both under load.
+/// An `edge-proxy` and, if installed, an Envoy, both under load.
 struct RolloutFixture {
     testbed: Testbed,
     edge: Edge,
@@ -61,12 +61,8 @@ impl RolloutFixture {
 
     /// Waits until all edges have the current configuration.
     async fn synced(&self) -> Result<()> {
-        until("every edge has the current configuration", TIMEOUT, || async {
-            let edges = self.testbed.edges().await?.edges;
-            ensure!(edges.len() == self.loads.len() && edges.iter().all(|e| e.state == "synced"), "{edges:?}");
-            Ok(())
-        })
-        .await
+        let synced = |all: Edges| all.edges.len() == self.loads.len() && all.edges.iter().all(|e| e.state == "synced");
+        until_value("every edge has the current configuration", || self.testbed.edges(), synced).await
     }
 
     /// Prefers Envoy, which rejects what it cannot apply.
@@ -74,17 +70,16 @@ impl RolloutFixture {
         if self.loads.len() > 1 { "envoy-1" } else { "edge-1" }
     }
 
-    /// How many updates the Pingora edge was sent.
+    /// The number of xDS updates that `edge-proxy` has received.
     async fn updates(&self) -> Result<u64> {
-        let page = client()?.get(format!("http://{}/metrics", self.edge.admin)).send().await?.text().await?;
+        let page = admin_page(self.edge.admin, "/metrics").await?;
         let counts = page.lines().filter(|l| l.starts_with("tidegate_edge_ads_updates_total"));
         Ok(counts.filter_map(|l| l.rsplit(' ').next()?.parse::<u64>().ok()).sum())
     }
 
     async fn end(self) -> Result<()> {
         for load in self.loads {
-            let (sent, failed) = load.end().await?;
-            ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
+            load.expect_no_failure().await?;
         }
         self.testbed.verify_records()
     }
@@ -96,7 +91,7 @@ async fn good_configuration_reaches_all_and_can_be_rolled_back() -> Result<()> {
     let testbed = &fixture.testbed;
     let old = testbed.status().await?.fleet;
     let dir = fleet(testbed, "cheaper", ("$0.30", "$0.29"))?;
-    let dir = dir.to_str().context("UTF-8")?;
+    let dir = dir.to_str().context("the path is not UTF-8")?;
     let out = testbed.cli(&["config", "diff", dir])?;
     ensure!(out.status.code() == Some(3) && output_text(&out).contains("Region two/b"), "{}", output_text(&out));
     let out = testbed.cli(&apply(dir, fixture.canary()))?;
@@ -109,8 +104,7 @@ async fn good_configuration_reaches_all_and_can_be_rolled_back() -> Result<()> {
     let out = testbed.cli(&apply(dir, fixture.canary()))?;
     ensure!(out.status.success() && output_text(&out).contains("no change"), "{}", output_text(&out));
     // Roll back through a canary too, letting the server choose the edge.
-    let out = testbed.cli(&["config", "rollback", "--yes", "--reason", "it was better"])?;
-    ensure!(out.status.success(), "{}", output_text(&out));
+    testbed.tidegate(&["config", "rollback", "--yes", "--reason", "it was better"])?;
     ensure!(testbed.status().await?.fleet == old);
     let found = history(testbed).await?.rollouts;
     let stages: Vec<(&str, bool)> = found.iter().map(|r| (r.stage.as_str(), r.active)).collect();
@@ -130,7 +124,7 @@ async fn configuration_rejected_by_envoy_reaches_no_other_edge() -> Result<()> {
     // An unassigned address passes every check, but nothing can listen on it.
     let listener = format!("address: {}", testbed.at.listener.ip());
     let dir = fleet(testbed, "nowhere", (&listener, "address: 192.0.2.1"))?;
-    let out = testbed.cli(&apply(dir.to_str().context("UTF-8")?, "envoy-1"))?;
+    let out = testbed.cli(&apply(dir.to_str().context("the path is not UTF-8")?, "envoy-1"))?;
     let message = output_text(&out);
     ensure!(out.status.code() == Some(1) && message.contains("TG-2012"), "{message}");
     ensure!(message.contains("the edge refused it: LDS") && message.contains("192.0.2.1"), "{message}");
@@ -138,7 +132,7 @@ async fn configuration_rejected_by_envoy_reaches_no_other_edge() -> Result<()> {
     ensure!(testbed.status().await?.fleet == old, "it was applied anyway");
     fixture.synced().await?;
     ensure!(fixture.updates().await? == updates, "the other edge received an update");
-    let last = history(testbed).await?.rollouts.pop().context("a row")?;
+    let last = history(testbed).await?.rollouts.pop().context("no rollout is recorded")?;
     ensure!(last.stage == "rolled back" && last.edge == "envoy-1" && !last.active, "{last:?}");
     fixture.end().await
 }
@@ -154,7 +148,7 @@ async fn configuration_that_fails_requests_is_rolled_back_on_canary() -> Result<
     let ports = testbed.at.one.iter().chain(&testbed.at.two);
     let closed_ports = ports.fold(text, |text, at| text.replace(&format!("port: {} }}", at.port()), "port: 9 }"));
     fs::write(dir.join("service.yaml"), closed_ports)?;
-    let mut args = apply(dir.to_str().context("UTF-8")?, "edge-1");
+    let mut args = apply(dir.to_str().context("the path is not UTF-8")?, "edge-1");
     args.extend(["--yes-remove", "--accept-gap"]);
     let out = testbed.cli(&args)?;
     let message = output_text(&out);
@@ -163,10 +157,7 @@ async fn configuration_that_fails_requests_is_rolled_back_on_canary() -> Result<
     ensure!(testbed.status().await?.fleet == old, "it was applied anyway");
     fixture.synced().await?;
     let splits = testbed.splits().await?;
-    ensure!(
-        splits.splits.iter().all(|s| s.weights.len() == 2),
-        "a region lost weight because of the canary: {splits:?}"
-    );
+    ensure!(splits.splits.iter().all(|s| s.weights.len() == 2), "the canary cost a region its weight: {splits:?}");
     let RolloutFixture { testbed, loads, .. } = fixture;
     for (load, is_canary) in loads.into_iter().zip([true, false]) {
         let (sent, failed) = load.end().await?;
@@ -181,20 +172,11 @@ async fn server_crash_during_rollout_keeps_old_configuration() -> Result<()> {
     let mut fixture = RolloutFixture::start().await?;
     let old = fixture.testbed.status().await?.fleet;
     let dir = fleet(&fixture.testbed, "cheaper", ("$0.30", "$0.29"))?;
-    let mut applying = Command::new(program("tidegate")?)
-        .args(apply(dir.to_str().context("UTF-8")?, fixture.canary()))
-        .env("TIDEGATE_SERVER", format!("http://{}", fixture.testbed.api))
-        .env("TIDEGATE_TOKEN_FILE", fixture.testbed.file("token-admin"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    until("the canary has accepted it", TIMEOUT, || async {
-        let last = history(&fixture.testbed).await?.rollouts.pop().context("a row")?;
-        ensure!(last.stage == "watched", "{last:?}");
-        Ok(())
-    })
-    .await?;
+    let mut command = fixture.testbed.command("token-admin")?;
+    command.args(apply(dir.to_str().context("the path is not UTF-8")?, fixture.canary()));
+    let mut applying = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let watched = |all: Rollouts| all.rollouts.last().is_some_and(|last| last.stage == "watched");
+    until_value("the canary has accepted the configuration", || history(&fixture.testbed), watched).await?;
     fixture.testbed.server.sigkill()?;
     ensure!(applying.try_wait()?.is_none(), "the command exited before the rollout ended");
     fixture.testbed.restart_server()?;

@@ -1,15 +1,13 @@
 //! Conditions that do and do not prevent a server from starting.
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::Signal;
 use std::fs;
-use std::net::SocketAddr;
-use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, free};
-use tidegate_e2e::{Testbed, until};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use tidegate_e2e::testbed::{TIMEOUT, free_server_addresses};
+use tidegate_e2e::{Testbed, until, until_value};
 
 async fn stop(testbed: &mut Testbed) -> Result<()> {
-    testbed.server.signal(Signal::SIGTERM)?;
-    let ended = testbed.server.wait_for_exit(TIMEOUT).await?;
+    let ended = testbed.stop_server().await?;
     ensure!(ended.success(), "{ended}: {}", testbed.server.printed());
     Ok(())
 }
@@ -36,12 +34,8 @@ async fn truncated_store_is_refused_with_path_and_hint() -> Result<()> {
     }
     fs::write(&file, &whole)?;
     testbed.restart_server()?;
-    until("the copy serves", TIMEOUT, || async {
-        let after = testbed.splits().await?;
-        ensure!(after.splits == before.splits, "{after:?}");
-        Ok(())
-    })
-    .await?;
+    until_value("the restored store serves the same plan", || testbed.splits(), |after| after.splits == before.splits)
+        .await?;
     testbed.verify_records()
 }
 
@@ -50,10 +44,7 @@ async fn port_in_use_is_reported_with_its_purpose() -> Result<()> {
     let testbed = Testbed::start().await?;
     let taken = [("API", testbed.api), ("xDS", testbed.xds), ("gossip", testbed.gossip)];
     for (i, (what, address)) in taken.into_iter().enumerate() {
-        let mut addresses = [SocketAddr::from((LISTEN_IP, 0)); 3];
-        for free_one in &mut addresses {
-            *free_one = free(LISTEN_IP)?;
-        }
+        let mut addresses = free_server_addresses()?;
         addresses[i] = address;
         let mut other = testbed.other_server(&format!("store-{what}"), addresses)?;
         let ended = other.wait_for_exit(TIMEOUT).await.with_context(|| format!("with the {what} port taken"))?;
@@ -61,7 +52,7 @@ async fn port_in_use_is_reported_with_its_purpose() -> Result<()> {
         let wanted = format!("{what} port {address}");
         ensure!(!ended.success() && printed.contains(&wanted), "{what}: {ended}: {printed}");
     }
-    ensure!(testbed.status().await?.summary == "ok", "the first server is unaffected");
+    ensure!(testbed.status().await?.summary == "ok", "the first server must be unaffected");
     Ok(())
 }
 
@@ -69,19 +60,18 @@ async fn port_in_use_is_reported_with_its_purpose() -> Result<()> {
 async fn prober_reports_the_port_it_cannot_bind() -> Result<()> {
     let mut testbed = Testbed::start().await?;
     testbed.probers[0].sigkill()?;
-    let at = testbed.at.gossip[0];
-    let held = std::net::UdpSocket::bind(at)?;
-    testbed.restart_prober(0)?;
-    let ended = testbed.probers[0].wait_for_exit(TIMEOUT).await?;
-    let output = testbed.probers[0].printed();
-    ensure!(!ended.success() && output.contains(&at.to_string()), "gossip: {ended}: {output}");
+    let (gossip, metrics) = (testbed.at.gossip[0], testbed.prober_metrics[0]);
+    let mut expect_failure = async |address: SocketAddr| {
+        testbed.restart_prober(0)?;
+        let (ended, output) = (testbed.probers[0].wait_for_exit(TIMEOUT).await?, testbed.probers[0].printed());
+        ensure!(!ended.success() && output.contains(&address.to_string()), "{address}: {ended}: {output}");
+        anyhow::Ok(())
+    };
+    let held = UdpSocket::bind(gossip)?;
+    expect_failure(gossip).await?;
     drop(held);
-    let metrics = testbed.prober_metrics[0];
-    let held = std::net::TcpListener::bind(metrics)?;
-    testbed.restart_prober(0)?;
-    let ended = testbed.probers[0].wait_for_exit(TIMEOUT).await?;
-    let output = testbed.probers[0].printed();
-    ensure!(!ended.success() && output.contains(&metrics.to_string()), "metrics: {ended}: {output}");
+    let held = TcpListener::bind(metrics)?;
+    expect_failure(metrics).await?;
     drop(held);
     testbed.restart_prober(0)?;
     testbed.await_healthy().await

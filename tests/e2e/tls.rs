@@ -7,19 +7,14 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use tidegate_api::Members;
-use tidegate_e2e::testbed::{TIMEOUT, client};
-use tidegate_e2e::{Load, TestEtcd, Testbed, pki, program, until};
+use tidegate_api::{Members, Status};
+use tidegate_e2e::testbed::{TIMEOUT, admin_page};
+use tidegate_e2e::{Load, TestEtcd, Testbed, pki, program, until, until_value};
 
 /// Waits until all proxies and probers have reconnected, and checks that no certificate was rejected meanwhile.
 async fn await_reconnected(testbed: &Testbed, edges: u32) -> Result<()> {
-    until("all components have reconnected", TIMEOUT, || async {
-        let status = testbed.status().await?;
-        ensure!(status.edges == edges && status.edges_acked == edges && status.vantages_eligible == 4, "{status:?}");
-        Ok(())
-    })
-    .await
-    .with_context(|| testbed.server.printed())?;
+    let connected = |s: Status| s.edges == edges && s.edges_acked == edges && s.vantages_eligible == 4;
+    testbed.await_status("all components reconnect", connected).await.with_context(|| testbed.server.printed())?;
     for process in [&testbed.server].into_iter().chain(&testbed.probers) {
         let printed = process.printed();
         let refused: Vec<&str> =
@@ -31,9 +26,8 @@ async fn await_reconnected(testbed: &Testbed, edges: u32) -> Result<()> {
 
 /// Serial number of the certificate that Envoy presents to servers.
 async fn shown_by_envoy(admin: std::net::SocketAddr) -> Result<String> {
-    let page = client()?.get(format!("http://{admin}/certs")).send().await?.text().await?;
-    let page: serde_json::Value = serde_json::from_str(&page)?;
-    let mut chains = page["certificates"].as_array().into_iter().flatten().flat_map(|c| c["cert_chain"].as_array());
+    let page: serde_json::Value = serde_json::from_str(&admin_page(admin, "/certs").await?)?;
+    let mut chains = crate::references::items(&page["certificates"]).flat_map(|c| c["cert_chain"].as_array());
     let serial = chains.find_map(|chain| chain.first()?["serial_number"].as_str().map(str::to_owned));
     serial.with_context(|| page.to_string())
 }
@@ -56,17 +50,10 @@ async fn certificates_and_ca_rotate_under_load_without_failures() -> Result<()> 
             // This step changes no file that a component loads.
             pki::pki(&testbed.file(""), &["rotate", "--authority", "use"])?;
         }
-        let mut before = String::new();
-        if let Some((_, admin)) = &envoy {
-            before = shown_by_envoy(*admin).await?;
-        }
+        let before = if let Some((_, admin)) = &envoy { shown_by_envoy(*admin).await? } else { String::new() };
         testbed.change_certificates(&[&edge.process], &[&["rotate"][..], step].concat()).await?;
         if let Some((_, admin)) = envoy.as_ref().filter(|_| leaves) {
-            until("Envoy presents its new certificate", TIMEOUT, || async {
-                ensure!(shown_by_envoy(*admin).await? != before, "still {before}");
-                Ok(())
-            })
-            .await?;
+            until_value("Envoy has its new certificate", || shown_by_envoy(*admin), |serial| serial != before).await?;
         }
         // Existing connections survive rotation, so kill the server to test each step with new ones.
         testbed.server.sigkill()?;
@@ -74,8 +61,7 @@ async fn certificates_and_ca_rotate_under_load_without_failures() -> Result<()> 
         await_reconnected(&testbed, edges).await.with_context(|| step.join(" "))?;
     }
     for load in loads {
-        let (sent, failed) = load.end().await?;
-        ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
+        load.expect_no_failure().await?;
     }
     let page = testbed.get("/metrics").await?;
     ensure!(page.contains("tidegate_certificate_ends_timestamp_seconds{of=\"own\"}"), "{page}");
@@ -136,12 +122,8 @@ async fn operator_certificate_authenticates_when_listed_in_tokens() -> Result<()
             Command::new(program("tidegate")?).args(args).args(["--server", &server]).args(certificates).output()?;
         Ok((out.status.code(), String::from_utf8_lossy(&out.stderr).into_owned()))
     };
-    until("the server has seen the new line", TIMEOUT, || async {
-        let (code, stderr) = run("anna", &["status"])?;
-        ensure!(code == Some(0), "{stderr}");
-        Ok(())
-    })
-    .await?;
+    let status = || async { run("anna", &["status"]) };
+    until_value("the server has read the new line", status, |(code, _)| code == Some(0)).await?;
     let (code, stderr) = run("anna", &["drain", "one", "--reason", "practice"])?;
     ensure!(code == Some(1) && stderr.contains("TG-1002"), "{code:?} {stderr}");
     // A component's certificate grants no API access.
@@ -149,19 +131,14 @@ async fn operator_certificate_authenticates_when_listed_in_tokens() -> Result<()
     ensure!(code == Some(1) && stderr.contains("TG-1001") && stderr.contains("of `prober/one-1`"), "{code:?} {stderr}");
     // Removing the line revokes access.
     fs::write(&tokens, lines)?;
-    until("the server has seen that the line is gone", TIMEOUT, || async {
-        let (code, stderr) = run("anna", &["status"])?;
-        ensure!(code == Some(1) && stderr.contains("TG-1001"), "{code:?} {stderr}");
-        Ok(())
-    })
-    .await
+    until_value("access is revoked", status, |(code, stderr)| code == Some(1) && stderr.contains("TG-1001")).await
 }
 
 /// Waits until each server at `apis` sees both servers alive, or until none does if `reachable` is false.
 async fn await_reachability(testbed: &Testbed, apis: &[SocketAddr], reachable: bool) -> Result<()> {
     until("the servers' reachability is as expected", TIMEOUT, || async {
         for api in apis {
-            let members: Members = serde_json::from_str(&testbed.get_at(*api, "/v1/members").await?)?;
+            let members: Members = testbed.json_at(*api, "/v1/members").await?;
             let all = members.servers.len() == 2 && members.servers.iter().all(|s| s.state == "alive");
             ensure!(all == reachable, "{members:?}");
         }
@@ -173,8 +150,8 @@ async fn await_reachability(testbed: &Testbed, apis: &[SocketAddr], reachable: b
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_connect_to_each_other_with_current_certificates() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::with_tls_on(Path::new(&remote.etcd.store_url("/cell"))).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_tls_on(Path::new(&cluster.etcd.store_url("/cell"))).await?;
     testbed.add_server(2)?;
     let (first, second) = (testbed.api, testbed.others[0].api);
     await_reachability(&testbed, &[first, second], true).await?;

@@ -5,14 +5,13 @@
 //! this version alone so that it stays working.
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tidegate_api::Members;
 use tidegate_e2e::extras::Edge;
-use tidegate_e2e::testbed::{TIMEOUT, client};
+use tidegate_e2e::testbed::{TIMEOUT, admin_page};
 use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
 use tidegate_store::{Op, Store, Txn};
 
@@ -41,23 +40,22 @@ const REFUSED: [&str; 10] = [
 struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
 
 impl RejectionCounts {
-    /// Reads every component's counters. `start` numbers the phase, within which nothing is restarted.
-    async fn read(&mut self, start: u32, components: &[(String, SocketAddr)]) -> Result<()> {
+    /// Reads every component's counters. Nothing is restarted within a `phase`.
+    async fn read(&mut self, phase: u32, components: &[(String, SocketAddr)]) -> Result<()> {
         for (component, at) in components {
-            let page = client()?.get(format!("http://{at}/metrics")).send().await?.error_for_status()?.text().await?;
+            let page = admin_page(*at, "/metrics").await?;
             ensure!(page.contains("tidegate_"), "{component} shows no metrics");
             for line in page.lines().filter(|l| REFUSED.iter().any(|name| l.starts_with(name))) {
                 let (series, count) = line.rsplit_once(' ').context("a series without a value")?;
-                self.0.insert((component.clone(), start, series.to_owned()), count.parse()?);
+                self.0.insert((component.clone(), phase, series.to_owned()), count.parse()?);
             }
         }
         Ok(())
     }
 
     fn nonzero(&self) -> Vec<String> {
-        let some = self.0.iter().filter(|(_, count)| **count > 0);
-        some.map(|((component, start, series), count)| format!("{component}, phase {start}: {series} {count}"))
-            .collect()
+        let nonzero = self.0.iter().filter(|(_, count)| **count > 0);
+        nonzero.map(|((name, phase, series), count)| format!("{name}, phase {phase}: {series} {count}")).collect()
     }
 }
 
@@ -69,12 +67,10 @@ struct UpgradeFixture {
 
 impl UpgradeFixture {
     fn components(&self) -> Vec<(String, SocketAddr)> {
-        let component = |name: String, at: &SocketAddr| (name, *at);
-        let servers = [self.testbed.api].into_iter().chain(self.testbed.others.iter().map(|o| o.api));
-        let mut all: Vec<_> = servers.enumerate().map(|(i, at)| (format!("server-{}", i + 1), at)).collect();
-        all.extend(self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| component(format!("prober {i}"), at)));
-        all.extend(self.edges.iter().enumerate().map(|(i, edge)| component(format!("edge {i}"), &edge.admin)));
-        all
+        let servers = (1..).zip(self.testbed.apis()).map(|(i, at)| (format!("server-{i}"), at));
+        let probers = self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| (format!("prober {i}"), *at));
+        let edges = self.edges.iter().enumerate().map(|(i, edge)| (format!("edge {i}"), edge.admin));
+        servers.chain(probers).chain(edges).collect()
     }
 
     /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
@@ -82,12 +78,11 @@ impl UpgradeFixture {
         until("both servers agree", TIMEOUT, || async {
             let mut generations = Vec::new();
             for api in [self.testbed.api, self.testbed.others[0].api] {
-                let members: Members = serde_json::from_str(&self.testbed.get_at(api, "/v1/members").await?)?;
+                let members: Members = self.testbed.json_at(api, "/v1/members").await?;
                 ensure!(members.servers.len() == 2, "{members:?}");
-                ensure!(
-                    members.servers.iter().all(|s| s.state == "alive" && s.is_leader == (s.name == leader)),
-                    "{members:?}"
-                );
+                let as_expected =
+                    members.servers.iter().all(|s| s.state == "alive" && s.is_leader == (s.name == leader));
+                ensure!(as_expected, "{members:?}");
                 ensure!(members.members.iter().filter(|m| m.eligible).count() == 4, "{members:?}");
                 generations.extend(members.servers.iter().map(|s| s.generation));
             }
@@ -97,7 +92,7 @@ impl UpgradeFixture {
         .await
     }
 
-    async fn share(&self, region: &str, wanted: impl Fn(u16) -> bool) -> Result<()> {
+    async fn await_share(&self, region: &str, wanted: impl Fn(u16) -> bool) -> Result<()> {
         until(&format!("the share of {region}"), PASSIVE_HOLD_TIMEOUT, || async {
             let share = self.testbed.share(region).await?;
             ensure!(wanted(share), "{share}");
@@ -108,20 +103,17 @@ impl UpgradeFixture {
     }
 
     /// Exercises a drain, a restore and an outage. Recovery from the outage is checked by the next phase.
-    async fn work(&mut self, phase: u32, leader: &str) -> Result<()> {
+    async fn run_phase(&mut self, phase: u32, leader: &str) -> Result<()> {
         self.await_agreement(leader).await?;
-        self.share("two/b", |share| share >= 3_000).await?;
+        self.await_share("two/b", |share| share >= 3_000).await?;
         self.testbed.tidegate(&["drain", "two", "--reason", "an upgrade"])?;
-        self.share("two/b", |share| share == 0).await?;
+        self.await_share("two/b", |share| share == 0).await?;
         self.testbed.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
-        self.share("two/b", |share| share >= 3_000).await?;
+        self.await_share("two/b", |share| share >= 3_000).await?;
         let (addresses, began) = (self.testbed.at.two.clone(), Instant::now());
         self.testbed.two.clear();
-        self.share("two/b", |share| share == 0).await?;
-        println!(
-            "phase {phase}, leader {leader}: a failed region was evacuated after {} ms",
-            began.elapsed().as_millis()
-        );
+        self.await_share("two/b", |share| share == 0).await?;
+        println!("phase {phase}, led by {leader}: a failed region was evacuated after {:?}", began.elapsed());
         for address in addresses {
             self.testbed.two.push(Backend::start("two/b", address).await?);
         }
@@ -139,8 +131,8 @@ impl UpgradeFixture {
 }
 
 /// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
-async fn begin(remote: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
-    let store_url = remote.etcd.store_url("/upgrade");
+async fn begin(cluster: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
+    let store_url = cluster.etcd.store_url("/upgrade");
     let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), before.clone()).await?;
     testbed.programs = None;
     testbed.add_server(2)?;
@@ -157,25 +149,23 @@ async fn begin(remote: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixt
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     let before = std::env::var_os(BEFORE).map(PathBuf::from);
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut fixture = begin(&remote, before.clone()).await?;
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut fixture = begin(&cluster, before.clone()).await?;
     let Some((_envoy, _)) = fixture.testbed.envoy().await? else { return Ok(()) };
     let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
-    fixture.work(1, "server-1").await?;
+    fixture.run_phase(1, "server-1").await?;
     // The older server restarts gracefully as a follower, and reads what the newer one writes.
-    fixture.testbed.server.signal(Signal::SIGTERM)?;
-    fixture.testbed.server.wait_for_exit(TIMEOUT).await?;
+    fixture.testbed.stop_server().await?;
     fixture.testbed.programs = before;
     fixture.testbed.restart_server()?;
     fixture.testbed.programs = None;
-    fixture.work(2, "server-2").await?;
+    fixture.run_phase(2, "server-2").await?;
     // Upgrade the rest.
-    fixture.testbed.server.signal(Signal::SIGTERM)?;
-    fixture.testbed.server.wait_for_exit(TIMEOUT).await?;
+    fixture.testbed.stop_server().await?;
     fixture.testbed.restart_server()?;
     fixture.upgrade_probers([0, 2])?;
-    fixture.work(3, "server-2").await?;
+    fixture.run_phase(3, "server-2").await?;
     let (mut all, mut bad) = (0, 0);
     for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
         let (sent, failed) = load.end().await?;
@@ -191,14 +181,13 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_migrates_after_backup_and_only_without_older_servers() -> Result<()> {
-    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::on_store(Path::new(&remote.etcd.store_url("/layout"))).await?;
-    let (store, backups) = (remote.open("/layout")?, testbed.file("backups"));
+    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/layout"))).await?;
+    let (store, backups) = (cluster.open("/layout")?, testbed.file("backups"));
     testbed.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
     let write = |op: Op| tokio::task::block_in_place(|| store.txn(Txn::of(vec![op])));
     let mut restart = async || {
-        testbed.server.signal(Signal::SIGTERM)?;
-        testbed.server.wait_for_exit(TIMEOUT).await?;
+        testbed.stop_server().await?;
         testbed.restart_server()?;
         until("it serves", TIMEOUT, || testbed.splits()).await.with_context(|| testbed.server.printed())?;
         let numbered = tokio::task::block_in_place(|| store.get("tidegate/v1/layout"))?.is_some();

@@ -62,12 +62,8 @@ async fn manual_promotion(db: &mut TestDatabase) -> Result<()> {
     db.members[0].kill(ALL_PROCESSES).await;
     db.wait_for("the primary is reported down", |line| !line.serves).await?;
     refused(db, "switchover payroll --to pg-b --reason test", "no primary to switch over from").await?;
-    expect_output(
-        db,
-        "promote payroll --to pg-c --reason test",
-        "pg-c replaces pg-a in epoch 4; fence: lease-waited-out",
-    )
-    .await?;
+    let outcome = "pg-c replaces pg-a in epoch 4; fence: lease-waited-out";
+    expect_output(db, "promote payroll --to pg-c --reason test", outcome).await?;
     db.members[0].start()?;
     ensure!(db.steady().await? == 2);
     expect_output(db, "explain database payroll", "all writes acknowledged before").await
@@ -79,11 +75,7 @@ async fn operator_commands_move_the_primary_and_report_the_outcome() -> Result<(
         return skip(MISSING);
     }
     let _permit = DATABASE_PERMITS.acquire().await?;
-    let mut db = TestDatabase::start(
-        DatabaseTestbed::on_loopback()?,
-        &TestDatabaseSpec { writes_wait_for: 0, ..TestDatabaseSpec::default() },
-    )
-    .await?;
+    let mut db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &TestDatabaseSpec::asynchronous()).await?;
     switchovers(&db).await.with_context(|| db.logs())?;
     manual_promotion(&mut db).await.with_context(|| db.logs())
 }

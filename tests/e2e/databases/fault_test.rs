@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_api::DatabaseLine;
 use tidegate_harness::databases::{
     DatabaseTestbed, Member, Server, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad, now_ns, skip,
 };
@@ -48,6 +49,7 @@ impl FaultTest {
         result.await.with_context(|| test.db.logs())
     }
 
+    /// The member that was primary before the current fault.
     pub(crate) fn old(&mut self) -> &mut Member {
         &mut self.db.members[self.primary]
     }
@@ -65,20 +67,16 @@ impl FaultTest {
 
     /// Checks that writes continue for `time` without failures.
     pub(crate) async fn undisturbed(&self, time: Duration) -> Result<()> {
-        let member = self.load.run_for(time).await?.member;
-        ensure!(
-            member == self.primary && self.load.failed() == 0,
-            "{} writes failed; {member} serves",
-            self.load.failed()
-        );
+        let (member, failed) = (self.load.run_for(time).await?.member, self.load.failed());
+        ensure!(member == self.primary && failed == 0, "{failed} writes failed, and member {member} is serving");
         Ok(())
     }
 
     /// Waits until the database is blocked with `why` among the reasons, and checks that no gate is open.
     pub(crate) async fn blocked(&self, why: &str) -> Result<()> {
-        self.db
-            .wait_for(why, |line| line.phase == "blocked" && line.blockers.iter().any(|o| o.why.contains(why)))
-            .await?;
+        let is_blocked =
+            |line: &DatabaseLine| line.phase == "blocked" && line.blockers.iter().any(|o| o.why.contains(why));
+        self.db.wait_for(why, is_blocked).await?;
         ensure!(self.db.writer().await.is_err(), "a blocked database accepted a writer");
         Ok(())
     }

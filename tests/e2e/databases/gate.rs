@@ -31,11 +31,11 @@ impl GateFixture {
         let postgres = Postgres::start().await?;
         let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(5) };
         let sync = SyncMode { quorum: 0, standbys: MemberSet::NONE };
-        let set = agent::AgentSettings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
-        let (mut agent, _) = Agent::start(set, stamp, agent::PostgresRole::Primary(stamp), clock::now());
+        let settings = agent::AgentSettings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
+        let (mut agent, _) = Agent::start(settings, stamp, agent::PostgresRole::Primary(stamp), clock::now());
         agent.lease = Some(Lease { stamp, until: clock::now() + Millis(600_000) });
         let state = Arc::new(GateState::new(agent.clone()));
-        let set = GateSettings {
+        let settings = GateSettings {
             socket: postgres.socket(),
             sessions_max: 10,
             threads: 1,
@@ -45,13 +45,21 @@ impl GateFixture {
         };
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
-        let gate = Arc::new(Gate::new(set, Arc::clone(&state)));
+        let gate = Arc::new(Gate::new(settings, Arc::clone(&state)));
         let open = gate.open(&BTreeMap::from([(GateAccess::Writer, listener)]))?;
         Ok(Some(Self { postgres, agent, state, port, _open: open }))
     }
     async fn client(&self) -> Result<Client> {
         connect(Config::new().host("127.0.0.1").port(self.port)).await
     }
+}
+
+/// Waits until some session is blocked on the wait event `event`.
+async fn await_wait_event(watcher: &Client, event: &str) -> Result<(), tokio_postgres::Error> {
+    while watcher.query("select from pg_stat_activity where wait_event = $1", &[&event]).await?.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,31 +70,26 @@ async fn gate_forwards_statements_large_results_and_cancels() -> Result<()> {
     let filled = "insert into t select n, repeat('x', 1000) from generate_series(1, 20000) n";
     assert_eq!(client.execute(filled, &[]).await?, 20_000);
     let rows = client.query("select n, filling from t order by n", &[]).await?;
-    assert_eq!((rows.len(), rows[19_999].get::<_, i32>(0)), (20_000, 20_000), "20 MB in order");
+    assert_eq!((rows.len(), rows[19_999].get::<_, i32>(0)), (20_000, 20_000), "20 MB must arrive in order");
     let cancel = client.cancel_token();
     let asleep = tokio::spawn(async move { client.batch_execute("select pg_sleep(60)").await });
     let watcher = fixture.postgres.client().await?;
-    let sleeps = "select 1 from pg_stat_activity where wait_event = 'PgSleep'";
-    while watcher.query(sleeps, &[]).await?.is_empty() {
-        tokio::task::yield_now().await;
-    }
+    await_wait_event(&watcher, "PgSleep").await?;
     cancel.cancel_query(NoTls).await?;
-    assert_eq!(asleep.await?.unwrap_err().code().context("a code")?.code(), "57014");
+    assert_eq!(asleep.await?.unwrap_err().code().context("no SQLSTATE")?.code(), "57014");
     // A cancel sends two signals and the second may arrive late, so use a new session.
     let client = fixture.client().await?;
     // The lease is dropped while a statement is running. Its client must not be told that it committed.
     fixture.agent.lease = None;
     let write = client.batch_execute("insert into t values (0); select pg_sleep(60)");
     let cut = async {
-        while watcher.query(sleeps, &[]).await?.is_empty() {
-            tokio::task::yield_now().await;
-        }
+        await_wait_event(&watcher, "PgSleep").await?;
         fixture.state.publish(&fixture.agent);
         anyhow::Ok(())
     };
     let (write, cut) = tokio::time::timeout(TIMEOUT, async { tokio::join!(write, cut) }).await?;
     cut?;
-    assert_eq!(write.unwrap_err().code().context("a code")?.code(), "57P01");
+    assert_eq!(write.unwrap_err().code().context("no SQLSTATE")?.code(), "57P01");
     Ok(())
 }
 
@@ -105,15 +108,13 @@ async fn commit_with_cancelled_sync_wait_is_not_reported_as_success() -> Result<
         Ok::<(), tokio_postgres::Error>(())
     };
     let cancel = async {
-        while watcher.query("select from pg_stat_activity where wait_event = 'SyncRep'", &[]).await?.is_empty() {
-            tokio::task::yield_now().await;
-        }
+        await_wait_event(&watcher, "SyncRep").await?;
         client.cancel_token().cancel_query(NoTls).await
     };
     let both = async { tokio::join!(write, cancel) };
     let (write, cancel) = tokio::time::timeout(TIMEOUT, both).await?;
     cancel?;
-    assert_eq!(write.unwrap_err().code().context("a code")?.code(), "08007");
+    assert_eq!(write.unwrap_err().code().context("no SQLSTATE")?.code(), "08007");
     Ok(())
 }
 
@@ -137,11 +138,8 @@ async fn the_gate_costs_at_most_60_us() -> Result<()> {
     }
     latencies.iter_mut().for_each(|latencies| latencies.sort_unstable());
     for ((name, _), latencies) in clients.iter().zip(&latencies) {
-        println!(
-            "{name}: p50 {} µs, p99 {} µs over {QUERIES} queries",
-            latencies[QUERIES / 2],
-            latencies[QUERIES * 99 / 100]
-        );
+        let (p50, p99) = (latencies[QUERIES / 2], latencies[QUERIES * 99 / 100]);
+        println!("{name}: p50 {p50} µs, p99 {p99} µs over {QUERIES} queries");
     }
     let [bare, gate] = latencies.map(|latencies| latencies[QUERIES / 2]);
     assert!(gate <= bare + 60, "the gate adds {} µs at the median", gate - bare);

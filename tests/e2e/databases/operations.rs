@@ -15,67 +15,69 @@ async fn shell(line: &str) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
-    FaultTest::run(TestDatabaseSpec::default(), async |t| {
-        let (backup, first) = (t.db.testbed.folder().join("store.backup"), t.primary);
-        t.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+    FaultTest::run(TestDatabaseSpec::default(), async |test| {
+        let (backup, first) = (test.db.testbed.folder().join("store.backup"), test.primary);
+        test.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
         let (key, record) = (format!("/tidegate/k/databases/of/{DATABASE}"), backup.with_extension("record"));
-        let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.db.store.clients()[0]);
+        let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", test.db.store.clients()[0]);
         // etcdctl appends a newline to its output.
         shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
-        let target = &t.db.members[t.standbys()[0]].name;
-        t.db.tidegate(&["switchover", DATABASE, "--to", target, "--reason", "upgrade"]).await?;
-        t.recover("a switchover").await?;
-        t.db.members[first].stop().await;
-        t.db.members[first].start()?;
-        t.db.steady().await?;
-        t.undisturbed(SECOND).await?;
+        let target = &test.db.members[test.standbys()[0]].name;
+        test.db.tidegate(&["switchover", DATABASE, "--to", target, "--reason", "upgrade"]).await?;
+        test.recover("a switchover").await?;
+        test.db.members[first].stop().await;
+        test.db.members[first].start()?;
+        test.db.steady().await?;
+        test.undisturbed(SECOND).await?;
 
         // Mimic restoring an etcd snapshot, where the store does not know that it lost an epoch.
-        let epoch = t.db.coordinator().await?.1.epoch;
-        t.db.servers[0].kill().await;
+        let epoch = test.db.coordinator().await?.1.epoch;
+        test.db.servers[0].kill().await;
         etcdctl += &format!(" put {key} < {}", record.display());
         shell(&etcdctl).await?;
         until("the primary stops and every agent ignores the old record", TIMEOUT, || async {
-            let refuses = |name: &str| t.db.testbed.log(&format!("{name} agent")).contains("ignores the older record");
-            ensure!(t.db.members[t.primary].postgres().is_empty(), "the primary is still running");
-            ensure!(t.db.members.iter().all(|member| refuses(&member.name)), "not every agent has read the record");
+            let refuses =
+                |name: &str| test.db.testbed.log(&format!("{name} agent")).contains("ignores the older record");
+            ensure!(test.db.members[test.primary].postgres().is_empty(), "the primary is still running");
+            ensure!(test.db.members.iter().all(|member| refuses(&member.name)), "not every agent has read the record");
             Ok(())
         })
         .await?;
 
         // The backup has an old epoch and the wrong primary.
-        t.db.restore_store(&backup).await?;
-        t.recover("a restore").await?;
-        ensure!(t.db.coordinator().await?.1.epoch > epoch, "an epoch was reused");
+        test.db.restore_store(&backup).await?;
+        test.recover("a restore").await?;
+        ensure!(test.db.coordinator().await?.1.epoch > epoch, "an epoch was reused");
 
         let backup = backup.with_extension("newer");
-        t.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
-        t.old().kill(ALL_PROCESSES).await;
-        t.db.restore_store(&backup).await?;
-        t.standbys().into_iter().try_for_each(|i| t.db.members[i].start())?;
-        t.db.servers[0].start()?;
-        let destroyed = t.old().name.clone();
-        t.blocked(&format!("restored, and {destroyed} ha")).await?;
-        let attested = t.db.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
+        test.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+        test.old().kill(ALL_PROCESSES).await;
+        test.db.restore_store(&backup).await?;
+        test.standbys().into_iter().try_for_each(|i| test.db.members[i].start())?;
+        test.db.servers[0].start()?;
+        let destroyed = test.old().name.clone();
+        test.blocked(&format!("restored, and {destroyed} ha")).await?;
+        let attested =
+            test.db.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
         // The new server may still be waiting for its probers, and then continues on its own.
         attested
             .or_else(|error| if error.to_string().contains("is fenced") { Ok(String::new()) } else { Err(error) })?;
-        t.fails_over().await?;
+        test.fails_over().await?;
         // A new instance replaces it.
-        std::fs::remove_dir_all(t.old().data())?;
-        Ok(std::fs::remove_dir_all(t.old().file("state"))?)
+        std::fs::remove_dir_all(test.old().data())?;
+        Ok(std::fs::remove_dir_all(test.old().file("state"))?)
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gate_presents_renewed_certificate_without_failed_writes() -> Result<()> {
-    FaultTest::run(TestDatabaseSpec::default(), async |t| {
-        let (member, ca_dir) = (&t.db.members[t.primary], t.db.testbed.folder());
+    FaultTest::run(TestDatabaseSpec::default(), async |test| {
+        let (member, ca_dir) = (&test.db.members[test.primary], test.db.testbed.folder());
         let (file, listener) = (member.file("own.pem"), member.writer);
         let new = file.with_extension("new");
         std::fs::copy(&file, &new)?;
-        let mut rotate = Command::new(t.db.testbed.program("tidegate")?);
+        let mut rotate = Command::new(test.db.testbed.program("tidegate")?);
         output(rotate.args(["pki", "rotate", "--dir"]).arg(ca_dir).arg(&new)).await?;
         let wanted = shell(&format!("openssl x509 -serial -noout < {}", new.display())).await?;
         let shown = format!(
@@ -88,16 +90,16 @@ async fn gate_presents_renewed_certificate_without_failed_writes() -> Result<()>
             (shell(&shown).await? == wanted).then_some(()).context("the old certificate is still presented")
         })
         .await?;
-        t.undisturbed(SECOND).await
+        test.undisturbed(SECOND).await
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coordinator_queries_reuse_the_standby_connection() -> Result<()> {
-    FaultTest::run(TestDatabaseSpec::default(), async |t| {
-        let standby = t.db.members[t.standbys()[0]].superuser().await?;
-        t.undisturbed(3 * SECOND).await?;
+    FaultTest::run(TestDatabaseSpec::default(), async |test| {
+        let standby = test.db.members[test.standbys()[0]].superuser().await?;
+        test.undisturbed(3 * SECOND).await?;
         let reused = "select 1 from pg_stat_activity where application_name = 'replica-agent' \
             and query like '%from tidegate.heartbeat' and query_start > backend_start + interval '1 s'";
         // During a query, the session's last statement is a different one, so retry.
@@ -131,25 +133,21 @@ async fn demo_scenarios_pass_and_raw_files_reproduce_summary() -> Result<()> {
         ("forbidden-candidate", true),
     ] {
         let summary = harness(&["demo", "--story", name, "--runs", name]).await?;
-        ensure!(
-            summary == harness(&["verify-run", name]).await?,
-            "the raw files give another summary than {summary:#}"
-        );
+        let recomputed = harness(&["verify-run", name]).await?;
+        ensure!(summary == recomputed, "the raw files give a different summary:\n{summary:#}\n{recomputed:#}");
         let scenario = &summary["stories"][0];
-        let some =
+        let nonzero =
             |key: &str| scenario[key].as_u64().map(|n| n > 0).with_context(|| format!("no {key} in {scenario:#}"));
-        ensure!(
-            some("kill_to_first_commit_ms")? && some("acked_rows")? && scenario["fence_proof"].is_string(),
-            "{scenario:#}"
-        );
-        ensure!(some("lost_rows")? == loses && some("bound_bytes")? == loses, "{scenario:#}");
+        ensure!(scenario["fence_proof"].is_string(), "{scenario:#}");
+        ensure!(nonzero("kill_to_first_commit_ms")? && nonzero("acked_rows")?, "{scenario:#}");
+        ensure!(nonzero("lost_rows")? == loses && nonzero("bound_bytes")? == loses, "{scenario:#}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()> {
-    FaultTest::run(TestDatabaseSpec::default(), async |t| {
+    FaultTest::run(TestDatabaseSpec::default(), async |test| {
         let documents = [
             ("Economics", "economics", "tariffs: none, tick: 200ms"),
             ("Rules", "rules", "minResidency: 1s, settle: 1s, shareCap: 100 %"),
@@ -162,16 +160,17 @@ async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()
         let text = documents.map(|(kind, name, spec)| {
             format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n")
         });
-        let fleet = t.db.testbed.folder().join("fleet");
+        let fleet = test.db.testbed.folder().join("fleet");
         std::fs::write(fleet.join("prices.yaml"), text.concat())?;
-        t.db.tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
+        test.db
+            .tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
             .await?;
-        t.db.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
-        t.recover("an economic move").await?;
-        t.db.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
-        t.recover("a switchover").await?;
-        t.undisturbed(2 * SECOND).await?;
-        let status = t.db.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
+        test.db.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
+        test.recover("an economic move").await?;
+        test.db.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
+        test.recover("a switchover").await?;
+        test.undisturbed(2 * SECOND).await?;
+        let status = test.db.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
         ensure!(status.contains("its primary is in azure/westeurope, and its class in gcp/europe-west3"), "{status}");
         Ok(())
     })

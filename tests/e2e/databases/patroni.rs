@@ -14,7 +14,8 @@ const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/examples
 const EU: &str = "--class payroll/eu --login-file login";
 
 async fn promote(testbed: &DatabaseTestbed, from: &Patroni, to: &Patroni, flags: &str) -> Result<Value> {
-    let urls = |of: &Patroni| of.nodes.iter().map(|node| format!("http://{}", node.api)).collect::<Vec<_>>().join(",");
+    let urls =
+        |all: &Patroni| all.nodes.iter().map(|node| format!("http://{}", node.api)).collect::<Vec<_>>().join(",");
     let mut command = Command::new(testbed.program("tidegate")?);
     command.args(["patroni", "promote", "-o", "json", "--config", CONFIG]).args(flags.split(' '));
     command.args(["--primary", &urls(from), "--standby", &urls(to)]).current_dir(testbed.folder());
@@ -72,7 +73,7 @@ async fn live_cluster_is_demoted_first_and_loses_no_acknowledged_row() -> Result
         ensure!(last < first.sent_ns && !takes_writes(old).await?, "both clusters took writes");
         ensure!(load.lost(&new.nodes[0].superuser().await?).await?.is_empty());
         println!("writes paused for {} ms", (first.acked_ns - last) / 1_000_000);
-        ensure!(promote(testbed, old, new, EU).await?["fence_proof"].is_null(), "a second run does nothing");
+        ensure!(promote(testbed, old, new, EU).await?["fence_proof"].is_null(), "a second run must do nothing");
 
         // The switch back is interrupted after the demotion request.
         refused(promote(testbed, new, old, &format!("{lenient} --timeout 0ms")).await, 1, "may be demoted")?;
@@ -113,11 +114,8 @@ async fn operator_can_override_lag_and_fencing_but_not_residency() -> Result<()>
         let done = with("--fenced --loss-bound 1h").await?;
         ensure!(done["fence_proof"] == "vouched" && done["bound_bytes"].is_null(), "{done}");
         ensure!(done["safe_until_ms"].as_i64().is_some_and(|until| until <= before_the_loss), "{done}");
-        Ok(new.nodes[0]
-            .superuser()
-            .await?
-            .batch_execute("insert into kept default values; create table lost ()")
-            .await?)
+        let promoted = new.nodes[0].superuser().await?;
+        Ok(promoted.batch_execute("insert into kept default values; create table lost ()").await?)
     })
     .await
 }

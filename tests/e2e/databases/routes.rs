@@ -46,11 +46,8 @@ async fn run_scenario(scenario: impl AsyncFnOnce(&mut Proxied) -> Result<()>) ->
         return skip("PostgreSQL, etcd and Envoy are required: run `cargo xtask setup`");
     }
     let routes = [Routes::free(&testbed)?, Routes::free(&testbed)?];
-    let db = TestDatabase::start(
-        testbed,
-        &TestDatabaseSpec { servers: 2, routes: Some(routes[ENVOY]), ..TestDatabaseSpec::default() },
-    )
-    .await?;
+    let spec = TestDatabaseSpec { servers: 2, routes: Some(routes[ENVOY]), ..TestDatabaseSpec::default() };
+    let db = TestDatabase::start(testbed, &spec).await?;
     let follower = 1 - until("a server is coordinator", TIMEOUT, || db.coordinator()).await?.0;
     let envoy = start_envoy(&db.testbed, &db.servers[follower]).await?;
     let edge = start_edge(&db.testbed, &db.servers[1 - follower], routes[EDGE])?;
@@ -82,7 +79,7 @@ async fn reads_at_a_standby(route: SocketAddr) -> Result<()> {
 /// Whether the report has entries containing these fragments, in this order.
 fn timeline_contains(line: &DatabaseLine, fragments: &[&str]) -> bool {
     let mut entries = line.timeline.iter();
-    fragments.iter().all(|fragments| entries.any(|entry| entry.text.contains(fragments)))
+    fragments.iter().all(|fragment| entries.any(|entry| entry.text.contains(fragment)))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,11 +105,10 @@ async fn loss_of_region_and_primary_appears_in_one_report() -> Result<()> {
         for routes in all.routes {
             reads_at_a_standby(routes.reader).await?;
         }
+        let failover = ["is fencing", "fence: lease-waited-out", "the writer route leads to", "is rebuilding"];
         let is_complete = |line: &DatabaseLine| {
-            timeline_contains(
-                line,
-                &["is fencing", "fence: lease-waited-out", "the writer route leads to", "is rebuilding"],
-            ) && timeline_contains(line, &["to down"])
+            timeline_contains(line, &failover)
+                && timeline_contains(line, &["to down"])
                 && timeline_contains(line, &["safety (", "edges took"])
         };
         all.db.wait_for("the report is complete", is_complete).await?;
@@ -130,8 +126,8 @@ async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
         all.db.wait_for("pg-b is promotable", |line| line.serves && line.outlook.is_empty()).await?;
         all.proxies[ENVOY].signal(Signal::SIGSTOP);
         all.db.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
-        let line =
-            all.db.wait_for("ROUTING ends", |line| timeline_contains(line, &["is routed", "is rebuilding"])).await?;
+        let routed = |line: &DatabaseLine| timeline_contains(line, &["is routed", "is rebuilding"]);
+        let line = all.db.wait_for("the routing phase ends", routed).await?;
         // The total is two, or one once the server has dropped Envoy.
         ensure!(timeline_contains(&line, &["leads to pg-b; acknowledged by 1 of"]), "{line:?}");
         all.proxies[ENVOY].signal(Signal::SIGCONT);

@@ -35,20 +35,12 @@ impl WatchdogFixture {
             return Ok(None);
         };
         let testbed = DatabaseTestbed::on_loopback()?;
-        init(&testbed.folder().join("data")).await?;
         let data = testbed.folder().join("data");
+        init(&data).await?;
         // A process waiting for the disk cannot be killed, which would distort the watchdog's timing.
         run_single_user(&data, "alter system set fsync = off").await?;
-        let args = [
-            Path::new("guard"),
-            Path::new("--data"),
-            &data,
-            Path::new("--bin"),
-            &bin,
-            Path::new("--run"),
-            testbed.folder(),
-        ];
-        let args = args.map(|arg| arg.display().to_string()).into();
+        let [data, bin, run] = [&data, &bin, testbed.folder()].map(|path: &Path| path.display().to_string());
+        let args = ["guard", "--data", &data, "--bin", &bin, "--run", &run].map(str::to_owned).into();
         let watchdog =
             testbed.start_unprivileged("guard", Host::Member(0), &testbed.shared_program("replica-agent")?, args)?;
         let socket = testbed.folder().join("guard");
@@ -93,10 +85,8 @@ async fn a_primary_is_stopped_within_half_a_second_once_its_agent_is_silent() ->
     let _quiet = DATABASE_PERMITS.acquire_many(2).await?;
     let Some(mut fixture) = WatchdogFixture::new().await? else { return Ok(()) };
     fixture.send(WatchdogCommand::Start(Some(clock::now() + Millis(300)))).await?;
-    assert_eq!(
-        [fixture.next_status().await?, fixture.next_status().await?],
-        [WatchdogStatus::Running, WatchdogStatus::Stopped]
-    );
+    assert_eq!(fixture.next_status().await?, WatchdogStatus::Running);
+    assert_eq!(fixture.next_status().await?, WatchdogStatus::Stopped);
     // Start without a deadline, because recovery time depends on the disk.
     fixture.send(WatchdogCommand::Start(None)).await?;
     assert_eq!(fixture.next_status().await?, WatchdogStatus::Running);
@@ -152,10 +142,8 @@ async fn a_stop_right_after_a_start_leaves_nothing_running() -> Result<()> {
     for _ in 0..10 {
         fixture.send(WatchdogCommand::Start(None)).await?;
         fixture.send(WatchdogCommand::Stop).await?;
-        assert_eq!(
-            [fixture.next_status().await?, fixture.next_status().await?],
-            [WatchdogStatus::Running, WatchdogStatus::Stopped]
-        );
+        assert_eq!(fixture.next_status().await?, WatchdogStatus::Running);
+        assert_eq!(fixture.next_status().await?, WatchdogStatus::Stopped);
         assert!(fixture.processes().is_empty());
     }
     Ok(())

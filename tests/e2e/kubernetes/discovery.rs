@@ -1,4 +1,4 @@
-//! Addresses, counts and limits in reports.
+//! Tests the pod and gateway addresses, counts and limits that an agent reports.
 
 use crate::kubernetes::fake_server::FakeServer;
 use crate::kubernetes::fixture::{Cluster, MANIFESTS, NODES, deployment, object, service};
@@ -16,13 +16,8 @@ pub(crate) async fn pod_addresses_reach_every_server_over_mtls(cluster: &Cluster
     let (pki, now) = (cluster.dir.path().join("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
     let issuer = CertificateAuthority::init(&pki, "test.example", now, 2)?;
     let (server_pem, agent_pem, ca) = (pki.join("server.pem"), pki.join("agent.pem"), pki.join(CA));
-    issuer.issue(
-        &ComponentId { role: ComponentRole::Server, name: "s".into() },
-        &["127.0.0.1".into()],
-        now,
-        1,
-        &server_pem,
-    )?;
+    let server = ComponentId { role: ComponentRole::Server, name: "s".into() };
+    issuer.issue(&server, &["127.0.0.1".into()], now, 1, &server_pem)?;
     issuer.issue(&ComponentId { role: ComponentRole::Cluster, name: "test".into() }, &[], now, 1, &agent_pem)?;
     let access = TlsArgs { tls_cert: Some(server_pem), tls_ca: Some(ca.clone()), ..TlsArgs::default() };
     let identity = Identity::open(&access, ComponentRole::Server, None)?;

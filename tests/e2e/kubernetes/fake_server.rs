@@ -112,7 +112,7 @@ pub(crate) struct FakeServer {
 }
 
 impl FakeServer {
-    /// It refuses streams until the first [`Self::send`].
+    /// The server refuses streams until the first [`Self::send`].
     pub(crate) async fn start(identity: Option<&Arc<Identity>>) -> Result<Self> {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), PortProtocol::Grpc, identity, false).await?;
         let url = format!("{}://{}", if identity.is_some() { "https" } else { "http" }, listener.local_addr()?.address);

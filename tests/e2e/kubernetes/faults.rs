@@ -1,4 +1,4 @@
-//! Cases that affect a whole cluster.
+//! Agent tests that disturb a whole cluster: a missing ClusterRole, an API server outage and a very large Service.
 
 use crate::kubernetes::fake_server::FakeServer;
 use crate::kubernetes::fixture::{Agent, Cluster, MANIFESTS, deployment, object, service};

@@ -1,4 +1,4 @@
-//! Writes: terms, conflicts and autoscalers.
+//! Tests how an agent scales Deployments: under competing leaders, next to GitOps tools, and through autoscalers.
 
 use crate::kubernetes::fake_server::FakeServer;
 use crate::kubernetes::fixture::{Cluster, deployment, eventually, object};
@@ -50,9 +50,8 @@ pub(crate) async fn fight_with_gitops_is_stopped(cluster: &Cluster) -> Result<()
     sync(&manifest).await?;
     let (agent, server) = cluster.agent().await?;
     server.send(1, 1, &[ns.worker("api", Scaler::Tidegate, Some(2))]);
-    server
-        .until_problem("api", Kind::Warning, "`argocd-controller` sets `spec.replicas` of Deployment gitops/api")
-        .await?;
+    let warning = "`argocd-controller` sets `spec.replicas` of Deployment gitops/api";
+    server.until_problem("api", Kind::Warning, warning).await?;
 
     server.send(1, 2, &[ns.worker("api", Scaler::Tidegate, Some(4))]);
     for writes in 1..=2 {

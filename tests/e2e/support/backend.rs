@@ -13,11 +13,16 @@ use tokio::task::{JoinHandle, JoinSet};
 #[derive(Debug)]
 pub struct Backend {
     pub address: SocketAddr,
-    /// Requests answered, excluding health checks.
-    pub served: Arc<AtomicU64>,
-    hanging: Arc<AtomicBool>,
-    failing: Arc<AtomicBool>,
+    state: Arc<State>,
     task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    region: String,
+    served: AtomicU64,
+    hanging: AtomicBool,
+    failing: AtomicBool,
 }
 
 impl Backend {
@@ -25,40 +30,33 @@ impl Backend {
     pub async fn start(region: &str, address: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
-        let served = Arc::new(AtomicU64::new(0));
-        let hanging = Arc::new(AtomicBool::new(false));
-        let failing = Arc::new(AtomicBool::new(false));
-        let (region, count) = (region.to_owned(), Arc::clone(&served));
-        let (hold, fail) = (Arc::clone(&hanging), Arc::clone(&failing));
+        let state = Arc::new(State { region: region.to_owned(), ..State::default() });
+        let shared = Arc::clone(&state);
         let task = tokio::spawn(async move {
-            let mut open = JoinSet::new();
+            let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (region, count) = (region.clone(), Arc::clone(&count));
-                let (hold, fail) = (Arc::clone(&hold), Arc::clone(&fail));
-                open.spawn(async move {
-                    // A client disconnect affects only its own connection.
-                    let _ = serve_connection(stream, &region, &count, (&hold, &fail)).await;
-                });
-                while open.try_join_next().is_some() {}
+                connections.spawn(serve_connection(stream, Arc::clone(&shared)));
+                // Results are ignored, because a client disconnect affects only its own connection.
+                while connections.try_join_next().is_some() {}
             }
         });
-        Ok(Self { address, served, hanging, failing, task })
+        Ok(Self { address, state, task })
     }
 
     /// Makes the backend accept connections and requests but never respond.
     pub fn hang(&self) {
-        self.hanging.store(true, Ordering::Relaxed);
+        self.state.hanging.store(true, Ordering::Relaxed);
     }
 
     /// Makes the backend return 503 for everything except health checks.
     pub fn fail_requests(&self) {
-        self.failing.store(true, Ordering::Relaxed);
+        self.state.failing.store(true, Ordering::Relaxed);
     }
 
-    /// Requests answered so far.
+    /// Requests answered so far, excluding health checks.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.served.load(Ordering::Relaxed)
+        self.state.served.load(Ordering::Relaxed)
     }
 }
 
@@ -68,12 +66,8 @@ impl Drop for Backend {
     }
 }
 
-async fn serve_connection(
-    mut stream: TcpStream,
-    region: &str,
-    served: &AtomicU64,
-    (hanging, failing): (&AtomicBool, &AtomicBool),
-) -> Result<()> {
+async fn serve_connection(mut stream: TcpStream, state: Arc<State>) -> Result<()> {
+    let State { region, served, hanging, failing } = &*state;
     let mut buffer = Vec::new();
     let mut chunk = [0_u8; 4096];
     loop {

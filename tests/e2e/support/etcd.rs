@@ -1,9 +1,8 @@
 //! A real etcd, and stores on it.
 
-use crate::skip;
+use crate::process::installed;
 use crate::testbed::HOST_LOCK;
 use anyhow::Result;
-use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -16,36 +15,20 @@ use tokio::sync::RwLockReadGuard;
 pub struct TestEtcd {
     pub etcd: Etcd,
     dir: TempDir,
-}
-
-/// A cluster that holds the shared host lock, which excludes tests that measure time.
-#[derive(Debug)]
-pub struct LockedTestEtcd {
-    remote: TestEtcd,
-    _machine: RwLockReadGuard<'static, ()>,
-}
-impl Deref for LockedTestEtcd {
-    type Target = TestEtcd;
-    fn deref(&self) -> &TestEtcd {
-        &self.remote
-    }
-}
-impl DerefMut for LockedTestEtcd {
-    fn deref_mut(&mut self) -> &mut TestEtcd {
-        &mut self.remote
-    }
+    /// The shared host lock, which keeps tests that measure time from running meanwhile.
+    _host_lock: Option<RwLockReadGuard<'static, ()>>,
 }
 
 impl TestEtcd {
     /// Starts the cluster. Returns `None` if etcd is missing and not required.
-    pub async fn start() -> Result<Option<LockedTestEtcd>> {
-        let machine = HOST_LOCK.read().await;
-        Ok(Self::with(None, None).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
+    pub async fn start() -> Result<Option<Self>> {
+        let _host_lock = Some(HOST_LOCK.read().await);
+        Ok(Self::with(None, None).await?.map(|cluster| Self { _host_lock, ..cluster }))
     }
     /// Like [`Self::start`], but leaves the first member stopped.
-    pub async fn with_first_stopped() -> Result<Option<LockedTestEtcd>> {
-        let machine = HOST_LOCK.read().await;
-        Ok(Self::with(None, Some(0)).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
+    pub async fn with_first_stopped() -> Result<Option<Self>> {
+        let _host_lock = Some(HOST_LOCK.read().await);
+        Ok(Self::with(None, Some(0)).await?.map(|cluster| Self { _host_lock, ..cluster }))
     }
     /// Starts the cluster without taking the host lock, for callers that already hold it or are about to start a
     /// testbed.
@@ -54,9 +37,7 @@ impl TestEtcd {
     }
 
     async fn with(tls: Option<&EtcdTls>, stopped: Option<usize>) -> Result<Option<Self>> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        if !std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
-            skip("etcd is not on PATH: run `cargo xtask setup`")?;
+        if installed("etcd")?.is_none() {
             return Ok(None);
         }
         let dir = tempfile::tempdir()?;
@@ -64,10 +45,9 @@ impl TestEtcd {
             Some(stopped) => Etcd::with_one_stopped(dir.path(), 3, stopped).await?,
             None => Etcd::on_loopback(dir.path(), 3, tls).await?,
         };
-        Ok(Some(Self { etcd, dir }))
+        Ok(Some(Self { etcd, dir, _host_lock: None }))
     }
 
-    /// Data directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()

@@ -2,15 +2,16 @@
 //! host.
 
 use crate::fleet::vantages;
+use crate::load::Load;
 use crate::pki;
 use crate::process::{Process, program};
-use crate::testbed::{HOST_LOCK, LISTEN_IP, TIMEOUT, Testbed, client, flat, free, ip};
-use crate::until;
+use crate::testbed::{HOST_LOCK, LISTEN_IP, Testbed, flat, free, ip, shop_request};
+use crate::until_value;
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
-use tidegate_api::{DecisionDetail, Verdicts};
+use tidegate_api::{Checks, DecisionDetail, Verdicts};
 use tokio::sync::RwLockWriteGuard;
 
 /// Waits for exclusive use of the host, for tests that measure time.
@@ -54,7 +55,6 @@ pub struct Edge {
     pub process: Process,
     /// Listen address for requests.
     pub listener: SocketAddr,
-    /// Metrics address.
     pub admin: SocketAddr,
     args: Vec<String>,
 }
@@ -95,7 +95,14 @@ impl Testbed {
         Ok(edge)
     }
 
-    /// Restarts prober `i`.
+    /// Starts Envoy and an edge, each under load. Returns `None` if Envoy is missing and not required.
+    pub async fn proxies_under_load(&self) -> Result<Option<([Process; 2], [Load; 2])>> {
+        let Some((envoy, _)) = self.envoy().await? else { return Ok(None) };
+        let edge = self.edge().await?;
+        Ok(Some(([envoy, edge.process], [Load::start(self.at.listener)?, Load::start(edge.listener)?])))
+    }
+
+    /// Starts prober `i` again, with its previous state.
     pub fn restart_prober(&mut self, i: usize) -> Result<()> {
         self.probers[i] = self.prober_process(i, None, &[])?;
         Ok(())
@@ -124,16 +131,15 @@ impl Testbed {
     /// reports them down.
     pub async fn make_prober_lie(&mut self, i: usize, dead: &[SocketAddr]) -> Result<()> {
         let decision = self.status().await?.decision.context("no decision yet")?;
-        let detail: DecisionDetail = serde_json::from_str(&self.get(&format!("/v1/decisions/{}", decision.id)).await?)?;
+        let detail: DecisionDetail = self.json(&format!("/v1/decisions/{}", decision.id)).await?;
         let closed = free(ip(69, 1))?;
         let check = serde_json::json!({
             "kind": { "http": { "path": "/healthz", "host": "shop.test" } },
             "interval_ms": 250, "timeout_ms": 250, "unhealthy_after": 2, "healthy_after": 2,
         });
         // Use configuration order, which matches the server's own list.
-        let all = [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten();
-        let targets = all.enumerate().map(|(n, address)| {
-            let at = if dead.contains(address) { closed } else { *address };
+        let targets = self.backend_addresses().into_iter().enumerate().map(|(n, address)| {
+            let at = if dead.contains(&address) { closed } else { address };
             serde_json::json!({ "endpoint": format!("t{n}"), "host": at.ip(), "port": at.port(), "check": check })
         });
         let references = self.at.references.iter().enumerate().map(|(n, address)| {
@@ -153,24 +159,27 @@ impl Testbed {
         Ok(())
     }
 
-    /// Every backend's address.
     #[must_use]
     pub fn backend_addresses(&self) -> Vec<SocketAddr> {
         [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten().copied().collect()
     }
 
-    /// Name of vantage `i`.
     #[must_use]
     pub fn vantage(&self, i: usize) -> &'static str {
         vantages(!self.three.is_empty())[i].0
     }
 
-    /// `/v1/verdicts`.
+    /// The grade and the finding of the check `name` in `/v1/checks`.
+    pub async fn check(&self, name: &str) -> Result<(String, String)> {
+        let checks = self.json::<Checks>("/v1/checks").await?.checks;
+        let check = checks.into_iter().find(|check| check.name == name).context("there is no such check")?;
+        Ok((check.grade, check.found))
+    }
     pub async fn verdicts(&self) -> Result<Verdicts> {
-        Ok(serde_json::from_str(&self.get("/v1/verdicts").await?)?)
+        self.json("/v1/verdicts").await
     }
 
-    /// The verdict on `kind name`.
+    /// The health of a provider, region or endpoint, such as `down`.
     pub async fn verdict(&self, kind: &str, name: &str) -> Result<String> {
         let verdicts = self.verdicts().await?.verdicts;
         let found = verdicts.into_iter().find(|v| v.kind == kind && v.name == name);
@@ -188,12 +197,6 @@ impl Testbed {
 
 /// Waits until the proxy at `listener` serves the test class.
 pub async fn await_serving(listener: SocketAddr) -> Result<()> {
-    let client = client()?;
-    until("the proxy answers for the class", TIMEOUT, || async {
-        let request = client.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
-        let status = request.send().await?.status();
-        ensure!(status == 200, "{status}");
-        Ok(())
-    })
-    .await
+    let status = || async { Ok(shop_request(listener)?.send().await?.status()) };
+    until_value("the proxy answers for the class", status, |status| status == 200).await
 }

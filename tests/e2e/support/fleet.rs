@@ -14,7 +14,6 @@ pub struct Addresses {
     pub three: Vec<SocketAddr>,
     /// Gossip addresses of the vantages, in the order of [`vantages`].
     pub gossip: Vec<SocketAddr>,
-    /// Reference hosts.
     pub references: Vec<SocketAddr>,
     /// Listen address of the edges.
     pub listener: SocketAddr,
@@ -39,44 +38,15 @@ pub fn vantages(wide: bool) -> &'static [(&'static str, &'static str)] {
     }
 }
 
-const LOCATIONS: &str = r#"
-apiVersion: tidegate/v1
-kind: Provider
-name: one
-spec: {}
----
-apiVersion: tidegate/v1
-kind: Provider
-name: two
-spec: {}
----
-apiVersion: tidegate/v1
-kind: Provider
-name: outside
-spec: {}
----
-apiVersion: tidegate/v1
-kind: Area
-name: europe
-spec:
-  rings: [[europe]]
----
-apiVersion: tidegate/v1
-kind: ClientGroup
-name: edge-de
-spec: { area: europe, jurisdiction: DE }
----
-"#;
+fn document(kind: &str, name: &str, spec: &str) -> String {
+    format!("apiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec:{spec}\n")
+}
 
-fn region(name: &str, jurisdiction: &str, cost: &str, vantage_only: bool) -> String {
-    let rest = if vantage_only {
-        "vantageOnly: true".to_owned()
-    } else {
-        format!("capacity: 1000 rps\n  safeUtilisation: 80 %\n  costPerMillion: {cost}")
-    };
-    format!(
-        "apiVersion: tidegate/v1\nkind: Region\nname: {name}\nspec:\n  jurisdiction: {jurisdiction}\n  area: europe\n  {rest}\n---\n"
-    )
+/// A region that serves at `cost` per million requests, or that only hosts vantages if it has no cost.
+fn region(name: &str, jurisdiction: &str, cost: Option<&str>) -> String {
+    let serving = |cost| format!("capacity: 1000 rps\n  safeUtilisation: 80 %\n  costPerMillion: {cost}");
+    let rest = cost.map_or_else(|| "vantageOnly: true".to_owned(), serving);
+    document("Region", name, &format!("\n  jurisdiction: {jurisdiction}\n  area: europe\n  {rest}"))
 }
 
 impl Addresses {
@@ -87,26 +57,23 @@ impl Addresses {
     /// All documents, as (file, text).
     #[must_use]
     pub fn documents(&self) -> Vec<(String, String)> {
-        let mut locations = LOCATIONS.trim_start().to_owned();
-        locations += &region("one/a", "DE", "$0.20", false);
-        locations += &region("two/b", "NL", "$0.30", false);
-        locations += &region("outside/x", "DE", "", true);
+        let mut all = ["one", "two", "outside"].map(|name| document("Provider", name, " {}")).to_vec();
+        all.push(document("Area", "europe", "\n  rings: [[europe]]"));
+        all.push(document("ClientGroup", "edge-de", " { area: europe, jurisdiction: DE }"));
+        all.extend([region("one/a", "DE", Some("$0.20")), region("two/b", "NL", Some("$0.30"))]);
+        all.push(region("outside/x", "DE", None));
         if self.wide() {
-            locations += "apiVersion: tidegate/v1\nkind: Provider\nname: three\nspec: {}\n---\n";
-            locations += &region("three/c", "NL", "$0.40", false);
+            all.extend([document("Provider", "three", " {}"), region("three/c", "NL", Some("$0.40"))]);
         }
         for ((name, at), gossip) in vantages(self.wide()).iter().zip(&self.gossip) {
-            locations += &format!(
-                "apiVersion: tidegate/v1\nkind: Vantage\nname: {name}\nspec: {{ region: {at}, gossip: \"{gossip}\" }}\n---\n"
-            );
+            all.push(document("Vantage", name, &format!(" {{ region: {at}, gossip: \"{gossip}\" }}")));
         }
         for (i, address) in self.references.iter().enumerate() {
-            locations += &format!(
-                "apiVersion: tidegate/v1\nkind: Reference\nname: ref-{i}\nspec: {{ address: \"{address}\", network: net-{i} }}\n---\n"
-            );
+            let spec = format!(" {{ address: \"{address}\", network: net-{i} }}");
+            all.push(document("Reference", &format!("ref-{i}"), &spec));
         }
-        locations += "apiVersion: tidegate/v1\nkind: Rules\nname: rules\nspec:\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms\n";
-        vec![("places.yaml".to_owned(), locations), ("service.yaml".to_owned(), self.service())]
+        all.push(document("Rules", "rules", "\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms"));
+        vec![("places.yaml".to_owned(), all.join("---\n")), ("service.yaml".to_owned(), self.service())]
     }
 
     fn service(&self) -> String {
@@ -115,11 +82,9 @@ impl Addresses {
             [("one/a", "a", &self.one), ("two/b", "b", &self.two), ("three/c", "c", &self.three)]
         {
             for (i, address) in list.iter().enumerate() {
-                endpoints += &format!(
-                    "    - {{ name: shop-{short}-{i}, region: {region}, host: {}, port: {} }}\n",
-                    address.ip(),
-                    address.port()
-                );
+                let (host, port) = (address.ip(), address.port());
+                endpoints +=
+                    &format!("    - {{ name: shop-{short}-{i}, region: {region}, host: {host}, port: {port} }}\n");
             }
         }
         format!(

@@ -23,8 +23,8 @@ pub use process::{Process, program};
 pub use testbed::Testbed;
 pub use tidegate_harness::real_dependencies_required;
 
-use anyhow::{Result, bail};
-use std::future::Future;
+use anyhow::{Context, Result, bail};
+use std::fmt::Debug;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -43,7 +43,25 @@ where
     }
 }
 
-/// Reports that a test is skipped because `want` is missing, or fails if real dependencies are required.
+/// Polls `fetch` until its value satisfies `holds`. After [`testbed::TIMEOUT`], fails with the last value or error.
+pub async fn until_value<T: Debug, F>(what: &str, fetch: impl Fn() -> F, holds: impl Fn(T) -> bool) -> Result<()>
+where
+    F: Future<Output = Result<T>>,
+{
+    until(what, testbed::TIMEOUT, || async {
+        let value = fetch().await?;
+        let shown = format!("{value:?}");
+        holds(value).then_some(()).context(shown)
+    })
+    .await
+}
+
+/// Polls `holds` until it returns true, for at most [`testbed::TIMEOUT`].
+pub async fn until_true(what: &str, holds: impl Fn() -> bool) -> Result<()> {
+    until_value(what, || async { Ok(holds()) }, |held| held).await
+}
+
+/// Reports that a test is skipped for the reason `missing`, or fails if real dependencies are required.
 pub fn skip(missing: &str) -> Result<()> {
     skip_if_allowed(missing, !real_dependencies_required())
 }

@@ -10,8 +10,8 @@ use tidegate_api::{LeaderStatus, Status};
 
 impl Testbed {
     /// Starts the small fleet with three servers on a real etcd, with the first as leader.
-    pub async fn with_three_servers(remote: &TestEtcd) -> Result<Self> {
-        let mut testbed = Self::on_store(Path::new(&remote.etcd.store_url("/cell"))).await?;
+    pub async fn with_three_servers(cluster: &TestEtcd) -> Result<Self> {
+        let mut testbed = Self::on_store(Path::new(&cluster.etcd.store_url("/cell"))).await?;
         testbed.add_server(2)?;
         testbed.add_server(3)?;
         until("all servers serve the first one's plan", TIMEOUT, || async {
@@ -35,11 +35,11 @@ impl Testbed {
 
     /// `/v1/status` of the server at `api`.
     pub async fn status_at(&self, api: SocketAddr) -> Result<Status> {
-        Ok(serde_json::from_str(&self.get_at(api, "/v1/status").await?)?)
+        self.json_at(api, "/v1/status").await
     }
 
     /// The leader, according to the server at `api`. Fails if that server uses a local store.
     pub async fn leader_at(&self, api: SocketAddr) -> Result<LeaderStatus> {
-        self.status_at(api).await?.leader.context("a server on etcd reports its leader")
+        self.status_at(api).await?.leader.context("the server reports no leader, so it does not use etcd")
     }
 }

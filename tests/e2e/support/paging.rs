@@ -1,8 +1,8 @@
 //! Runs a real Prometheus and Alertmanager with the shipped configuration, plus a webhook receiver.
 
-use crate::process::Process;
+use crate::process::{Process, installed};
 use crate::testbed::{LISTEN_IP, TIMEOUT, client, flat, free};
-use crate::{skip, until};
+use crate::until;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
@@ -21,29 +21,16 @@ type Notifications = Arc<Mutex<Vec<(String, Value)>>>;
 pub struct OnCall {
     /// The Alertmanager process, which may be killed and restarted.
     pub alertmanager: Process,
-    /// Alertmanager's listen address.
     pub address: SocketAddr,
     received: Notifications,
     dir: TempDir,
     _receiver: JoinSet<()>,
 }
 
-fn installed(program: &str) -> Result<Option<PathBuf>> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|p| p.is_file());
-    if found.is_none() {
-        skip(&format!("{program} is not on PATH: run `cargo xtask setup`"))?;
-    }
-    Ok(found)
-}
-
 /// Path of a file in `deploy/`.
 pub fn shipped(name: &str) -> Result<PathBuf> {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../deploy")
-        .join(name)
-        .canonicalize()
-        .with_context(|| name.to_owned())
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
+    deploy.join(name).canonicalize().with_context(|| name.to_owned())
 }
 
 impl OnCall {
@@ -137,16 +124,13 @@ fn alertmanager(program: &Path, dir: &Path, address: SocketAddr) -> Result<Proce
 async fn receive(listener: TcpListener, received: Notifications) {
     let mut open = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let received = Arc::clone(&received);
-        open.spawn(async move {
-            // A client disconnect affects only its own connection.
-            let _ = messages(stream, &received).await;
-        });
+        // Results are ignored, because a client disconnect affects only its own connection.
+        open.spawn(messages(stream, Arc::clone(&received)));
     }
 }
 
 /// Reads and records webhook requests from one connection.
-async fn messages(stream: TcpStream, received: &Notifications) -> Result<()> {
+async fn messages(stream: TcpStream, received: Notifications) -> Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let (mut first, mut length) = (String::new(), 0);

@@ -2,8 +2,8 @@
 //! testbed's directory contains a CA, and all components read the files in place.
 
 use crate::process::{Process, program};
-use crate::testbed::{LISTEN_IP, TIMEOUT, Testbed};
-use crate::until;
+use crate::testbed::{LISTEN_IP, Testbed};
+use crate::until_true;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,7 +46,7 @@ pub fn pki(dir: &Path, args: &[&str]) -> Result<String> {
 }
 
 /// Creates a CA and a certificate for every component of the small fleet.
-pub(crate) fn make(dir: &Path, probers: impl Iterator<Item = &'static str>) -> Result<()> {
+pub(crate) fn create_all(dir: &Path, probers: impl Iterator<Item = &'static str>) -> Result<()> {
     pki(dir, &["init"])?;
     add_server(dir, "server-1")?;
     pki(dir, &["issue", "edge", "edge-de"])?;
@@ -84,12 +84,8 @@ impl Testbed {
         let before: Vec<usize> = processes.iter().map(|process| count(process)).collect();
         pki(self.file("").as_path(), args)?;
         for (process, before) in processes.iter().zip(before) {
-            until("new certificates are loaded", TIMEOUT, || async {
-                ensure!(count(process) > before, "{} has not loaded them", process.log.display());
-                Ok(())
-            })
-            .await
-            .with_context(|| process.printed())?;
+            let what = format!("{} reports the new certificates", process.log.display());
+            until_true(&what, || count(process) > before).await.with_context(|| process.printed())?;
         }
         Ok(())
     }

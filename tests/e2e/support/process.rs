@@ -13,13 +13,21 @@ pub fn program(name: &str) -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let dir = exe.parent().and_then(Path::parent).context("the test binary is not in target/*/deps")?;
     let path = dir.join(name);
-    if !path.exists() {
-        anyhow::bail!("{} is not built: run `cargo build --workspace` (cargo xtask test does)", path.display());
-    }
+    anyhow::ensure!(path.exists(), "{} is not built: run `cargo build --workspace` first", path.display());
     Ok(path)
 }
 
-/// The real Envoy, from PATH.
+/// Finds a program on PATH. If it is missing, [skips](crate::skip) the test and returns `None`.
+pub(crate) fn installed(name: &str) -> Result<Option<PathBuf>> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file());
+    if found.is_none() {
+        crate::skip(&format!("{name} is not on PATH: run `cargo xtask setup`"))?;
+    }
+    Ok(found)
+}
+
+/// The real Envoy, from PATH or `target/tools`.
 #[must_use]
 pub fn envoy() -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
@@ -27,11 +35,9 @@ pub fn envoy() -> Option<PathBuf> {
     std::env::split_paths(&path).chain([own]).map(|d| d.join("envoy")).find(|p| p.is_file())
 }
 
-/// A running process.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// Path of its log file.
     pub log: PathBuf,
 }
 
@@ -44,24 +50,14 @@ impl Process {
     /// Like [`Self::start`], with additional environment variables.
     pub fn start_with(program: &Path, args: &[String], env: &[(String, String)], log: &Path) -> Result<Self> {
         let out = File::options().create(true).append(true).open(log)?;
-        let child = Command::new(program)
-            .args(args)
-            .envs(env.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(out.try_clone()?)
-            .stderr(out)
-            .spawn()
-            .with_context(|| format!("{} could not be started", program.display()))?;
+        let mut command = Command::new(program);
+        command.args(args).envs(env.iter().cloned()).stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
+        let child = command.spawn().with_context(|| format!("{} could not be started", program.display()))?;
         Ok(Self { child, log: log.to_owned() })
     }
 
-    fn pid(&self) -> Pid {
-        Pid::from_raw(i32::try_from(self.child.id()).unwrap_or(i32::MAX))
-    }
-
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill(self.pid(), signal)?)
+        Ok(kill(Pid::from_raw(self.child.id().try_into()?), signal)?)
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -69,11 +65,6 @@ impl Process {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
-    }
-
-    /// The exit status, if the process has exited.
-    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        Ok(self.child.try_wait()?)
     }
 
     /// Waits up to `limit` for the process to exit.

@@ -4,13 +4,15 @@ use crate::backend::Backend;
 use crate::fleet::{Addresses, vantages};
 use crate::pki;
 use crate::process::{Process, envoy, program};
-use crate::until;
+use crate::{until, until_value};
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+use serde::de::DeserializeOwned;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_api::{Edges, Splits, Status};
@@ -27,22 +29,17 @@ pub const LISTEN_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 70, 1));
 /// Timeout for operations that take a second or two on an idle host.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An additional server.
 #[derive(Debug)]
 pub struct ExtraServer {
     pub process: Process,
-    /// The operator API.
     pub api: SocketAddr,
-    /// gRPC.
     pub xds: SocketAddr,
 }
 
 /// A fleet on loopback. Dropping it stops all its processes.
 #[derive(Debug)]
 pub struct Testbed {
-    /// Addresses of the fleet.
     pub at: Addresses,
-    /// The server.
     pub server: Process,
     /// Probers, in the order of the vantages.
     pub probers: Vec<Process>,
@@ -54,12 +51,9 @@ pub struct Testbed {
     pub three: Vec<Backend>,
     /// Metrics address of each prober.
     pub prober_metrics: Vec<SocketAddr>,
-    references: Vec<Backend>,
-    /// The operator API.
+    _references: Vec<Backend>,
     pub api: SocketAddr,
-    /// gRPC.
     pub xds: SocketAddr,
-    /// The server's gossip address.
     pub gossip: SocketAddr,
     /// Additional servers on the same store. Components started after them are given all servers.
     pub others: Vec<ExtraServer>,
@@ -71,11 +65,16 @@ pub struct Testbed {
     pub edges_at: Vec<SocketAddr>,
     store: PathBuf,
     dir: TempDir,
-    _machine: RwLockReadGuard<'static, ()>,
+    _host_lock: RwLockReadGuard<'static, ()>,
 }
 
-pub(crate) fn ip(c: u8, d: u8) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::new(127, 0, c, d))
+pub(crate) fn ip(subnet: u8, host: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(127, 0, subnet, host))
+}
+
+/// Addresses for a server's API, xDS and gossip.
+pub fn free_server_addresses() -> Result<[SocketAddr; 3]> {
+    Ok([free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?])
 }
 
 fn program_of(folder: Option<&Path>, name: &str) -> Result<PathBuf> {
@@ -139,19 +138,18 @@ impl Testbed {
         programs: Option<PathBuf>,
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
-        let machine = HOST_LOCK.read().await;
+        let host_lock = HOST_LOCK.read().await;
         let dir = tempfile::tempdir()?;
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
         let references = backends("reference", 63, 3).await?;
         let subnets = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
-        let gossip = (1..).zip(subnets).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
-        let of = |list: &[Backend]| list.iter().map(|b| b.address).collect::<Vec<_>>();
+        let gossip = (1..).zip(subnets).map(|(i, subnet)| free(ip(*subnet, i))).collect::<Result<_>>()?;
+        let lists = [&one, &two, &three, &references];
+        let [one_at, two_at, three_at, references_at] = lists.map(|list| list.iter().map(|b| b.address).collect());
         let listener = free(LISTEN_IP)?;
-        let references_at = of(&references);
-        let (one_at, two_at, three_at) = (of(&one), of(&two), of(&three));
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
-        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let [api, xds, gossip] = free_server_addresses()?;
         let prober_metrics = subnets.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
         fs::create_dir_all(dir.path().join("fleet"))?;
         for (name, text) in at.documents() {
@@ -160,21 +158,20 @@ impl Testbed {
         edit(&dir.path().join("fleet"), &at)?;
         secrets(dir.path())?;
         if tls {
-            pki::make(dir.path(), vantages(wide).iter().map(|(name, _)| *name))?;
+            pki::create_all(dir.path(), vantages(wide).iter().map(|(name, _)| *name))?;
         }
         let store = store.unwrap_or_else(|| dir.path().join("store"));
         let own = program_of(programs.as_deref(), "xds-server")?;
         let server = Self::server_process(&own, [dir.path(), &store], "server-1", [api, xds, gossip], &[])?;
-        let probers = Vec::new();
         let mut testbed = Self {
             at,
             server,
-            probers,
+            probers: Vec::new(),
             one,
             two,
             three,
             prober_metrics,
-            references,
+            _references: references,
             api,
             xds,
             gossip,
@@ -184,26 +181,37 @@ impl Testbed {
             edges_at: Vec::new(),
             store,
             dir,
-            _machine: machine,
+            _host_lock: host_lock,
         };
         let alive = until("the server is alive", TIMEOUT, || testbed.get("/healthz"));
         alive.await.with_context(|| testbed.server.printed())?;
         for i in 0..testbed.at.gossip.len() {
             testbed.probers.push(testbed.prober_process(i, None, &[])?);
         }
-        ensure!(testbed.references.len() == 3);
+        ensure!(testbed.at.references.len() == 3);
         Ok(testbed)
     }
 
     /// Waits until every vantage votes and everything is healthy.
     pub async fn await_healthy(&self) -> Result<()> {
-        until("every vantage votes and everything is healthy", TIMEOUT, || async {
-            let status = self.status().await?;
-            ensure!(status.vantages_eligible == status.vantages_configured && status.summary == "ok", "{status:?}");
-            Ok(())
-        })
-        .await
-        .with_context(|| self.log_tails())
+        let healthy = |status: Status| status.vantages_eligible == status.vantages_configured && status.summary == "ok";
+        self.await_status("every vantage votes and all is healthy", healthy).await.with_context(|| self.log_tails())
+    }
+
+    /// Waits until the server's status satisfies `holds`.
+    pub async fn await_status(&self, what: &str, holds: impl Fn(Status) -> bool) -> Result<()> {
+        until_value(what, || self.status(), holds).await
+    }
+
+    /// Waits until exactly `count` proxies are connected, and all have acknowledged the current plan.
+    pub async fn await_acks(&self, count: u32) -> Result<()> {
+        self.await_status("every proxy has the plan", |status| (status.edges, status.edges_acked) == (count, count))
+            .await
+    }
+
+    /// Waits until the [share](Self::share) of `region` satisfies `holds`.
+    pub async fn await_share(&self, region: &str, holds: impl Fn(u16) -> bool) -> Result<()> {
+        until_value(&format!("{region} has the expected share"), || self.share(region), holds).await
     }
 
     /// The last lines of the server and of every prober.
@@ -260,7 +268,7 @@ impl Testbed {
     /// Starts prober `i`. If `targets` is given, it uses that list instead of the server's.
     pub(crate) fn prober_process(&self, i: usize, targets: Option<&Path>, env: &[(String, String)]) -> Result<Process> {
         let dir = self.dir.path();
-        let name = vantages(!self.three.is_empty())[i].0;
+        let name = self.vantage(i);
         let source = match targets {
             Some(file) => ("--targets", file.display().to_string()),
             None => ("--server", format!("{}://{}", pki::scheme(dir), self.xds)),
@@ -285,28 +293,33 @@ impl Testbed {
         program_of(self.programs.as_deref(), name)
     }
 
+    /// Stops the server with SIGTERM and waits for it to exit.
+    pub async fn stop_server(&mut self) -> Result<ExitStatus> {
+        self.server.signal(Signal::SIGTERM)?;
+        self.server.wait_for_exit(TIMEOUT).await
+    }
+
     /// Restarts the server with the same store, addresses and configuration.
     pub fn restart_server(&mut self) -> Result<()> {
-        let addresses = [self.api, self.xds, self.gossip];
-        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
-        self.server = Self::server_process(&program, at, "server-1", addresses, &self.server_flags)?;
+        self.server = self.start_server("server-1", [self.api, self.xds, self.gossip], &self.server_flags)?;
         Ok(())
     }
 
     /// Starts a second server on the same store, at other addresses.
     pub fn second_server(&self) -> Result<Process> {
-        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
-        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
-        Self::server_process(&program, at, "server-2", [api, xds, gossip], &[])
+        self.start_server("server-2", free_server_addresses()?, &[])
+    }
+
+    fn start_server(&self, name: &str, addresses: [SocketAddr; 3], flags: &[String]) -> Result<Process> {
+        Self::server_process(&self.program("xds-server")?, [self.dir.path(), &self.store], name, addresses, flags)
     }
 
     /// Starts server `number` on the shared store.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
-        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let [api, xds, gossip] = free_server_addresses()?;
         let name = format!("server-{number}");
         pki::add_server(self.dir.path(), &name)?;
-        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
-        let process = Self::server_process(&program, at, &name, [api, xds, gossip], &[])?;
+        let process = self.start_server(&name, [api, xds, gossip], &[])?;
         self.others.push(ExtraServer { process, api, xds });
         Ok(())
     }
@@ -314,9 +327,7 @@ impl Testbed {
     /// Restarts `others[index]` with the same API and xDS addresses.
     pub fn restart_other(&mut self, index: usize) -> Result<()> {
         let addresses = [self.others[index].api, self.others[index].xds, free(LISTEN_IP)?];
-        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
-        self.others[index].process =
-            Self::server_process(&program, at, &format!("server-{}", index + 2), addresses, &[])?;
+        self.others[index].process = self.start_server(&format!("server-{}", index + 2), addresses, &[])?;
         Ok(())
     }
 
@@ -357,19 +368,11 @@ impl Testbed {
         ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
         let path = self.dir.path().join("envoy.json");
         fs::write(&path, &written.stdout)?;
-        let args = [
-            ("-c", path.display().to_string()),
-            ("--concurrency", "1".to_owned()),
-            ("--log-level", "warning".to_owned()),
-        ];
-        let mut args = flat(&args);
-        args.push("--disable-hot-restart".to_owned());
+        let args =
+            ["-c", &path.to_string_lossy(), "--concurrency", "1", "--log-level", "warning", "--disable-hot-restart"]
+                .map(str::to_owned);
         let process = Process::start(&envoy, &args, &self.dir.path().join("envoy.log"))?;
-        let ready = until("Envoy answers for the class", TIMEOUT, || async {
-            let (status, body) = self.request("eu").await?;
-            ensure!(status == 200, "{status} {body}");
-            Ok(())
-        });
+        let ready = until_value("Envoy answers for the class", || self.request(), |(status, _)| status == 200);
         ready.await.with_context(|| process.printed())?;
         Ok(Some((process, admin)))
     }
@@ -387,17 +390,17 @@ impl Testbed {
 
     /// Runs `tidegate` with another token.
     pub fn cli_as(&self, token: &str, args: &[&str]) -> Result<Output> {
+        Ok(self.command(token)?.args(args).output()?)
+    }
+
+    /// A `tidegate` command that knows all servers and uses the token in the file `token`.
+    pub fn command(&self, token: &str) -> Result<Command> {
         let scheme = pki::scheme(self.dir.path());
-        let servers =
-            [self.api].into_iter().chain(self.others.iter().map(|o| o.api)).map(|api| format!("{scheme}://{api}"));
-        let out = Command::new(program("tidegate")?)
-            .args(args)
-            .envs(pki::trust(self.dir.path()))
-            .env("TIDEGATE_SERVER", servers.collect::<Vec<_>>().join(","))
-            .env("TIDEGATE_TOKEN_FILE", self.file(token))
-            .env("NO_COLOR", "1")
-            .output()?;
-        Ok(out)
+        let servers: Vec<String> = self.apis().iter().map(|api| format!("{scheme}://{api}")).collect();
+        let mut command = Command::new(program("tidegate")?);
+        command.envs(pki::trust(self.dir.path())).env("NO_COLOR", "1");
+        command.env("TIDEGATE_SERVER", servers.join(",")).env("TIDEGATE_TOKEN_FILE", self.file(token));
+        Ok(command)
     }
 
     /// Runs `tidegate` and returns its standard output. Fails on a non-zero exit code.
@@ -418,6 +421,17 @@ impl Testbed {
         self.get_with(&self.api_client(Duration::from_secs(5))?, api, path).await
     }
 
+    /// Like [`Self::get`], and parses the response.
+    pub async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.json_at(self.api, path).await
+    }
+
+    /// Like [`Self::json`], from the server at `api`.
+    pub async fn json_at<T: DeserializeOwned>(&self, api: SocketAddr, path: &str) -> Result<T> {
+        let body = self.get_at(api, path).await?;
+        Ok(serde_json::from_str(&body)?)
+    }
+
     /// A client that trusts the current CA and reuses connections, for tests that poll often.
     pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
         Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.dir.path())?.build()?)
@@ -431,19 +445,16 @@ impl Testbed {
         Ok(request.send().await?.error_for_status()?.text().await?)
     }
 
-    /// `/v1/status`.
     pub async fn status(&self) -> Result<Status> {
-        Ok(serde_json::from_str(&self.get("/v1/status").await?)?)
+        self.json("/v1/status").await
     }
 
-    /// `/v1/splits`.
     pub async fn splits(&self) -> Result<Splits> {
-        Ok(serde_json::from_str(&self.get("/v1/splits").await?)?)
+        self.json("/v1/splits").await
     }
 
-    /// `/v1/edges`.
     pub async fn edges(&self) -> Result<Edges> {
-        Ok(serde_json::from_str(&self.get("/v1/edges").await?)?)
+        self.json("/v1/edges").await
     }
 
     /// Share of class `eu` at `region` in the committed plan, in basis points.
@@ -453,22 +464,21 @@ impl Testbed {
         Ok(split.weights.iter().find(|w| w.region == region).map_or(0, |w| w.share_bps))
     }
 
-    /// Fails if `region` has a share of class `eu` in the committed plan.
-    pub async fn check_no_weight(&self, region: &str) -> Result<()> {
-        let share = self.share(region).await?;
-        ensure!(share == 0, "{share}");
-        Ok(())
-    }
-
-    /// Sends one request through the edge and returns its status and body.
-    pub async fn request(&self, class: &str) -> Result<(u16, String)> {
-        let request = client()?
-            .get(format!("http://{}/x", self.at.listener))
-            .header("host", "shop.test")
-            .header("x-class", class);
-        let response = request.send().await?;
+    /// Sends one request through Envoy and returns its status and body.
+    pub async fn request(&self) -> Result<(u16, String)> {
+        let response = shop_request(self.at.listener)?.send().await?;
         Ok((response.status().as_u16(), response.text().await?))
     }
+}
+
+/// Fetches a page from the admin or metrics address of a proxy or prober. Fails on an error status.
+pub async fn admin_page(address: SocketAddr, path: &str) -> Result<String> {
+    Ok(client()?.get(format!("http://{address}{path}")).send().await?.error_for_status()?.text().await?)
+}
+
+/// A request of the class `eu` to the proxy at `listener`.
+pub fn shop_request(listener: SocketAddr) -> Result<reqwest::RequestBuilder> {
+    Ok(client()?.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu"))
 }
 
 /// An HTTP client without a pool, so that every request opens a new connection.
@@ -481,18 +491,20 @@ fn client_builder() -> reqwest::ClientBuilder {
     reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).pool_max_idle_per_host(0)
 }
 
-async fn backends(region: &str, c: u8, count: u8) -> Result<Vec<Backend>> {
+async fn backends(region: &str, subnet: u8, count: u8) -> Result<Vec<Backend>> {
     let mut list = Vec::new();
     for i in 1..=count {
-        list.push(Backend::start(region, (ip(c, i), 0).into()).await?);
+        list.push(Backend::start(region, (ip(subnet, i), 0).into()).await?);
     }
     Ok(list)
 }
 
+/// Flattens flag and value pairs into arguments.
 pub(crate) fn flat(args: &[(&str, String)]) -> Vec<String> {
     args.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]).collect()
 }
 
+/// Writes a token for each role, the server's token file and the gossip keyring.
 fn secrets(dir: &Path) -> Result<()> {
     let mut lines = String::new();
     for role in ["viewer", "operator", "admin"] {

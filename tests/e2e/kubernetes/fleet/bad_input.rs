@@ -1,6 +1,6 @@
 //! Faults of one workload. Each raises an alarm with the object and the fix, and the source keeps serving.
 
-use super::workload::{ALL, PODS, REACTION_TIME, Spec, expect_no_failure, requests};
+use super::workload::{ALL, PODS, REACTION_TIME, Spec, View, requests};
 use super::{A, B, Fleet};
 use crate::kubernetes::fixture::{Cluster, MANIFESTS, deployment, object, service};
 use anyhow::{Result, ensure};
@@ -33,7 +33,7 @@ pub(super) async fn missing_objects_block_a_drain_until_deployed(fleet: &Fleet, 
     workload.until_no_problem().await?;
     workload.drain().await?;
     workload.until_moved_to(B).await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 pub(super) async fn missing_patch_permission_shows_before_any_write(
@@ -82,7 +82,7 @@ pub(super) async fn unschedulable_pods_get_no_traffic(fleet: &Fleet, clusters: [
     clusters[B].existing(PENDING.name).create(&[deployment("cache", 1)]).await?;
     workload.until_moved_to(B).await?;
     workload.until_no_problem().await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 pub(super) async fn broken_image_abandons_the_move(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
@@ -98,7 +98,7 @@ pub(super) async fn broken_image_abandons_the_move(fleet: &Fleet, clusters: [&Cl
     workload.until("the broken pods are removed", |view| view.has(B, 0)).await?;
     workload.holds(REACTION_TIME, "the source serves", |view| view.served_by(A)).await?;
     ensure!(requests(&receiver) == 0);
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 pub(super) async fn stale_term_writes_nothing(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
@@ -110,12 +110,11 @@ pub(super) async fn stale_term_writes_nothing(fleet: &Fleet, clusters: [&Cluster
     workload.drain().await?;
     let texts = ["Deployment fenced/api was last scaled under a newer term", "remove the annotation tidegate/term"];
     workload.until_problem(B, "write_refused", &texts).await?;
-    workload
-        .holds(REACTION_TIME, "nothing is written", |view| view.served_by(A) && view.pools[B].replicas == 0)
-        .await?;
+    let unwritten = |view: &View| view.served_by(A) && view.pools[B].replicas == 0;
+    workload.holds(REACTION_TIME, "nothing is written", unwritten).await?;
     clusters[B].existing(FENCED.name).kubectl("annotate deployment/api tidegate/term-").await?;
     workload.until_moved_to(B).await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 pub(super) async fn no_ready_pod_moves_nothing_while_probes_succeed(
@@ -129,12 +128,9 @@ pub(super) async fn no_ready_pod_moves_nothing_while_probes_succeed(
     workload.until_no_problem().await?;
     ns.kubectl(&format!("annotate pods --all {}=true", FakeNodes::UNREADY_ANNOTATION)).await?;
     workload.until_problem(A, "none_ready", &["no ready pod of Deployment unready/api", "kubectl get nodes"]).await?;
-    workload
-        .holds(REACTION_TIME, "nothing moves", |view| {
-            (view.shares[A], view.shed, view.pools[A].replicas) == (ALL, 0, PODS) && view.has(B, 0)
-        })
-        .await?;
+    let intact = |view: &View| (view.shares[A], view.shed, view.pools[A].replicas) == (ALL, 0, PODS);
+    workload.holds(REACTION_TIME, "nothing moves", |view| intact(view) && view.has(B, 0)).await?;
     ns.kubectl(&format!("annotate pods --all {}-", FakeNodes::UNREADY_ANNOTATION)).await?;
     workload.until_no_problem().await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }

@@ -1,6 +1,6 @@
-//! Both agents, and then the leader, are killed at each step of one move. Kubernetes holds the move at that step.
+//! Both agents, and then the leader, are killed at each step of one move. Kubernetes objects stall the move there.
 
-use super::workload::{ALL, PODS, Spec, View, expect_no_failure};
+use super::workload::{ALL, PODS, Spec, View};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, deployment, eventually, object};
 use anyhow::{Context, Result, ensure};
@@ -40,25 +40,19 @@ pub(crate) async fn move_survives_kills_at_each_step(clusters: [&Cluster; 2]) ->
 
     receiver.kubectl(&format!("annotate pods --all {release}")).await?;
     kill_all_at(&mut fleet, "the drain", |view| view.served_by(B) && view.has(A, PODS)).await?;
-    fleet
-        .workload(SPEC)
-        .until("the open request blocks the scale-down of a", |view| view.pools[A].state == "awaiting_drain")
-        .await?;
+    fleet.workload(SPEC).until("a waits for the open request", |view| view.pools[A].state == "awaiting_drain").await?;
     stream.chunk().await?.context("the stream has ended")?;
 
     drop(stream);
     kill_all_at(&mut fleet, "the scale-down", |view| view.served_by(B) && view.has(A, PODS / 2)).await?;
-    fleet
-        .workload(SPEC)
-        .until("the disruption budget blocks the scale-down of a", |view| view.pools[A].state == "awaiting_budget")
-        .await?;
+    fleet.workload(SPEC).until("a waits for its PDB", |view| view.pools[A].state == "awaiting_budget").await?;
 
     source.kubectl("delete poddisruptionbudget api").await?;
     fleet.workload(SPEC).until_moved_to(B).await?;
     let (written, term) = (source.get("deployment/api").await?, fleet.status().await?.term);
     ensure!(written["metadata"]["annotations"]["tidegate/term"] == term.to_string().as_str(), "term {term}: {written}");
     fleet.workload(SPEC).until_no_problem().await?;
-    expect_no_failure(load).await?;
+    load.expect_no_failure().await?;
     fleet.check_journal().await
 }
 

@@ -1,6 +1,6 @@
 //! Voluntary moves in both `reach` modes, and pod churn that must not cause a move.
 
-use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
+use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, service};
 use anyhow::{Context, Result, ensure};
@@ -53,7 +53,7 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
     fleet.tidegate("restore one --service moving --reason test").await?;
     workload.until_moved_to(A).await?;
     until_workers([3, 0]).await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Cluster; 2]) -> Result<()> {
@@ -97,6 +97,6 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
     let load = workload.load();
     workload.drain().await?;
     workload.until_moved_to(B).await?;
-    expect_no_failure(load).await?;
+    load.expect_no_failure().await?;
     fleet.check_journal().await
 }

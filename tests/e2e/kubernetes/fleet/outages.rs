@@ -1,6 +1,6 @@
 //! The loss of an agent, of a Kubernetes API and of a whole cluster.
 
-use super::workload::{ALL, PODS, REACTION_TIME, Spec, View, expect_no_failure};
+use super::workload::{ALL, PODS, REACTION_TIME, Spec, View};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::faults::AgentInOutage;
 use crate::kubernetes::fixture::Cluster;
@@ -35,12 +35,10 @@ pub(crate) async fn restarted_server_keeps_the_addresses_of_an_absent_agent(clus
     workload.holds(REACTION_TIME, "nothing moves", |view| is_unchanged(view) && view.pools[A].addresses == 1).await?;
 
     fleet.restart_agent(A)?;
-    fleet
-        .workload(spec)
-        .until("a is scaled again", |view| is_unchanged(view) && view.pools[A].state == "steady")
-        .await?;
-    expect_no_failure(new_load).await?;
-    expect_no_failure(load).await
+    let is_steady = |view: &View| is_unchanged(view) && view.pools[A].state == "steady";
+    fleet.workload(spec).until("cluster a is managed again", is_steady).await?;
+    new_load.expect_no_failure().await?;
+    load.expect_no_failure().await
 }
 
 /// Two workloads need four pods each, and the surviving cluster holds five.
@@ -95,5 +93,5 @@ pub(crate) async fn api_outage_changes_nothing(a: &mut Cluster, b: &Cluster, out
     fleet.until_no_alarm("cluster a").await?;
     let unchanged = |view: &View| (view.shares[A], view.shed, view.pools[A].replicas) == (ALL, 0, PODS);
     futures::try_join!(workload.holds(REACTION_TIME, "a keeps its traffic", unchanged), other.after())?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }

@@ -1,9 +1,10 @@
 //! Residency rules apply to pods as well as requests.
 
-use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
+use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet};
 use crate::kubernetes::fixture::{Cluster, deployment, eventually};
 use anyhow::{Context, Result, ensure};
+use tidegate_api::PodPoolLine;
 
 const STRAY: Spec = Spec { permitted: "DE", ..Spec::named("strays") };
 const WIDE: Spec = Spec { share_max: 50, extra: "standby: 100 %", ..Spec::named("narrowed") };
@@ -24,16 +25,12 @@ pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, cluste
     })
     .await?;
     workload.until("the stray pods are ready", |view| (view.pools[B].replicas, view.pools[B].ready) == (2, 2)).await?;
-    workload
-        .holds(REACTION_TIME, "they are left alone", |view| {
-            let pool = &view.pools[B];
-            view.served_by(A) && (pool.permitted, pool.wanted, pool.replicas) == (false, None, 2)
-        })
-        .await?;
+    let untouched = |pool: &PodPoolLine| (pool.permitted, pool.wanted, pool.replicas) == (false, None, 2);
+    workload.holds(REACTION_TIME, "stray pods stay", |view| view.served_by(A) && untouched(&view.pools[B])).await?;
     ensure!(requests(&forbidden) == 0);
     ns.kubectl("scale deployment api --replicas=0").await?;
     workload.until_no_problem().await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }
 
 /// Half of the traffic is in each cluster, and each has standby pods for the other's.
@@ -53,5 +50,5 @@ pub(super) async fn narrowing_empties_the_cluster(fleet: &Fleet, clusters: [&Clu
     let received = requests(&narrowed);
     ensure!(workload.successes_of_50().await? == 50 && requests(&narrowed) == received);
     workload.until_no_problem().await?;
-    expect_no_failure(load).await
+    load.expect_no_failure().await
 }

@@ -13,8 +13,9 @@ use tidegate_e2e::{Backend, Load};
 use tidegate_harness::kubernetes::FakeGateway;
 use tokio::time::{Instant, sleep};
 
-/// The pods that a workload's demand needs.
+/// The number of pods that a workload's demand needs.
 pub(super) const PODS: u32 = 4;
+/// A class's whole traffic, in basis points.
 pub(super) const ALL: u16 = 10_000;
 /// An `unhealthyAfter` high enough that slow responses from a busy host do not move traffic.
 pub(super) const TOLERANT: u8 = 20;
@@ -52,8 +53,8 @@ impl Spec {
     }
 
     pub(super) fn write(self, dir: &Path, listener: SocketAddr) -> Result<()> {
-        let (Self { name, permitted, priority, share_max, unhealthy_after, extra, .. }, ip, port) =
-            (self, listener.ip(), listener.port());
+        let Self { name, permitted, priority, share_max, unhealthy_after, extra, .. } = self;
+        let (ip, port) = (listener.ip(), listener.port());
         let text = format!(
             "\
 apiVersion: tidegate/v1
@@ -254,12 +255,6 @@ impl Workload<'_> {
         }
         Ok(successes)
     }
-}
-
-pub(super) async fn expect_no_failure(load: Load) -> Result<()> {
-    let (sent, failed) = load.end().await?;
-    ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
-    Ok(())
 }
 
 pub(super) fn requests(gateway: &FakeGateway) -> u64 {
