@@ -83,17 +83,16 @@ fn tight(mut fleet: Fleet) -> Fleet {
 /// A step and its ID. The step returns true on success.
 type Case = (&'static str, Box<dyn Fn() -> bool>);
 
-/// `most` is the number of services in the largest fleets.
-fn cases(most: usize) -> Result<Vec<Case>> {
+/// `services_max` is the number of services in the largest fleets.
+fn cases(services_max: usize) -> Result<Vec<Case>> {
     let healthy = |fleet: &Fleet| all_healthy(fleet, at(50));
     let aws_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[provider(fleet, "aws")]);
     let first_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[tidegate_domain::ProviderIx(0)]);
     let first_fails =
         |fleet: &Fleet| view_of(fleet, at(50), |_, e| if e.0 == 0 { TargetState::Failing } else { TargetState::Ok });
     let planned = |input: CycleInput| -> Box<dyn Fn() -> bool> { Box::new(move || plan(&input)) };
-    let fleet = load_documents(example_payroll())
-        .map_err(|f| anyhow::anyhow!("the example configuration is invalid: {f}"))?
-        .fleet;
+    let example = load_documents(example_payroll());
+    let fleet = example.map_err(|f| anyhow::anyhow!("the example configuration is invalid: {f}"))?.fleet;
     // Compile each time, because a bundle caches its answers and a reload starts cold.
     let policy = move || {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
@@ -108,11 +107,11 @@ fn cases(most: usize) -> Result<Vec<Case>> {
         ("endpoints_4000.one_price", Box::new(one_price(large_and_plain(loadable, 30)))),
         ("services_1000_regions_30", planned(input(large(1_000, 30, 2), healthy))),
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
-        ("services_10000_regions_30", planned(input(large_and_plain(most, 30), healthy))),
-        ("services_10000_regions_30.four_splits", planned(input(large(most, 30, 2), healthy))),
-        ("services_10000_regions_30.shedding", planned(input(tight(large_and_plain(most, 30)), first_dead))),
-        ("services_10000_regions_30.one_verdict", planned(input(large_and_plain(most, 30), first_fails))),
-        ("services_10000_regions_30.one_price", Box::new(one_price(large_and_plain(most, 30)))),
+        ("services_10000_regions_30", planned(input(large_and_plain(services_max, 30), healthy))),
+        ("services_10000_regions_30.four_splits", planned(input(large(services_max, 30, 2), healthy))),
+        ("services_10000_regions_30.shedding", planned(input(tight(large_and_plain(services_max, 30)), first_dead))),
+        ("services_10000_regions_30.one_verdict", planned(input(large_and_plain(services_max, 30), first_fails))),
+        ("services_10000_regions_30.one_price", Box::new(one_price(large_and_plain(services_max, 30)))),
         ("policy_load_payroll", Box::new(policy)),
     ])
 }
@@ -133,9 +132,8 @@ fn samples_ms(id: &str) -> Result<Vec<f64>> {
     Ok(each)
 }
 
-/// The `part`-th percentile.
-fn quantile(sorted: &[f64], part: usize) -> f64 {
-    sorted[(sorted.len() * part).div_ceil(100).clamp(1, sorted.len()) - 1]
+fn percentile(sorted: &[f64], percent: usize) -> f64 {
+    sorted[(sorted.len() * percent).div_ceil(100).clamp(1, sorted.len()) - 1]
 }
 
 fn target() -> PathBuf {
@@ -153,14 +151,12 @@ fn rows(ids: &[&str]) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     for id in ids {
         let sorted = samples_ms(id)?;
-        let (value, p99) = (quantile(&sorted, 50), quantile(&sorted, 99));
+        let (value, p99) = (percentile(&sorted, 50), percentile(&sorted, 99));
         let target = targets.get("plan").and_then(|t| t.get(*id)).and_then(toml::Value::as_float);
         let met = target.map(|t| value <= t);
-        println!(
-            "{id:<45} {value:>10.3} {p99:>10.3}   {} {}",
-            target.map_or("-".into(), |t| t.to_string()),
-            met.map_or("", |m| if m { "met" } else { "MISSED" })
-        );
+        let (limit, verdict) =
+            (target.map_or("-".into(), |t| t.to_string()), met.map_or("", |m| if m { "met" } else { "MISSED" }));
+        println!("{id:<45} {value:>10.3} {p99:>10.3}   {limit} {verdict}");
         rows.push(json!({
             "id": id, "value": value, "p50": value, "p99": p99, "unit": "ms", "target": target, "met": met, "peer": null,
             "peer_value": null, "ratio": null, "samples": sorted.len(),

@@ -1,4 +1,5 @@
-//! Prices set by an adversary that sees where the load is: 15 days; 2, 3 and 9 sites; every migration cost.
+//! Tests the controller on 15 days of prices set by an adversary that sees where the load is, with 2, 3 and 9 sites
+//! and every migration cost.
 
 use crate::gates::Gates;
 use crate::training_model::{Model, advice};
@@ -50,14 +51,14 @@ pub(crate) fn all(policy: &Policy, gates: &mut Gates) -> Result<Table, BacktestE
         .into_iter()
         .chain(BASELINES.map(Baseline::name));
     let mut rows: Vec<Vec<String>> = names.map(|name| vec![name.to_owned()]).collect();
-    for (adversary, name, most) in ALL {
+    for (adversary, name, limit) in ALL {
         let matchups =
             [2, 3, 9].map(|sites| MIGRATIONS.map(|migration| Matchup { adversary, sites, migration })).concat();
         let ratios: Vec<Vec<f64>> =
             matchups.par_iter().map(|matchup| matchup.ratios(policy)).collect::<Result<_, _>>()?;
         let spreads: Vec<Spread> =
             (0..rows.len()).filter_map(|player| Spread::of(ratios.iter().map(|r| r[player]))).collect();
-        gates.at_most(&format!("adversary, {name}: worst"), spreads[0].worst, most);
+        gates.at_most(&format!("adversary, {name}: worst"), spreads[0].worst, limit);
         rows.iter_mut().zip(spreads).for_each(|(row, s)| row.push(format!("{:.2} / {:.2}", s.mean, s.worst)));
     }
     Ok(Table::new("Adversaries (generated): mean / worst", &format!("player|{}", ALL.map(|a| a.1).join("|")), rows))
@@ -93,7 +94,7 @@ impl Matchup {
         let sites: Vec<_> = (0..self.sites).map(|n| fleets::site("cloud", &format!("us-{n}"))).collect();
         let case = Case::new(fleets::synthetic(&sites, 0, &[self.migration], TICK), TICKS);
         let mut fixed = product(&case, policy)?;
-        let went = trace.iter().enumerate().map(|(tick, prices)| fixed(tick, prices)).collect();
+        let chosen = trace.iter().enumerate().map(|(tick, prices)| fixed(tick, prices)).collect();
         let baselines = BASELINES.map(|rule| {
             let mut player = Player::new(rule, &game);
             self.against(|_, prices| {
@@ -101,7 +102,7 @@ impl Matchup {
                 player.tracker.at
             })
         });
-        Ok([(trace, went), self.against(product(&case, policy)?)].into_iter().chain(baselines).map(ratio).collect())
+        Ok([(trace, chosen), self.against(product(&case, policy)?)].into_iter().chain(baselines).map(ratio).collect())
     }
 
     fn against(self, mut play: impl FnMut(usize, &[InstancePrice]) -> usize) -> Played {
@@ -116,7 +117,7 @@ impl Matchup {
         };
         let (gap, half_hour) = (ticks(self.migration / (ON_DEMAND - spot)), ticks(0.5));
         let (mut at, mut ticks_at_site, mut surges, mut rng) = (0, 0, vec![0; self.sites], seeded(1));
-        let one = |tick: usize| {
+        let step = |tick: usize| {
             let mut prices = vec![calm; self.sites];
             match self.adversary {
                 Adversary::Cruel => prices[at].available = false,
@@ -127,21 +128,19 @@ impl Matchup {
                     if ticks_at_site == 0 || surges[at] <= tick {
                         surges[at] = tick + ticks(8.0);
                     }
-                    prices
-                        .iter_mut()
-                        .zip(&surges)
-                        .filter(|(_, until)| **until > tick)
-                        .for_each(|(p, _)| p.with_spot = from_dollars(spot * 1.35));
+                    let surging = prices.iter_mut().zip(&surges).filter(|(_, until)| **until > tick);
+                    surging.for_each(|(price, _)| price.with_spot = from_dollars(spot * 1.35));
                 }
             }
             let to = play(tick, &prices);
             (at, ticks_at_site) = (to, if to == at { ticks_at_site + 1 } else { 0 });
             (prices, at)
         };
-        (0..TICKS).map(one).unzip()
+        (0..TICKS).map(step).unzip()
     }
 }
 
+/// The real controller as a player: given a tick's prices, it returns the site that it chooses.
 fn product(case: &Case, policy: &Policy) -> Result<impl FnMut(usize, &[InstancePrice]) -> usize, BacktestError> {
     let (mut runner, mut known) = (ReplayRunner::start(case, policy)?, Vec::new());
     Ok(move |tick: usize, prices: &[InstancePrice]| {

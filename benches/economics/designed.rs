@@ -5,8 +5,8 @@ use tidegate::backtest::traces::Availability;
 /// Fingerprints: sites, rows and the sum of all counts. Names are unreliable, because files get renamed and truncated.
 pub(crate) const FILES: [(usize, usize, u64); 2] = [(6, 13_292, 42_934), (8, 3_895, 16_349)];
 
-pub(crate) fn on(files: &[Availability]) -> bool {
+pub(crate) fn matches(files: &[Availability]) -> bool {
     let sum = |file: &Availability| file.sites.iter().flat_map(|site| &site.1).copied().map(u64::from).sum::<u64>();
     files.len() == FILES.len()
-        && FILES.iter().all(|marks| files.iter().any(|f| (f.sites.len(), f.ticks(), sum(f)) == *marks))
+        && FILES.iter().all(|fingerprint| files.iter().any(|f| (f.sites.len(), f.ticks(), sum(f)) == *fingerprint))
 }

@@ -15,16 +15,16 @@ fn shown(value: f64) -> String {
 }
 
 impl Gates {
-    pub(crate) fn at_most(&mut self, what: &str, measured: f64, most: f64) {
-        self.add(what, measured, format!("≤ {most}"), (measured > most).then(|| shown(measured - most)));
+    pub(crate) fn at_most(&mut self, what: &str, measured: f64, limit: f64) {
+        self.add(what, measured, format!("≤ {limit}"), (measured > limit).then(|| shown(measured - limit)));
     }
     pub(crate) fn near(&mut self, what: &str, measured: f64, reference: f64) {
         let off = (measured / reference - 1.0) * 100.0;
         self.add(what, measured, format!("{reference} ± 1 %"), (off.abs() > 1.0).then(|| format!("{off:+.1} %")));
     }
-    fn add(&mut self, what: &str, measured: f64, gate: String, by: Option<String>) {
-        self.missed += usize::from(by.is_some());
-        let verdict = by.map_or_else(|| "met".to_owned(), |by| format!("MISSED by {by}"));
+    fn add(&mut self, what: &str, measured: f64, gate: String, excess: Option<String>) {
+        self.missed += usize::from(excess.is_some());
+        let verdict = excess.map_or_else(|| "met".to_owned(), |excess| format!("MISSED by {excess}"));
         self.rows.push(vec![what.to_owned(), shown(measured), gate, verdict, self.source.to_owned()]);
     }
     pub(crate) fn table(&self) -> Table {

@@ -40,7 +40,7 @@ struct Cli {
     /// A folder of traces; without it a month is generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// Judge all days by the pass/fail limits meant for data not used in tuning. This is the default for any traces except the two used for tuning.
+    /// Apply the limits for held-out data to all days. This is the default, except for the two traces used for tuning.
     #[arg(long)]
     unseen: bool,
     /// Treat spot as available where a trace counts at least this many instances.
@@ -83,18 +83,14 @@ fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
     let traces = cli.traces.as_deref().map_or_else(|| Ok(Traces::generated(cli.seed)), Traces::read)?;
     if traces.availability.is_empty() {
-        return Err(
-            "this benchmark needs a spot availability trace; to replay exported feed readings, use `tidegate backtest`"
-                .into(),
-        );
+        return Err("no spot availability trace was found; replay feed exports with `tidegate backtest`".into());
     }
     let (policy, options) = (Policy::shipped()?, Options { fleet: None, sweep: true, need: cli.need, seed: cli.seed });
-    let designed = designed::on(&traces.availability);
+    let designed = designed::matches(&traces.availability);
     let unseen = cli.unseen || (cli.traces.is_some() && !designed);
     let (mut gates, mut tables, mut studies) = (Gates::default(), Vec::new(), Vec::new());
-    for part in
-        BenchSection::value_variants().iter().copied().filter(|part| cli.only.is_empty() || cli.only.contains(part))
-    {
+    let selected = |part: &BenchSection| cli.only.is_empty() || cli.only.contains(part);
+    for part in BenchSection::value_variants().iter().copied().filter(selected) {
         eprintln!("economics: {part:?}");
         let recorded = cli.traces.is_some() && !matches!(part, BenchSection::Adversaries | BenchSection::Speed);
         gates.source = if recorded { "recorded" } else { "generated" };
@@ -119,9 +115,8 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
     let report = Report::of(&traces, &policy, studies);
     let write =
         |file: &PathBuf, text: String| std::fs::write(file, text).map_err(|e| format!("{}: {e}", file.display()));
-    cli.json
-        .iter()
-        .try_for_each(|file| write(file, serde_json::json!({ "tables": tables, "report": report }).to_string()))?;
+    let json = || serde_json::json!({ "tables": tables, "report": report }).to_string();
+    cli.json.iter().try_for_each(|file| write(file, json()))?;
     cli.html.iter().try_for_each(|file| write(file, report.html(&tables)))?;
     if cli.strict && gates.missed > 0 { Err("not every gate is met".into()) } else { Ok(()) }
 }

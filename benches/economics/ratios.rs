@@ -1,4 +1,4 @@
-//! Ratios to the optimum on the traces, and the counts that must be zero.
+//! Checks the controller's cost relative to the optimum on the traces, and the counts that must be zero.
 
 use crate::BenchSection;
 use crate::gates::Gates;
@@ -62,8 +62,8 @@ pub(crate) fn check_gates(study: &Study, held_out: bool, gates: &mut Gates) -> T
     let spread = |player: &str, filter: &dyn Fn(&Cell) -> bool| {
         Spread::of(study.cells.iter().filter(|c| filter(c)).map(|c| c.ratio(player)))
     };
-    let mut gate = |what: &str, measured: Option<f64>, most: f64| {
-        measured.into_iter().for_each(|measured| gates.at_most(&format!("{}: {what}", study.title), measured, most));
+    let mut gate = |what: &str, measured: Option<f64>, limit: f64| {
+        measured.into_iter().for_each(|measured| gates.at_most(&format!("{}: {what}", study.title), measured, limit));
     };
     let (own, worst) = (study.rows.first(), |filter: &dyn Fn(&Cell) -> bool| spread(PRODUCT, filter).map(|s| s.worst));
     if held_out {
@@ -82,14 +82,8 @@ pub(crate) fn check_gates(study: &Study, held_out: bool, gates: &mut Gates) -> T
     gate("economic moves within 30 min", own.map(|row| row.total.dwell_violations.into()), 0.0);
     let rows = study.rows.iter().map(|row| {
         let of_length = |days: f64| spread(&row.player, &|c| !full(c) && c.days.round() == days);
-        let spreads = [
-            Some(row.ratio),
-            spread(&row.player, &full),
-            of_length(2.0),
-            of_length(4.0),
-            of_length(8.0),
-            of_length(16.0),
-        ];
+        let spreads =
+            [Some(row.ratio), spread(&row.player, &full)].into_iter().chain([2.0, 4.0, 8.0, 16.0].map(of_length));
         let spreads = spreads.map(|s| s.map(|s| s.columns().join(" / ")).unwrap_or_default());
         [row.player.clone()].into_iter().chain(spreads).chain([gates.source.to_owned()]).collect()
     });
@@ -113,15 +107,12 @@ pub(crate) fn check_invariants(
         let straight = replay(&case, policy)?;
         for time in [case.ticks / 3, case.ticks * 2 / 3].map(|tick| case.time(tick)) {
             let shuffled = replay(&case.shuffled_after(time, options.seed), policy)?;
-            let (differ, of) = straight.differs_until(&shuffled, time);
-            (changed, before) = (changed + differ, before + of);
+            let (differ, total) = straight.differs_until(&shuffled, time);
+            (changed, before) = (changed + differ, before + total);
             later += straight.differs_until(&shuffled, case.time(case.ticks)).0 - differ;
         }
     }
-    gates.at_most(
-        &format!("decisions changed by a shuffled future, of {before} ({later} later ones did)"),
-        changed as f64,
-        0.0,
-    );
+    let what = format!("decisions changed by a shuffled future, of {before} ({later} later ones did)");
+    gates.at_most(&what, changed as f64, 0.0);
     Ok(())
 }

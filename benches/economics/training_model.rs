@@ -36,7 +36,7 @@ pub(crate) struct Model<'a> {
     unit: i128,
     work: Vec<i128>,
     overflow: i128,
-    /// Dollars above the floor, less one and a half times the shadow's.
+    /// The dollars paid above the cheapest site's cost, minus 1.5 times what `shadow` paid above it.
     lead: f64,
     tracking: bool,
 }
