@@ -70,7 +70,7 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
     fake.set("one/a", spot(120));
     await_output(&testbed, &["cost", "explain", "shop/eu"], "100 rps, $72.00 an hour").await?;
     ensure!(testbed.share("two/b").await? == 6_000);
-    await_output(&testbed, &["cost", "report"], "1 for $2.00").await?;
+    await_output(&testbed, &["cost", "report"], "1, costing $2.00").await?;
     await_output(&testbed, &["status"], "shop is over its budget").await?;
     fake.set("one/a", spot(1));
     await_output(&testbed, &["cost", "feeds"], "$0.01 is too far from its `listPrice`").await?;

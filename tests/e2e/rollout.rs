@@ -96,7 +96,7 @@ async fn good_configuration_reaches_all_and_can_be_rolled_back() -> Result<()> {
     ensure!(out.status.code() == Some(3) && output_text(&out).contains("Region two/b"), "{}", output_text(&out));
     let out = testbed.cli(&apply(dir, fixture.canary()))?;
     ensure!(out.status.success(), "{}", output_text(&out));
-    ensure!(output_text(&out).contains(&format!("{}: watched", fixture.canary())), "{}", output_text(&out));
+    ensure!(output_text(&out).contains(&format!("{}: canary running", fixture.canary())), "{}", output_text(&out));
     let new = testbed.status().await?.fleet;
     ensure!(new != old, "the fleet is still {new}");
     fixture.synced().await?;

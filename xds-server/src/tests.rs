@@ -428,11 +428,14 @@ async fn impaired_provider_api_appears_in_all_views() -> Result<()> {
     server.process(Input::Tick)?;
     let status: tidegate_api::Status = server.get("/v1/status").await?;
     let shown = status.unhealthy.iter().find(|u| u.what == "api aws").context("not in status")?;
-    assert_eq!((shown.health.as_str(), shown.evidence.as_str()), ("in trouble", "anna says so: a test"));
+    assert_eq!((shown.health.as_str(), shown.evidence.as_str()), ("in trouble", "anna marked it as impaired: a test"));
     let verdicts: tidegate_api::Verdicts = server.get("/v1/verdicts").await?;
     assert!(verdicts.findings.iter().any(|f| (f.kind.as_str(), f.name.as_str()) == ("api", "aws")), "{verdicts:?}");
     let region: tidegate_api::Explanation = server.get("/v1/explain/region/aws/us-east-1").await?;
-    assert!(region.messages.contains(&"api aws is in trouble: anna says so: a test".to_owned()), "{region:?}");
+    assert!(
+        region.messages.contains(&"api aws is impaired: anna marked it as impaired: a test".to_owned()),
+        "{region:?}"
+    );
     let reasons = region.locations.iter().flat_map(|p| &p.reasons);
     assert!(reasons.into_iter().any(|r| r.starts_with("the API of aws is impaired")), "{region:?}");
     let (_, page) = server.text("/metrics").await?;

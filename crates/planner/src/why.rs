@@ -294,10 +294,10 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     let spill_orders = |p: &Plan| p.splits.iter().map(|s| s.spill.clone()).collect::<Vec<_>>();
     let order_only = entered.is_empty() && left.is_empty() && spill_orders(before) != spill_orders(after);
     let parts = [
-        list_names("takes out", &endpoints(after, before)),
-        list_names("puts back", &endpoints(before, after)),
-        list_names("into the spill order:", &regions(&entered)),
-        list_names("out of the spill order:", &regions(&left)),
+        list_names("removes from routing:", &endpoints(after, before)),
+        list_names("returns to routing:", &endpoints(before, after)),
+        list_names("adds to the spill order:", &regions(&entered)),
+        list_names("removes from the spill order:", &regions(&left)),
         scaling_message(before, after, fleet),
         order_only.then(|| "reorders the spill order".to_owned()),
     ];
@@ -310,10 +310,15 @@ pub fn scaling_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<Str
     let change = |(pool, _)| match (before.replicas_of(pool), after.replicas_of(pool)) {
         (Some(old), Some(new)) if old != new => Some(format!("{} from {old} to {new}", fleet.pool_name(pool))),
         (None, Some(new)) => Some(format!("{} to {new}", fleet.pool_name(pool))),
-        (Some(_), None) => Some(format!("{} no longer", fleet.pool_name(pool))),
         (Some(_) | None, _) => None,
     };
-    list_names("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>())
+    let is_released = |pool: &_| before.replicas_of(*pool).is_some() && after.replicas_of(*pool).is_none();
+    let released = fleet.pools().map(|(pool, _)| pool).filter(is_released).map(|pool| fleet.pool_name(pool));
+    let parts = [
+        list_names("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>()),
+        list_names("stops scaling", &released.collect::<Vec<_>>()),
+    ];
+    parts.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Regions that are in the spill order of some split in `after`, but were neither in it nor weighted in `before`.

@@ -54,7 +54,7 @@ async fn switchovers(db: &TestDatabase) -> Result<()> {
     let pause = load.acks().windows(2).map(|pair| pair[1].acked_ns.saturating_sub(pair[0].acked_ns)).max();
     println!("longest pause: {} ms", pause.unwrap_or_default() / 1_000_000);
     ensure!(load.lost(&db.writer().await?).await?.is_empty());
-    expect_output(db, "audit", "ordered a switchover of payroll").await
+    expect_output(db, "audit", "requested a switchover of payroll").await
 }
 
 async fn manual_promotion(db: &mut TestDatabase) -> Result<()> {

@@ -174,7 +174,7 @@ fn reference_rows_apply_only_to_their_own_files() {
         sites[0].1[0] = u32::try_from(sum).unwrap();
         Availability { name: String::new(), generated: false, tick: TICK, sites }
     });
-    assert!(designed::on(&files) && !designed::on(&files[..1]));
+    assert!(designed::matches(&files) && !designed::matches(&files[..1]));
     files[1].sites[1].1[0] = 1;
-    assert!(!designed::on(&files));
+    assert!(!designed::matches(&files));
 }

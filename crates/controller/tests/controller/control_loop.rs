@@ -470,9 +470,9 @@ fn rejection_records_the_command() {
     w.run(2_000);
     let entries = checks::journal(&w.sim_store).unwrap();
     let replies: Vec<String> = entries.iter().map(Entry::sentence).filter(|s| s.contains("was refused")).collect();
-    let no_such_location = "ann was refused the drain of mars (asked for because: test): the fleet has no place";
+    let no_such_location = "ann was refused the drain of mars (reason given: test): the fleet has no place";
     assert!(replies[0].starts_with(no_such_location));
-    let wrong_role = "bob was refused a configuration reload (asked for because: cheaper): it needs the role admin.";
+    let wrong_role = "bob was refused a configuration reload (reason given: cheaper): it needs the role admin.";
     assert_eq!(replies[1], wrong_role);
 }
 

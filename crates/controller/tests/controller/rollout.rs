@@ -75,7 +75,7 @@ fn healthy_canary_is_promoted_to_all_edges() {
     let stored = row(&w);
     assert_eq!((stored.id, stored.stage, stored.to), (id, RolloutStage::Complete, new.fleet.revision));
     assert_eq!(stored.changes, ["it is new"]);
-    let expected = format!("Configuration {} of rollout {id} is taken by all", new.fleet.revision);
+    let expected = format!("Configuration {} of rollout {id} was promoted to all edges", new.fleet.revision);
     let expected = |e: &Entry| e.sentence().starts_with(&expected);
     assert_eq!(checks::journal(&w.sim_store).unwrap().iter().filter(|e| expected(e)).count(), 1, "journal entries");
     assert!(w.targets >= 2, "probers are given the new list");

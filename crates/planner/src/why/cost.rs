@@ -1,7 +1,6 @@
 //! Formats a cost decision as a message, with the figures behind it.
 
-use crate::padding::padded;
-use tidegate_domain::{Bps, CostDecision, Fleet, Millis, MoveBasis, MoveEvidence, PicoDollars, StayReason, Weight};
+use tidegate_domain::{Bps, CostDecision, Fleet, Millis, MoveBasis, MoveEvidence, StayReason, Weight};
 
 /// Describes a layout: `azure/westeurope`, or `aws/eu-central-1 60 % and gcp/europe-west4 40 %`.
 #[must_use]
@@ -17,6 +16,7 @@ pub fn shares_message(weights: &[Weight], fleet: &Fleet) -> String {
 #[must_use]
 pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
     let (to, evidence) = (shares_message(&decision.goal, fleet), decision.evidence.as_ref());
+    let margin = fleet.rules.economic_margin;
     let minutes = |span: Millis| span.0.div_ceil(60_000);
     let (why, evidence) = match (&decision.stay, evidence) {
         (Some(StayReason::Stale(region)), _) => {
@@ -24,8 +24,18 @@ pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
             return format!("feed data for {name} is stale or missing: no economic moves until the feed responds");
         }
         (Some(StayReason::Best), _) | (_, None) => return "no feasible layout is cheaper".to_owned(),
-        (None, Some(e)) => return format!("{}; {}; to {to}", justification(e, fleet), outlook(e)),
-        (Some(StayReason::Evidence), Some(e)) => (shortfall(e, fleet), e),
+        (None, Some(e)) => {
+            let why = match e.basis {
+                MoveBasis::Limits => "there, the class is within its limits again".to_owned(),
+                MoveBasis::Free => format!("it saves at least the required {margin}"),
+                MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => evidence_message(e),
+            };
+            return format!("moving to {to}: {why}; {}", outlook(e));
+        }
+        (Some(StayReason::Evidence), Some(e)) if e.basis == MoveBasis::Free => {
+            (format!("it saves less than the required {margin}"), e)
+        }
+        (Some(StayReason::Evidence), Some(e)) => (evidence_message(e), e),
         (Some(StayReason::Regret(least)), Some(e)) => {
             (format!("past savings alone count for {}, and a move needs at least {least}", e.regret), e)
         }
@@ -47,35 +57,14 @@ fn outlook(MoveEvidence { cost, saving, horizon, .. }: &MoveEvidence) -> String 
     format!("the move costs {cost} and is forecast to save {saving} in {horizon}")
 }
 
-/// Describes evidence that is not enough for a move.
-fn shortfall(MoveEvidence { basis, accumulated, required, .. }: &MoveEvidence, fleet: &Fleet) -> String {
+/// Compares the evidence for a move with its threshold.
+fn evidence_message(MoveEvidence { basis, accumulated, required, .. }: &MoveEvidence) -> String {
     match basis {
-        MoveBasis::Free => format!("it saves less than the required {}", fleet.rules.economic_margin),
         MoveBasis::Forecast => {
             format!("past and forecast savings count for {accumulated}, and the move triggers at {required}")
         }
-        MoveBasis::Overflow | MoveBasis::RegretLimit | MoveBasis::Limits => {
+        MoveBasis::Overflow | MoveBasis::RegretLimit | MoveBasis::Limits | MoveBasis::Free => {
             format!("staying has cost {accumulated} extra, and the move triggers at {required}")
         }
     }
-}
-
-/// Describes the evidence for a move that is made. Decision records store this text.
-fn justification(evidence: &MoveEvidence, fleet: &Fleet) -> String {
-    let measure = match evidence.basis {
-        MoveBasis::Limits => return "a limit of the class can be met again".to_owned(),
-        MoveBasis::Free => return format!("cheaper by the margin of {}", fleet.rules.economic_margin),
-        MoveBasis::Forecast => "the evidence",
-        MoveBasis::Overflow => "the cost of staying",
-        MoveBasis::RegretLimit => "the regret limit",
-    };
-    let [required, accumulated] = [evidence.required, evidence.accumulated].map(|n| in_move_costs(n, evidence.cost));
-    format!("{measure} needs {required}, has {accumulated}")
-}
-
-/// Formats an amount as a multiple of M, the padded `cost` of the move: `1.15 M`. Rounds down.
-fn in_move_costs(amount: PicoDollars, cost: PicoDollars) -> String {
-    let hundredths = amount.0.saturating_add(1).saturating_mul(100) / padded(cost).0.max(1);
-    let sign = if hundredths < 0 { "-" } else { "" };
-    format!("{sign}{}.{:02} M", hundredths.unsigned_abs() / 100, hundredths.unsigned_abs() % 100)
 }

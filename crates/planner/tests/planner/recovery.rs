@@ -155,7 +155,7 @@ fn a_provider_that_comes_back_changes_the_plan_once() {
         }
     }
     let regions = "aws/eu-central-1, aws/us-east-1, aws/ap-southeast-1";
-    assert_eq!(messages, [format!("into the spill order: {regions}")]);
+    assert_eq!(messages, [format!("adds to the spill order: {regions}")]);
     assert_eq!(why::change_message(&plan, &plan, &w.fleet), "");
 }
 
@@ -167,7 +167,7 @@ fn endpoint_is_excluded_only_in_regions_the_plan_uses() {
     w.run_failing(2_000, |e| e == one.at());
     assert_eq!(w.plan().excluded_endpoints, [one]);
     let out = why::change_message(&before, w.plan(), &w.fleet);
-    assert_eq!(out, "takes out payroll-azure-westeurope-0");
+    assert_eq!(out, "removes from routing: payroll-azure-westeurope-0");
     // A drained region gets no traffic, so its endpoints do not affect the plan.
     let scope = Scope::Region(region(&w.fleet, "azure/westeurope"));
     w.drain(1, scope);

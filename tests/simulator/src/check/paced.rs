@@ -148,7 +148,7 @@ impl PacingChecker {
         let frozen = rules.freeze.iter().any(|f| f.from <= wall && wall < f.until);
         if frozen {
             let invariant = if kind == MoveKind::Economic { "I16" } else { "I9" };
-            report(invariant, &format!("a {} move in a freeze window", kind.as_str()));
+            report(invariant, &format!("{} move in a freeze window", kind.as_str()));
         }
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
             if change.new.share(region) != change.old.share(region) && api_impaired(input, fleet.provider_of(region)) {

@@ -5,8 +5,8 @@ use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tidegate_controller::{
-    Candidate, ClassLoad, ClusterUpdate, CommandReply, Controller, Denial, Effect, EndpointLoads, IncomingReport,
-    Input, LoadEvent, Model, Now, OperatorCommand, RegionLoad, RolloutMode, Ticket, persist,
+    Candidate, ClassLoad, ClusterUpdate, CommandReply, Controller, Denial, DrainCommand, Effect, EndpointLoads,
+    IncomingReport, Input, LoadEvent, Model, Now, OperatorCommand, RegionLoad, ReloadCommand, Ticket, persist,
 };
 use tidegate_domain::{
     ClassSplit, Fleet, Millis, Mono, Name, Plan, PoolIx, PoolObservation, RegionIx, RttClass, Serving, TargetState,
@@ -119,8 +119,7 @@ impl World {
     }
 
     pub(super) fn drain(&mut self, location: &str) -> Result<CommandReply, Denial> {
-        let (location, grace) = (location.to_owned(), Millis(0));
-        self.request(OperatorCommand::Drain { location, service: None, duration: None, grace, dry_run: false })
+        self.request(OperatorCommand::Drain(DrainCommand { location: location.to_owned(), ..DrainCommand::default() }))
     }
 
     pub(super) fn restore(&mut self, location: &str) -> Result<CommandReply, Denial> {
@@ -130,17 +129,9 @@ impl World {
     /// Replaces the configuration by the shipped fleet with these edits.
     pub(super) fn reconfigure(&mut self, edits: &[(&str, &str)]) -> Result<()> {
         let (next, from) = (candidate(edits)?, self.candidate.fleet.revision);
-        let (candidate, removals, changes) = (Box::new(next.clone()), Vec::new(), Vec::new());
-        let reload = OperatorCommand::Reload {
-            candidate,
-            from,
-            removals,
-            yes_remove: true,
-            accept_gap: true,
-            changes,
-            mode: RolloutMode::All,
-            dry_run: false,
-        };
+        let (candidate, yes_remove, accept_gap) = (next.clone(), true, true);
+        let command = ReloadCommand { candidate, from, yes_remove, accept_gap, ..ReloadCommand::default() };
+        let reload = OperatorCommand::Reload(Box::new(command));
         self.request(reload).map_err(|denial| anyhow!("the configuration was refused: {}", denial.why))?;
         self.candidate = next;
         Ok(())

@@ -130,7 +130,7 @@ fn violations_are_reported_with_one_or_several_servers() {
             f.input.view.reports.fill(None);
         }),
         ("I14: payroll/eu at edge-de has no routes any more", |f| drop(f.plan.splits.remove(0))),
-        ("I16: payroll/eu at edge-de: a economic move in a freeze window", |f| {
+        ("I16: payroll/eu at edge-de: economic move in a freeze window", |f| {
             good(f);
             f.kind = MoveKind::Economic;
             let (from, until) = (f.input.view.wall, f.input.view.wall + Millis(1));

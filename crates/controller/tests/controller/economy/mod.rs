@@ -29,7 +29,8 @@ fn after(fleet: Fleet, spot: [u64; 4], minutes: u64) -> EconomyFixture {
 #[test]
 fn lasting_spike_moves_traffic_once_and_brief_spike_does_not() {
     let mut fixture = after(fleet(1), SPIKE, 60);
-    fixture.waits_for("not to azure/westeurope: the evidence needs 1.15 M, has 0.");
+    fixture.waits_for("not moving to azure/westeurope yet: past and forecast savings count for $");
+    fixture.waits_for("the move triggers at $2.36");
     fixture.spot = [50, 200, 250, 10];
     fixture.minutes(120);
     assert_eq!((fixture.moves(), fixture.model().waits()), (vec![], vec![]));
@@ -50,7 +51,7 @@ fn dwell_time_and_return_budget_block_moves_and_report_numbers() {
     let mut fixture = after(cheap.clone(), SPIKE, 10);
     fixture.spot = [300, 300, 100, 10];
     fixture.minutes(fixture.steps[2].second / 60 + 2);
-    fixture.waits_for("residency 12 of 30 min");
+    fixture.waits_for("the last move was 12 min ago, and the dwell time is 30 min");
     fixture.minutes(22);
     assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
     assert!(fixture.totals().forgone > cents(60), "{:?}", fixture.totals());
@@ -64,7 +65,7 @@ fn dwell_time_and_return_budget_block_moves_and_report_numbers() {
     fixture.minutes(60);
     fixture.spot = [50, 200, 250, 10];
     fixture.minutes(30);
-    fixture.waits_for("return budget 0, for 162 min more");
+    fixture.waits_for("traffic left there recently and may return in 162 min");
     fixture.minutes(170);
     assert_eq!(fixture.moves(), [240, 482]);
 }
