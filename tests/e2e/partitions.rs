@@ -90,7 +90,8 @@ impl Run {
         while self.keep_running() {
             let key = format!("key/{}", rng.below(KEYS));
             let Some(from) = self.read(store, &key, process)? else { continue };
-            if rng.below(3) > 0 {
+            // The pause makes the write, rather than a read, often the first call to meet a fault.
+            if rng.below(3) > 0 && self.keep_running() {
                 number += 1;
                 self.swap(store, &key, process, (from, number * 100 + process as u64))?;
             }
@@ -140,7 +141,7 @@ async fn await_calls(run: &Run, calls: u64) -> Result<()> {
     until_value("calls are answered", answered, |answered| answered >= calls).await
 }
 
-/// Repeats the faults until they affect the clients, since a write is rarely in flight at the moment a member is lost.
+/// Repeats the faults until they affect the clients, since a fault may meet only reads.
 async fn many_faults(etcd: &mut NamespacedEtcd, run: &Run) -> Result<()> {
     for _ in 0..6 {
         faults(etcd, run).await?;
@@ -148,7 +149,7 @@ async fn many_faults(etcd: &mut NamespacedEtcd, run: &Run) -> Result<()> {
             return Ok(());
         }
     }
-    bail!("the faults did not reach the clients")
+    bail!("the faults did not reach the clients: {:?} writes had an unknown outcome", run.unknown_outcomes)
 }
 
 /// Partitions each member in both ways, pauses it and kills it. Then does the same to the current leader.

@@ -1,13 +1,13 @@
-# The example residency policy. It allows a class in exactly the countries that its configuration permits.
+# The shipped residency policy: a class may be where its configuration permits it, whatever the reason of the move.
 #
-# Tidegate evaluates it once for each combination of class, destination country and kind of move. config/policy/README.md
-# documents `input`. The decision must have exactly the keys `allow` and `reason`. A policy can only narrow
-# `input.permitted`: Tidegate never goes beyond that set, whatever the decision says.
+# Asked once for every distinct (class, country of the receiver, kind of move); README.md beside this file documents
+# `input`. The answer must have exactly the two keys `allow` and `reason`. Whatever is answered here, Tidegate never
+# goes beyond `input.permitted`: a policy can only narrow it.
 package tidegate.residency
 
 import rego.v1
 
-default decision := {"allow": false, "reason": "the residency policy has no rule for this input"}
+default decision := {"allow": false, "reason": "the residency policy has no rule for this question"}
 
 decision := {"allow": true, "reason": ""} if permitted
 
