@@ -105,7 +105,7 @@ async fn region_switching_to_host_names_always_has_an_address() -> Result<()> {
     fs::write(&path, text.replace("host: localhost", "host: no-such-host.invalid"))?;
     let out = reload(&testbed, &["--yes-remove", "--dry-run"])?;
     let message = String::from_utf8_lossy(&out.stdout);
-    ensure!(out.status.code() == Some(3) && message.contains("until they are: no-such-host.invalid"), "{out:?}");
+    ensure!(out.status.code() == Some(3) && message.contains("until they resolve: no-such-host.invalid"), "{out:?}");
     load.expect_no_failure().await?;
     testbed.verify_records()
 }

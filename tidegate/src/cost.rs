@@ -104,7 +104,7 @@ fn report(all: &CostReport) {
     rows.extend((rows.len() > 1).then(|| row(["total".to_owned(), String::new()], &all.accounts)));
     let header = ["CLASS", "CLIENTS", "PERIOD", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"];
     out!("{}", table(&header, rows));
-    out!("BOUND: the most that Tidegate guarantees to pay, however wrong its forecasts were");
+    out!("BOUND: the limit on PAID if all forecasts were wrong, under the assumptions in docs/concepts/cost.md");
     out!("BEST: the best permitted choice in hindsight · FORGONE: savings missed because rules blocked a move");
     let over: Vec<&str> =
         all.accounts.iter().filter(|a| a.paid_micros > a.bound_micros).map(|a| a.class.as_str()).collect();

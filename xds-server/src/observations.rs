@@ -73,15 +73,25 @@ pub(crate) async fn listen(
 }
 
 fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
+    let tidegate_detector::gossip::ReceivedReport {
+        vantage,
+        incarnation,
+        sequence,
+        revision_short,
+        own: local_health,
+        states,
+        rtt,
+        causes,
+    } = report;
     IncomingReport {
-        vantage: report.vantage.to_string(),
-        incarnation: report.incarnation,
-        sequence: report.sequence,
-        revision: report.revision_short,
-        local_health: report.own,
-        targets: report.states,
-        rtt: report.rtt,
-        causes: report.causes,
+        vantage: vantage.to_string(),
+        incarnation,
+        sequence,
+        revision: revision_short,
+        local_health,
+        targets: states,
+        rtt,
+        causes,
     }
 }
 

@@ -137,10 +137,19 @@ impl<'a> Lint<'a> {
         let fleet = &input.fleet;
         let (mut held_services, mut all_down) = (BTreeSet::new(), BTreeSet::new());
         for alarm in &output.report.alarms {
-            if let Alarm::MassFailureHold { service } = alarm {
-                held_services.insert(*service);
-            } else if let Alarm::AllDown { class } = alarm {
-                all_down.insert(*class);
+            match alarm {
+                Alarm::MassFailureHold { service } => drop(held_services.insert(*service)),
+                Alarm::AllDown { class } => drop(all_down.insert(*class)),
+                Alarm::NoRegion { .. }
+                | Alarm::Shedding { .. }
+                | Alarm::LongUnknown { .. }
+                | Alarm::CutOff { .. }
+                | Alarm::ApiImpaired { .. }
+                | Alarm::Partition
+                | Alarm::FailureFollowed { .. }
+                | Alarm::ClusterUnreachable { .. }
+                | Alarm::Workload { .. }
+                | Alarm::PlanRefused { .. } => {}
             }
         }
         let paused = !input.view.intents.automation.safety.is_on(input.view.wall);

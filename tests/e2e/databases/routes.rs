@@ -109,7 +109,7 @@ async fn loss_of_region_and_primary_appears_in_one_report() -> Result<()> {
         let is_complete = |line: &DatabaseLine| {
             timeline_contains(line, &failover)
                 && timeline_contains(line, &["to down"])
-                && timeline_contains(line, &["safety (", "edges took"])
+                && timeline_contains(line, &["safety (", "edges accepted"])
         };
         all.db.wait_for("the report is complete", is_complete).await?;
         let report = all.db.tidegate(&["explain", "database", "payroll"]).await?;

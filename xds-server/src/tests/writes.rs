@@ -147,7 +147,10 @@ async fn host_names_are_resolved_before_reload() -> Result<()> {
     assert_eq!(revision(&server), before, "a service without any address was accepted");
     let mixed = swapped([("host: 127.0.11.11", "host: LocalHost"), ("host: 127.0.11.12", "host: typo.invalid")]);
     let (status, text) = server.post("/v1/config/reload", Some(&admin), &mixed).await?;
-    assert!(status == StatusCode::OK && text.contains("no request until they are: typo.invalid"), "{status}: {text}");
+    assert!(
+        status == StatusCode::OK && text.contains("no requests until they resolve: typo.invalid"),
+        "{status}: {text}"
+    );
     assert_ne!(revision(&server), before);
     let stored = persist::resolved(&*server.app.store);
     assert!(stored.get("localhost").is_some_and(|found| !found.is_empty()), "{stored:?}");

@@ -238,7 +238,7 @@ impl Committer {
         }
         CommitOutcome::Rejected(pending.reply.map(|(requester, _)| {
             let remedy = match kind {
-                DenialKind::Full => "free some space on the store's disk or in its etcd quota",
+                DenialKind::Full => "free space on the store's disk or in its etcd quota",
                 _ => "check the server's log; the committed plan stays published",
             };
             (requester, Denial::new(kind, message, remedy))

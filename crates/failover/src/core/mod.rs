@@ -75,11 +75,11 @@ pub struct FailoverStep {
 
 /// All inputs of one step.
 #[derive(Debug, Clone, Copy)]
-pub struct FailoverQuery<'status> {
-    pub(crate) record: &'status DatabaseRecord,
-    pub(crate) facts: &'status FailoverFacts<'status>,
-    pub(crate) times: &'status LeaseTimes,
-    pub(crate) limits: &'status FailoverLimits,
+pub struct FailoverQuery<'a> {
+    pub(crate) record: &'a DatabaseRecord,
+    pub(crate) facts: &'a FailoverFacts<'a>,
+    pub(crate) times: &'a LeaseTimes,
+    pub(crate) limits: &'a FailoverLimits,
     /// When this coordinator began to observe this stage of this epoch, by its own clock.
     pub(crate) since: Mono,
     pub(crate) now: Mono,
@@ -120,16 +120,16 @@ pub fn step(
     FailoverQuery::new(record, timer, facts, times, limits, now).step()
 }
 
-impl<'status> FailoverQuery<'status> {
+impl<'a> FailoverQuery<'a> {
     /// `timer` is this coordinator's own. If it belongs to another epoch, stage or store incarnation, all waits start
     /// now.
     #[must_use]
     pub fn new(
-        record: &'status DatabaseRecord,
+        record: &'a DatabaseRecord,
         timer: StageTimer,
-        facts: &'status FailoverFacts<'status>,
-        times: &'status LeaseTimes,
-        limits: &'status FailoverLimits,
+        facts: &'a FailoverFacts<'a>,
+        times: &'a LeaseTimes,
+        limits: &'a FailoverLimits,
         now: Mono,
     ) -> Self {
         let since = if timer.is_of(record, facts.store) { timer.since } else { now };

@@ -76,7 +76,7 @@ impl FailoverQuery<'_> {
     }
 
     fn is_primary_down(&self) -> bool {
-        self.record.primary.and_then(|id| self.facts.member(id)).is_some_and(|id| id.health == Health::Down)
+        self.record.primary.and_then(|id| self.facts.member(id)).is_some_and(|primary| primary.health == Health::Down)
     }
 
     /// Picks the switchover target. This happens before fencing, so that a refusal does not interrupt writes.

@@ -59,12 +59,14 @@ fn outlook(MoveEvidence { cost, saving, horizon, .. }: &MoveEvidence) -> String 
 
 /// Compares the evidence for a move with its threshold.
 fn evidence_message(MoveEvidence { basis, accumulated, required, .. }: &MoveEvidence) -> String {
-    match basis {
-        MoveBasis::Forecast => {
-            format!("past and forecast savings count for {accumulated}, and the move triggers at {required}")
+    let evidence = match basis {
+        MoveBasis::Forecast => format!("past and forecast savings count for {accumulated}"),
+        MoveBasis::RegretLimit => {
+            format!("forecasts are ignored after costing too much; losses count for {accumulated}")
         }
-        MoveBasis::Overflow | MoveBasis::RegretLimit | MoveBasis::Limits | MoveBasis::Free => {
-            format!("staying has cost {accumulated} extra, and the move triggers at {required}")
-        }
-    }
+        MoveBasis::Overflow | MoveBasis::Limits | MoveBasis::Free => format!("staying has cost {accumulated} extra"),
+    };
+    // Both amounts are rounded, and too little must not look like enough.
+    let looks_equal = accumulated < required && accumulated.to_string() == required.to_string();
+    format!("{evidence}, and the move triggers {} {required}", if looks_equal { "just above" } else { "at" })
 }
