@@ -117,7 +117,7 @@ fn checker_rejects_non_linearizable_histories() {
         (vec![first, Swap(Some(1), 2, false)], false),
         (vec![first, Indeterminate(Some(1), 2), Read(Some(2)), Read(Some(2))], true),
         (vec![first, Indeterminate(Some(1), 2), Read(Some(1)), Read(Some(1))], true),
-        // A write that a read did not show never takes effect, and one that it showed stays.
+        // The first read after an indeterminate write settles its outcome. Later reads must agree.
         (vec![first, Indeterminate(Some(1), 2), Read(Some(1)), Read(Some(2))], false),
         (vec![first, Indeterminate(Some(1), 2), Read(Some(2)), Read(Some(1))], false),
         (vec![first, NoEffect, Read(Some(1))], true),

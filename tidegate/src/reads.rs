@@ -297,7 +297,7 @@ fn title(check: &str) -> &str {
         "the servers hear each other" => "the servers reach each other",
         "automation acts" => "automation is on",
         "edges hold the committed plan" => "edges have acknowledged the plan",
-        "no problem follows the traffic" => "no failure has followed moved traffic",
+        "no problem follows the traffic" => "no failure recurred where traffic was moved",
         "no alarm stands" => "no alarm is active",
         "the configuration directory is what runs" => "the configuration directory matches the active revision",
         other => other,

@@ -120,7 +120,7 @@ fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
     let skewed = skew.ms > MAX_CLOCK_SKEW_MS;
     let found = match skewed {
         true => format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow),
-        false => format!("skew of at least {} ms", skew.ms),
+        false => format!("largest confirmed skew: {} ms", skew.ms),
     };
     let fix_clock = "run `tidegate members` to find the outlier, then check time synchronization on that host";
     let upgrade = "run `tidegate version` to find the older ones, then upgrade them, the leader last";

@@ -404,7 +404,7 @@ fn unknown(verdicts: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> 
         what: counted(count, noun),
         health: Health::Unknown.as_str().to_owned(),
         for_ms: verdicts.iter().map(|v| now.since(v.since).0).max().unwrap_or(0),
-        evidence: format!("no quorum: {why}"),
+        evidence: format!("no quorum: too few agreeing votes; {why}"),
     })
 }
 

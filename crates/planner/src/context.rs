@@ -56,7 +56,8 @@ pub(crate) struct Location {
     pub(crate) evicted: u32,
     /// At least one evicted endpoint is still alive.
     pub(crate) evicted_alive: bool,
-    /// It has only pools whose pods have yet to start, or to be probed. It is fit, but its pod limit may be zero.
+    /// All its endpoints are pools whose pods have not started or not been probed yet. The planner may choose it, but
+    /// its pods may not be able to take any load yet.
     pub(crate) starting: bool,
     /// The state of its pods is unknown, or they are pinned: no economic move changes it, and only safety moves fill it.
     pub(crate) pods_held: bool,
@@ -347,7 +348,7 @@ impl<'a> PlanningContext<'a> {
         bits & CONFIG != 0 && bits & ANY != 0 && self.location(split, region).status != LocationStatus::Empty
     }
     /// The load that the split's backend may put on a region: the region's limit, less the share of its endpoints that is
-    /// down, and no more than its pods can take, now or in a goal.
+    /// down, and no more than its pods can take. With `goal`, every obtainable pod counts, not only the ready ones.
     #[inline]
     pub(crate) fn backend_limit(&self, split: usize, region: RegionIx, goal: bool) -> Load {
         let (backend, all) = (self.backend_of(split), self.limit[region.at()]);
@@ -400,8 +401,8 @@ impl<'a> PlanningContext<'a> {
         self.returning[region.at()] && !carries()
     }
 
-    /// Applies this cycle's progress: a region no longer in `returning` needs no ramp, and neither does a service that
-    /// has returned to one. Returns whether anything changed.
+    /// Applies this cycle's progress. A region that has left `returning` no longer needs a ramp. In a region that is
+    /// still returning, a service that already has weight there needs none either. Returns whether anything changed.
     pub(crate) fn update_returning<'r>(&mut self, returning: &[RegionIx], row: impl Fn(usize) -> &'r [u16]) -> bool {
         let mut changed = false;
         for split in 0..self.splits() {
@@ -420,9 +421,9 @@ impl<'a> PlanningContext<'a> {
     /// The latest time until which a split recovering from all-down keeps its earlier weights, or `None` if it is not
     /// recovering.
     ///
-    /// Recovery is inferred from the active plan: only all-down leaves weight on a region that is Down and already was.
-    /// A pause or a mass-failure hold can do so too, but by then the live regions have been up for longer than the
-    /// hold lasts.
+    /// A split counts as recovering if the active plan has weight on a region that is Down now and was Down in the
+    /// previous evaluation. A pause or a mass-failure hold can also leave such weight. In those cases the live regions
+    /// have been up for so long that the time limit has already passed, and the result is `None`.
     fn resuming_until(&self, split: usize) -> Option<Mono> {
         if !self.any_still_down {
             return None;

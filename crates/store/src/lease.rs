@@ -106,7 +106,7 @@ impl fmt::Debug for HeldLease {
 
 impl HeldLease {
     /// Grants a lease and keeps it alive. `clock` must keep running while the host is suspended (`CLOCK_BOOTTIME`), as
-    /// the store's does. A lease that was granted without a response expires by itself.
+    /// the store's does. If the store grants the lease but its response is lost, the lease expires by itself.
     pub fn take(store: Arc<dyn Store>, ttl: Millis, clock: Clock) -> Result<Self, StoreError> {
         let sent = clock();
         let lease = store.grant(ttl)?;

@@ -55,18 +55,18 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
             expect_zero(m.reached_drained, "requests reached a drained region after it was reported empty");
             expect_zero(
                 m.idle_forbidden_s,
-                "seconds in which Belgium served none of the class that is permitted there",
+                "seconds in which the forbidden region did not even serve the class that may use it",
             );
         }
         "all-down" => expect_zero(failed, "requests failed although every backend was healthy"),
         "machine-stall" => {
-            expect_zero(failed, "requests failed that were due after the whole host resumed");
+            expect_zero(failed, "requests scheduled after the host's pause failed");
             expect_zero(m.endpoints_not_back, "endpoints received no traffic after the pause");
         }
         "capacity-cascade" | "two-providers" => {
             expect_zero(m.shed_high, "requests of the highest class were shed");
             expect_zero(m.failed_high_get, "GETs of the highest class failed");
-            expect_zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
+            expect_zero(m.failed_high_after_ack, "highest-class requests failed after every proxy had the plan");
         }
         "control-plane-death" => {
             expect_zero(m.empty_or_older, "empty or outdated responses were sent by the restarted server");
@@ -128,7 +128,7 @@ fn rollout(row: &ScenarioRow) -> Vec<String> {
     let found = [
         (r.rolled_back_ms.is_none(), "the bad configuration was not rolled back".to_owned()),
         (r.failed_there == 0, format!("no request failed at `{edge}`: the bad configuration had no effect")),
-        (others > 0, format!("{others} requests failed outside the bad configuration's canary on `{edge}`")),
+        (others > 0, format!("{others} requests failed that the canary on `{edge}` does not explain")),
         (!r.leaked_to.is_empty(), format!("{} also received the bad configuration", r.leaked_to.join(", "))),
         (r.taken_ms.is_none(), "the good configuration was not accepted".to_owned()),
         (r.all_have_ms.is_none(), "not every proxy was seen to have the good configuration".to_owned()),

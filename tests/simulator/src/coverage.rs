@@ -98,7 +98,7 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
     let checked = expect.moves.or(expect.needless_moves).is_none() || settles < lasts;
     ensure!(
         checked,
-        "{file}: spec.expect: moves are only checked once the fleet has settled, after {settles} of {lasts}"
+        "{file}: spec.expect: moves are checked only after {settles} (`settles`), but the run lasts {lasts}"
     );
     Ok(())
 }

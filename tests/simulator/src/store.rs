@@ -95,7 +95,7 @@ impl SimStore {
     }
 
     /// Runs a transaction for one of several servers, and records any plan in it. A full store accepts only safety
-    /// moves, for which the end of etcd's quota is reserved.
+    /// moves, because the real store reserves part of etcd's quota for them.
     pub(crate) fn transact(&mut self, mut txn: Txn) -> Result<tidegate_store::TxnOutcome, StoreError> {
         if self.fault == StoreFault::Full && txn.urgency == Urgency::Ordinary {
             return Err(StoreError::Full { works: "reads and safety moves" });

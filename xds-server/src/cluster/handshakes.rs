@@ -22,7 +22,7 @@ impl ProberHandshakes {
         let HandshakeRequest { vantage, version, ahead_ms, error_ms } = handshake;
         let mut all = lock(&self.0);
         all.retain(|_, (at, _)| now.mono.since(*at) < HANDSHAKE_TTL);
-        // The first of the two handshakes has no measurement yet.
+        // A prober sends handshakes in pairs, and only the second carries a clock offset. Keep the old one until then.
         let before = all.get(&vantage).and_then(|(_, before)| before.ahead);
         let ahead = ahead_ms.map(|ahead| (ahead, error_ms)).or(before);
         all.insert(vantage.clone(), (now.mono, ComponentInfo { name: vantage, version, ahead }));

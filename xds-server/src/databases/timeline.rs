@@ -31,8 +31,8 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     events.iter().filter(|event| chosen.contains(event)).cloned().collect()
 }
 
-/// The events from the command or fence that stopped writes to the next STEADY. Retrying with another candidate is part
-/// of the same failover.
+/// The events of the latest failover. It starts with the command or fence that stopped writes, and ends when the
+/// database is STEADY again. Retrying with another candidate is part of the same failover.
 fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
     let about = format!("database {}", database.name);
     let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();

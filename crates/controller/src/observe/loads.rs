@@ -376,7 +376,7 @@ fn emptying(
         ("unreachable servers, whose edges may still have open streams:", unreachable),
         ("edges that had requests there when they stopped reporting the location:", &stopped),
         ("edges that send no load reports and may still have open streams:", &observed.silent),
-        ("the next load report of", &observed.outdated),
+        ("edges that have not reported since the weight was removed:", &observed.outdated),
     ];
     let causes = causes.iter().filter(|(_, names)| !names.is_empty());
     let mut waits: Vec<String> = causes.map(|(cause, names)| format!("{cause} {}", names.join(", "))).collect();

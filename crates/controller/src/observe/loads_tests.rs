@@ -99,7 +99,7 @@ fn drain_waits_for_requests_open_when_region_was_unlisted() {
 fn idle_region_is_drained_after_the_next_report() {
     let (mut loads, connected) = one_edge(0, 0);
     let before = evaluate(&loads, &connected, 3, None);
-    assert!(!before.done && before.waits[0].contains("next load report of e1"), "{before:?}");
+    assert!(!before.done && before.waits[0].contains("weight was removed: e1"), "{before:?}");
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     assert!(evaluate(&loads, &connected, 3, None).done);
 }

@@ -286,5 +286,5 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
 
 /// Describes a move by its class, client group and share.
 pub(crate) fn describe_move(fleet: &Fleet, made: &Move) -> String {
-    format!("{} at {} {}", fleet.class_name(made.class), fleet.groups[made.group.at()].name, made.share)
+    format!("moves {} of {} for {}", made.share, fleet.class_name(made.class), fleet.groups[made.group.at()].name)
 }

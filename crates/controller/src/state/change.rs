@@ -51,7 +51,8 @@ pub(crate) enum CommandAction {
     Reply(CommandReply),
     /// Persist the change, then reply.
     Persist(Box<StateChange>, CommandReply),
-    /// Start a canary on one edge, then reply. The change would apply it to all edges.
+    /// Start a canary on one edge, then reply. The `StateChange` is what applying the configuration to all edges
+    /// would change.
     Canary(Box<(ValidatedConfig, StateChange)>, CommandReply),
 }
 

@@ -63,7 +63,10 @@ fn check_quorum(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> b
         spanned => {
             let spare = (total / 2).min(total - largest - 1);
             let probed = format!("{total} vantages in {spanned} providers probe it from outside");
-            (true, format!("{probed}; an outage is still detected if any {spare} of them stop reporting"))
+            match spare {
+                0 => (true, format!("{probed}; an outage may go undetected if one of them stops reporting")),
+                _ => (true, format!("{probed}; an outage is still detected if any {spare} of them stop reporting")),
+            }
         }
     }
 }

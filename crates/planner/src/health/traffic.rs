@@ -9,7 +9,8 @@ use tidegate_domain::{
     PathFrom, PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
 };
 
-/// A receiver's statistics count once the window holds nothing from before the move, and one more report has arrived.
+/// How long to wait before evaluating a region that took over traffic: one statistics window, so that no data from
+/// before the move remains, plus one report interval.
 pub(super) const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_000);
 /// A single edge's report never moves traffic.
 const EDGES_MIN: u32 = 2;
@@ -125,8 +126,8 @@ impl EdgeStats {
     fn gets_through(&self) -> bool {
         self.edges >= EDGES_MIN && self.rate() < TrafficStats::FAILING_RATE && !self.admits_down()
     }
-    /// Whether the edges do not contradict a Down: at most half of those that sent enough requests are currently
-    /// succeeding. The rest see failures or have ejected it, or there were no requests.
+    /// Whether the edges' results are consistent with a Down verdict: of the edges that sent enough requests, at most
+    /// half are currently succeeding. Also true if no edge sent enough requests.
     pub(super) fn admits_down(&self) -> bool {
         !is_majority(self.succeeding, self.edges)
     }
@@ -222,8 +223,10 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
 
 /// Returns the current passive failures, and the next time at which they could change without new input.
 ///
-/// INVARIANT: a new failure needs at least two edges and most of those that sent enough requests, no client group with
-/// significantly better results, and a healthy sibling region (test `passive_failure_requires_all_conditions`).
+/// INVARIANT: a new failure needs all of these (test `passive_failure_requires_all_conditions`):
+/// - At least two edges sent enough requests, and most of them see the problem.
+/// - No client group has significantly better results.
+/// - A sibling region is healthy.
 pub(super) fn evaluate(
     fleet: &Fleet,
     sums: &RegionStats,
@@ -263,7 +266,8 @@ pub(super) fn evaluate(
 }
 
 /// Whether a quorum of probers sees every endpoint of the service in the region failing. If requests are getting
-/// through, the vote must be strong. With two clouds down, only the voters outside the provider may form such a quorum.
+/// through, the vote must be strong (nearly unanimous). The quorum can come from the voters outside the region or from
+/// those outside its provider, because with two clouds down the first set may be unable to reach one.
 fn is_seen_down(
     fleet: &Fleet,
     counts: &[EndpointVotes],
@@ -280,8 +284,8 @@ fn is_seen_down(
 }
 
 /// Whether the service is healthy in another region according to the edges (and not slow, if `check_latency`). If they
-/// measured no other region, one that probers see healthy and that has no passive failure counts. If every measured
-/// region has errors, the service or its requests are the cause, and moving would not help.
+/// measured no other region, it is enough that probers see another region healthy and that it has no passive failure.
+/// If every measured region has errors, the service or its requests are the cause, and moving would not help.
 fn has_healthy_sibling(
     fleet: &Fleet,
     counts: &[EndpointVotes],

@@ -90,7 +90,8 @@ fn hierarchy_message(verdict: &Verdict, fleet: &Fleet) -> Option<String> {
             let is_own = |r: &RegionIx| fleet.provider_of(*r) == p && fleet.has_endpoints(*r);
             let count = (0..fleet.regions.len()).map(RegionIx::from).filter(is_own).count();
             let regions = if count == 1 { "its region is" } else { "two of its regions are" };
-            Some(format!("a provider is down when {regions} down"))
+            let rule = if verdict.health == Health::Down { "it stays down while" } else { "a provider is down when" };
+            Some(format!("{rule} {regions} down"))
         }
     }
 }

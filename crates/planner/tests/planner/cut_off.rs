@@ -1,4 +1,4 @@
-//! Cut-off probers: when their votes are ignored, that nothing else changes, and the alarm.
+//! Tests when a cut-off prober's votes are ignored, that ignoring them moves no traffic, and when the alarm is raised.
 
 use crate::fixtures::failing_if;
 use crate::support::{all_healthy, allow_all, at, dead_providers, payroll, provider, region, vantage, view_of};
@@ -33,11 +33,11 @@ fn prober_is_excluded_only_when_broadly_contradicted() {
         ("everything", &|v, _| v == 0, &[0]),
         ("all but its own region", &|v, e| v == 0 && region_of(e) != own, &[0]),
         ("two of one cloud", &|v, _| v < 2, &[0, 1]),
-        ("one provider alone is a path, not the prober", &|v, e| v == 0 && provider_of(e) == gcp, &[]),
+        ("one provider only, which suggests a path failure", &|v, e| v == 0 && provider_of(e) == gcp, &[]),
         ("two thirds of everything", &|v, e| v == 0 && provider_of(e) != aws, &[]),
         ("only targets that really are dead", &|_, e| provider_of(e) != gcp, &[]),
         ("four of eight: no majority either way", &|v, _| v < 4, &[]),
-        ("three of eight: the five others are two thirds of the rest", &|v, _| v < 3, &[0, 1, 2]),
+        ("three of eight: five of the other seven contradict each", &|v, _| v < 3, &[0, 1, 2]),
     ];
     for (case, fails, excluded) in rows {
         let result = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| failing_if(fails(v.at(), e))));

@@ -113,6 +113,10 @@ impl Event {
             EventKind::Refused { request, why } => {
                 return format!("{who} was refused {request} (reason given: {}): {why}.", self.reason);
             }
+            // In an entry for all edges, `version` holds the delay, such as "23 ms after decision 2".
+            EventKind::Acked { node, resource_type, version, generation } if resource_type == "ADS" => {
+                format!("{node} accepted generation {generation}, {version}")
+            }
             EventKind::Acked { node, resource_type, version, generation } => {
                 format!("{node} accepted {resource_type} version {version} of generation {generation}")
             }

@@ -30,7 +30,7 @@ fn run_step(store: &Embedded, step: u64) -> Result<(), StoreError> {
     assert!(store.txn(txn)?.succeeded);
     Ok(())
 }
-/// Panics unless the store is exactly as step `n` left it, for the `n` that it returns.
+/// Returns the last step that the store holds. Panics unless the contents are exactly what that step left.
 fn assert_consistent(store: &Embedded) -> u64 {
     let (step, rows) = store.range("").unwrap();
     assert_eq!(store.revision().unwrap(), step);

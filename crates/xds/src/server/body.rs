@@ -145,7 +145,7 @@ impl DeltaBody {
     fn take_input(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
             self.session.on_signal().map_err(status_of)?;
-            // Keep an earlier deadline unless the new one is sooner.
+            // If a deadline is already set, use whichever comes first.
             self.closes_at = self.close_window(&signal).map(|(spread, reason)| {
                 let at = (Instant::now() + close_offset(spread, self.session.stream), reason);
                 self.closes_at.map_or(at, |before| before.min(at))

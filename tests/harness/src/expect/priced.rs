@@ -40,7 +40,7 @@ pub(super) fn violations(row: &ScenarioRow) -> Vec<String> {
         let promoted_in_time = m.database.as_ref().is_some_and(|d| d.kill_to_first_commit_ms < 10_000);
         all.extend([
             (m.fault_to_all_acked_ms.is_some_and(|ms| ms < 5_000), "traffic had not moved within 5 s"),
-            (m.failed_high_after_ack == 0, "requests of the highest class failed after all had acknowledged"),
+            (m.failed_high_after_ack == 0, "highest-class requests failed after every proxy had the plan"),
             (promoted_in_time, "no standby accepted writes within 10 s"),
         ]);
     }

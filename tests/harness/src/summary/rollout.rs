@@ -1,5 +1,5 @@
-//! Measures two rollouts in a scenario: a bad configuration, then a good one. Stages come from the server's records,
-//! and which proxies had each from their responses.
+//! Measures two rollouts in a scenario: a bad configuration, then a good one. The server's records give the stages.
+//! The proxies' responses show which configuration each proxy had.
 
 use super::RunRecords;
 use super::span::ScenarioSpan;

@@ -76,8 +76,8 @@ impl RunRecords {
         changed
     }
 
-    /// Returns how many synthetic subscribers were connected to `leader`, and when the last was served by another
-    /// server, if all were.
+    /// Returns how many synthetic subscribers were connected to `leader`, and the time by which other servers had
+    /// served them all. The time is `None` if any of them was never served.
     fn moved(&self, leader: &str, from: u64, to: u64) -> (u64, Option<u64>) {
         let at = self.metadata.topology.servers.iter().find(|s| s.name == leader);
         let at = at.map(|s| format!("http://{}", s.ads)).unwrap_or_default();
