@@ -133,17 +133,13 @@ pub fn renew(
     if claim.sample.zip(record.sample).is_some_and(|(claimed, recorded)| claimed.system_id != recorded.system_id) {
         return Err(LeaseDeniedError::OtherSystem);
     }
-    let is_overtaken = |(claimed, stored): (PrimarySample, PrimarySample)| {
-        claimed.position < stored.position && claimed.taken_at < stored.taken_at
-    };
-    if !is_first_lease && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
-        // The loss bound depends on the later claim's sample. An old copy with a slow clock looks the same.
-        return Err(LeaseDeniedError::Overtaken);
-    }
-    if !is_first_lease
-        && claim.sample.zip(record.sample).is_some_and(|(claimed, stored)| claimed.position < stored.position)
+    if let Some((claimed, stored)) = claim.sample.zip(record.sample)
+        && !is_first_lease
+        && claimed.position < stored.position
     {
-        return Err(LeaseDeniedError::WalRegressed);
+        // The loss bound depends on the later claim's sample. An old copy with a slow clock looks the same.
+        let is_overtaken = claimed.taken_at < stored.taken_at;
+        return Err(if is_overtaken { LeaseDeniedError::Overtaken } else { LeaseDeniedError::WalRegressed });
     }
     // A primary learns the membership only from its renewals. A claim based on an old membership is therefore
     // corrected; if it were denied, it would be retried forever.
@@ -155,10 +151,8 @@ pub fn renew(
     next.sample = claim.sample.or(record.sample);
     next.peak_rate = peak_rate(record, claim.sample);
     if is_first_lease {
-        debug_assert!(
-            table::find(FailoverStage::Promoting, FailoverTrigger::Leased)
-                .is_some_and(|r| r.to == FailoverStage::Routing)
-        );
+        let rule = table::find(FailoverStage::Promoting, FailoverTrigger::Leased);
+        debug_assert!(rule.is_some_and(|rule| rule.to == FailoverStage::Routing));
         next.phase = FailoverPhase::Routing;
         next.primary = Some(claim.member);
         next.tried = MemberSet::NONE;

@@ -79,6 +79,14 @@ impl Decision {
     }
 }
 
+/// The guards that a reload overrode, and the failure scenarios that it left unprotected.
+fn overrides(yes_remove: bool, accept_gap: bool, gaps: &[String]) -> String {
+    let remove = if yes_remove { ", with --yes-remove" } else { "" };
+    let gap = if accept_gap { ", with --accept-gap" } else { "" };
+    let unprotected = if gaps.is_empty() { String::new() } else { format!(" (not protected: {})", gaps.join("; ")) };
+    format!("{remove}{gap}{unprotected}")
+}
+
 impl Event {
     /// Describes the event, its actor and its reason in one sentence.
     #[must_use]
@@ -100,18 +108,12 @@ impl Event {
             }
             EventKind::AutomationResumed { kind } => format!("{who} resumed {} moves", kind.as_str()),
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-                let remove = if *yes_remove { ", with --yes-remove" } else { "" };
-                let gap = if *accept_gap { ", with --accept-gap" } else { "" };
-                let unprotected =
-                    if gaps.is_empty() { String::new() } else { format!(" (not protected: {})", gaps.join("; ")) };
-                format!("{who} replaced configuration {from} by {to}{remove}{gap}{unprotected}")
+                format!("{who} replaced configuration {from} by {to}{}", overrides(*yes_remove, *accept_gap, gaps))
             }
             EventKind::RolloutMoved { id, to, edge, stage, message } => rollout(who, *id, to, edge, *stage, message),
-            EventKind::Refused { request, why } if self.reason.is_empty() => {
-                return format!("{who} was refused {request}: {why}.");
-            }
             EventKind::Refused { request, why } => {
-                return format!("{who} was refused {request} (reason given: {}): {why}.", self.reason);
+                let given = if because.is_empty() { because } else { format!(" (reason given{because})") };
+                return format!("{who} was refused {request}{given}: {why}.");
             }
             // In an entry for all edges, `version` holds the delay, such as "23 ms after decision 2".
             EventKind::Acked { node, resource_type, version, generation } if resource_type == "ADS" => {
