@@ -1,4 +1,5 @@
-//! Server and client for delta (incremental) ADS over opaque named resources.
+//! ADS over opaque named resources: a server for the delta (incremental) and state-of-the-world protocols, and a delta
+//! client.
 //!
 //! Handles content-hash versions, subscriptions, ACK and NACK, type ordering, pre-encoded responses and resuming after
 //! a reconnect. The caller decides what resources mean, when to publish and, through [`server::Admission`], who may

@@ -59,6 +59,12 @@ impl TypeUrl {
     pub const fn legacy_wildcard(self) -> bool {
         matches!(self, TypeUrl::Cds | TypeUrl::Lds)
     }
+
+    /// Whether a state-of-the-world response must hold every resource, because the client deletes those it lacks.
+    #[must_use]
+    pub const fn full_state(self) -> bool {
+        matches!(self, TypeUrl::Cds | TypeUrl::Lds)
+    }
 }
 
 impl fmt::Display for TypeUrl {

@@ -80,8 +80,15 @@ pub enum AdmissionError {
 
 /// Decides whether a subscriber is served, and which variant.
 pub trait Admission: Send + Sync + 'static {
-    /// Called once per stream, on its first request, before anything is sent. An error ends the stream.
+    /// Called on a stream's first request, before anything is sent. An error ends the stream. CSDS also calls it, so it
+    /// must have no side effects.
     fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError>;
+
+    /// Decides whether `peer` may call CSDS at all. It then sees a node only if [`Self::admit`] accepts that node with
+    /// `peer` in place of its own.
+    fn admit_status_reader(&self, _peer: &PeerInfo) -> Result<(), AdmissionError> {
+        Ok(())
+    }
 }
 
 /// Serves one variant to every subscriber.

@@ -24,6 +24,7 @@ use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 use super::admission::PeerInfo;
 use super::engine::{Shared, StreamSignal};
 use super::inbound::Inbound;
+use super::request::Protocol;
 use super::session::Session;
 use super::stream_state::StreamError;
 
@@ -52,11 +53,11 @@ impl AdsService {
     }
 
     fn open(&self, request: http::Request<Body>) -> http::Response<Body> {
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        if method != "DeltaAggregatedResources" {
-            let text = "only DeltaAggregatedResources is served: set api_type DELTA_GRPC in ads_config";
-            return Status::unimplemented(text).into_http();
-        }
+        let protocol = match request.uri().path().rsplit('/').next() {
+            Some("DeltaAggregatedResources") => Protocol::Delta,
+            Some("StreamAggregatedResources") => Protocol::Sotw,
+            _ => return Status::unimplemented("no such method").into_http(),
+        };
         if self.shared.draining() {
             return Status::unavailable("shutting down").into_http();
         }
@@ -68,9 +69,9 @@ impl AdsService {
             Ok(session) => session,
             Err(error) => return status_of(error).into_http(),
         };
-        let body = DeltaBody {
+        let body = AdsBody {
             session,
-            inbound: Inbound::new(request.into_body(), self.shared.config.limits.request_bytes_max),
+            inbound: Inbound::new(request.into_body(), protocol, self.shared.config.limits.request_bytes_max),
             signal: WatchStream::new(self.shared.signal.subscribe()),
             frames: VecDeque::new(),
             timer: None,
@@ -113,7 +114,7 @@ impl tower::Service<http::Request<Body>> for AdsService {
     }
 }
 
-struct DeltaBody {
+struct AdsBody {
     session: Session,
     inbound: Inbound,
     signal: WatchStream<StreamSignal>,
@@ -127,7 +128,7 @@ struct DeltaBody {
     shared: Arc<Shared>,
 }
 
-impl DeltaBody {
+impl AdsBody {
     /// Returns the period over which this and other streams are to be closed, and the reason. `None` if it stays open.
     fn close_window(&self, signal: &StreamSignal) -> Option<(Duration, &'static str)> {
         let stream = self.session.stream;
@@ -188,7 +189,7 @@ impl DeltaBody {
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let more = self.take_input(cx)?;
-        if let Some(response) = self.session.next_response() {
+        if let Some(response) = self.session.next_response().map_err(status_of)? {
             self.frames.extend(response.frames(&self.shared.config.identifier));
             return Ok(());
         }
@@ -200,7 +201,7 @@ impl DeltaBody {
     }
 }
 
-impl http_body::Body for DeltaBody {
+impl http_body::Body for AdsBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use envoy_types::pb::envoy::service::status::v3::client_status_discovery_service_server::ClientStatusDiscoveryServiceServer;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::admission::{Admission, NoObserver, Observer};
 use super::body::AdsService;
+use super::csds::ClientStatusService;
 use super::snapshot::{Published, Snapshot};
 use super::status::{NodeStatus, StatusRegistry};
 use crate::TypeUrl;
@@ -22,7 +24,8 @@ pub struct Limits {
     /// Maximum request size, in bytes.
     pub request_bytes_max: usize,
     /// Maximum bytes of resources and removed names per response. Larger updates are split; a single resource above the
-    /// limit cannot be published. The default stays below gRPC's usual 4 MiB.
+    /// limit cannot be published. The default stays below gRPC's usual 4 MiB. A state-of-the-world CDS or LDS
+    /// response and a CSDS response cannot be split, so they fail instead.
     pub response_bytes_max: usize,
     /// Maximum names and initial versions in one request.
     pub names_max: usize,
@@ -43,6 +46,9 @@ pub struct Limits {
     pub freshness_wait_ms: u64,
     /// Maximum disconnected nodes kept in the status list.
     pub disconnected_nodes_max: usize,
+    /// Silence on a connection after which the server sends an HTTP/2 ping, in milliseconds. The connection is closed
+    /// if no answer comes within half of that.
+    pub keepalive_ms: u64,
 }
 
 impl Default for Limits {
@@ -59,6 +65,7 @@ impl Default for Limits {
             first_request_ms: 10_000,
             freshness_wait_ms: 1_000,
             disconnected_nodes_max: 1_024,
+            keepalive_ms: 10_000,
         }
     }
 }
@@ -285,7 +292,21 @@ impl Engine {
         Ok(())
     }
 
-    /// The gRPC service, for `tonic::transport::Server::builder().add_service(..)`.
+    /// A gRPC server builder that closes the connections of vanished clients, whose streams would otherwise never ACK.
+    #[must_use]
+    pub fn transport(&self) -> tonic::transport::Server {
+        let interval = Duration::from_millis(self.shared.config.limits.keepalive_ms);
+        let builder = tonic::transport::Server::builder();
+        builder.http2_keepalive_interval(Some(interval)).http2_keepalive_timeout(Some(interval / 2))
+    }
+
+    /// The CSDS service, for [`Self::transport`].
+    #[must_use]
+    pub fn status_service(&self) -> ClientStatusDiscoveryServiceServer<ClientStatusService> {
+        ClientStatusService::server(Arc::clone(&self.shared))
+    }
+
+    /// The ADS service, for [`Self::transport`].
     #[must_use]
     pub fn service(&self) -> AdsService {
         AdsService::new(Arc::clone(&self.shared))

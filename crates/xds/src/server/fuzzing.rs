@@ -6,12 +6,12 @@ use super::admission::{NodeInfo, PeerInfo};
 use super::engine::Limits;
 use super::inbound::Inbound;
 use super::lrs::{self, LoadLimits, METRICS_MAX};
+use super::request::{Protocol, Request};
 use super::resource::Resource;
 use super::snapshot::{Published, Snapshot, Variant};
-use super::stream_state::DeltaStreamState;
+use super::stream_state::StreamState;
 use crate::TypeUrl;
 use bytes::Bytes;
-use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use http_body::Frame;
 use prost::Message;
@@ -38,9 +38,9 @@ impl http_body::Body for Chunks {
 }
 
 /// Decodes `data` delivered in frames of `size` bytes. Returns the requests and the error that ended them, if any.
-fn requests(data: &[u8], size: usize) -> (Vec<DeltaDiscoveryRequest>, Option<Status>) {
+fn requests(data: &[u8], protocol: Protocol, size: usize) -> (Vec<Request>, Option<Status>) {
     let chunks = data.chunks(size.max(1)).map(Bytes::copy_from_slice).collect();
-    let mut inbound = Inbound::new(Body::new(Chunks(chunks)), REQUEST_MAX);
+    let mut inbound = Inbound::new(Body::new(Chunks(chunks)), protocol, REQUEST_MAX);
     let (mut read, mut cx) = (Vec::new(), Context::from_waker(Waker::noop()));
     loop {
         match inbound.poll_next(&mut cx) {
@@ -62,24 +62,34 @@ fn published() -> Option<Arc<Published>> {
     Some(Arc::new(Published { snapshot: builder.build(), tag: 7, seq: 1 }))
 }
 
-/// Treats `data` as the client side of a stream. Checks that the decoded requests do not depend on frame boundaries,
-/// and that at most one response per type is unacknowledged.
+/// Treats `data` as the client side of a delta stream.
 pub fn inbound(data: &[u8]) -> bool {
-    let (read, error) = requests(data, data.len());
+    stream(data, Protocol::Delta)
+}
+
+/// Treats `data` as the client side of a state-of-the-world stream.
+pub fn inbound_sotw(data: &[u8]) -> bool {
+    stream(data, Protocol::Sotw)
+}
+
+/// Checks that the decoded requests do not depend on frame boundaries, and that at most one response per type is
+/// unacknowledged.
+fn stream(data: &[u8], protocol: Protocol) -> bool {
+    let (read, error) = requests(data, protocol, data.len());
     for size in [1, 7] {
-        let (again, status) = requests(data, size);
+        let (again, status) = requests(data, protocol, size);
         assert_eq!(again, read, "frames of {size}");
         assert_eq!(status.map(|s| s.message().to_owned()), error.as_ref().map(|s| s.message().to_owned()));
     }
     let Some(published) = published() else { return false };
-    let Ok(mut state) = DeltaStreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
+    let Ok(mut state) = StreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
         return false;
     };
     let mut valid = error.is_none();
     for request in &read {
-        let type_url = TypeUrl::parse(&request.type_url);
-        assert!(type_url.is_none_or(|t| t.as_str() == request.type_url), "a type has one name");
-        if let Some(node) = &request.node {
+        let type_url = TypeUrl::parse(request.type_url());
+        assert!(type_url.is_none_or(|t| t.as_str() == request.type_url()), "a type has one name");
+        if let Some(node) = request.node() {
             let node = NodeInfo::of(node, PeerInfo::default());
             assert!(node.client_features.len() <= 64 && node.region.chars().count() <= 256);
         }

@@ -5,11 +5,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 use http_body::Body as _;
-use prost::Message;
 use tonic::Status;
 use tonic::body::Body;
+
+use super::body::status_of;
+use super::request::{Protocol, Request};
 
 /// gRPC's message prefix: one byte of flags, four of length.
 const PREFIX: usize = 5;
@@ -17,6 +18,7 @@ const PREFIX: usize = 5;
 #[derive(Debug)]
 pub(crate) struct Inbound {
     body: Body,
+    protocol: Protocol,
     /// Bytes received so far of the next message.
     partial: BytesMut,
     /// Unread remainder of the latest frame.
@@ -25,17 +27,15 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
-    pub(crate) fn new(body: Body, max: usize) -> Self {
-        Self { body, partial: BytesMut::new(), rest: Bytes::new(), max }
+    pub(crate) fn new(body: Body, protocol: Protocol, max: usize) -> Self {
+        Self { body, protocol, partial: BytesMut::new(), rest: Bytes::new(), max }
     }
 
     /// The next request; `None` when the client has closed its side.
-    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<DeltaDiscoveryRequest, Status>>> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Request, Status>>> {
         loop {
             if let Some(message) = self.take_message()? {
-                let decoded = DeltaDiscoveryRequest::decode(message)
-                    .map_err(|e| Status::invalid_argument(format!("not a DeltaDiscoveryRequest: {e}")));
-                return Poll::Ready(Some(decoded));
+                return Poll::Ready(Some(Request::decode(self.protocol, message).map_err(status_of)));
             }
             let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else { return Poll::Ready(None) };
             if let Ok(data) = frame?.into_data() {

@@ -1,9 +1,9 @@
-//! The xDS server: turns snapshots into delta responses. [`DeltaStreamState`] is the per-stream state machine, [`Engine`]
-//! holds the shared state, and [`AdsService`] does the I/O. State-of-the-world xDS is not supported; it would need a
-//! second state machine over the same tables, status registry and body.
+//! The xDS server: turns snapshots into ADS responses. [`StreamState`] is the per-stream state machine for both delta
+//! and state-of-the-world xDS, [`Engine`] holds the shared state, and [`AdsService`] does the I/O.
 
 mod admission;
 mod body;
+mod csds;
 mod engine;
 #[cfg(all(feature = "lrs", any(test, feature = "fuzzing")))]
 pub mod fuzzing;
@@ -11,9 +11,11 @@ mod inbound;
 mod lag;
 #[cfg(feature = "lrs")]
 pub mod lrs;
+mod request;
 mod resource;
 mod session;
 mod snapshot;
+mod sotw;
 mod status;
 mod stream_state;
 mod subscription;
@@ -27,12 +29,14 @@ pub use admission::{
     PeerInfo,
 };
 pub use body::AdsService;
+pub use csds::ClientStatusService;
 pub use engine::{
     Clock, Engine, EngineConfig, FreshnessBound, Limits, PeerGeneration, Progress, PublishError, TokioClock,
 };
 pub use lag::LagDetector;
+pub use request::Request;
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};
 pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};
-pub use stream_state::{ClientReply, DeltaStreamState, StreamError};
+pub use stream_state::{ClientReply, StreamError, StreamState};
 pub use wire::Response;

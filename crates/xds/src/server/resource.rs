@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
+use envoy_types::pb::google::protobuf::Any;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use prost::{Message, Name};
 use ring::digest::{SHA256, digest};
 
+use super::request::Protocol;
 use crate::TypeUrl;
 
 /// Error creating a resource. Retrying with the same input fails again.
@@ -30,7 +33,10 @@ pub struct Resource {
     name: Arc<str>,
     version: Arc<str>,
     content: u64,
+    fingerprint: u64,
     encoded: Bytes,
+    /// A slice of `encoded`.
+    sotw_entry: Bytes,
 }
 
 impl Resource {
@@ -52,14 +58,13 @@ impl Resource {
         if name.is_empty() || name == "*" || name.len() > NAME_BYTES_MAX {
             return Err(ResourceError::BadName(name.chars().take(80).collect()));
         }
-        let hash = digest(&SHA256, value);
-        let hash = hash.as_ref();
-        let version: String = hash[..8].iter().map(|b| format!("{b:02x}")).collect();
+        let hash = hash64(value);
+        let version = format!("{hash:016x}");
         // The subscription state reserves 0 (nothing held) and 1 (unknown version held).
-        let content =
-            u64::from_be_bytes([hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7]]).max(2);
-        let encoded = encode_entry(type_url, name, &version, value);
-        Ok(Self { type_url, name: name.into(), version: version.into(), content, encoded })
+        let content = hash.max(2);
+        let fingerprint = hash64(format!("{version}{name}").as_bytes());
+        let (encoded, sotw_entry) = encode_entry(type_url, name, &version, value);
+        Ok(Self { type_url, name: name.into(), version: version.into(), content, fingerprint, encoded, sotw_entry })
     }
 
     #[must_use]
@@ -94,6 +99,29 @@ impl Resource {
     pub(crate) fn content(&self) -> u64 {
         self.content
     }
+
+    /// Hash of the name and the content.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.fingerprint
+    }
+
+    /// One entry of field 2 of the protocol's response, key and length included.
+    pub(crate) fn entry(&self, protocol: Protocol) -> &Bytes {
+        match protocol {
+            Protocol::Delta => &self.encoded,
+            Protocol::Sotw => &self.sotw_entry,
+        }
+    }
+
+    /// A copy of the content.
+    pub(crate) fn to_any(&self) -> Option<Any> {
+        DiscoveryResponse::decode(self.sotw_entry.clone()).ok()?.resources.pop()
+    }
+}
+
+/// The first 8 bytes of the SHA-256.
+fn hash64(bytes: &[u8]) -> u64 {
+    digest(&SHA256, bytes).as_ref()[..8].iter().fold(0, |hash, &byte| (hash << 8) | u64::from(byte))
 }
 
 /// Length of a length-delimited field whose key takes one byte.
@@ -113,18 +141,24 @@ pub(super) fn put_field(buf: &mut BytesMut, tag: u32, value: &[u8]) {
 }
 
 /// `Resource { version = 1, resource = 2 (Any { type_url = 1, value = 2 }), name = 3 }` as field 2 of the response.
-fn encode_entry(type_url: TypeUrl, name: &str, version: &str, value: &[u8]) -> Bytes {
+///
+/// Returns that delta entry and the state-of-the-world entry. The latter is the `Any` as field 2, which the former
+/// already contains, so both protocols share one buffer.
+fn encode_entry(type_url: TypeUrl, name: &str, version: &str, value: &[u8]) -> (Bytes, Bytes) {
     let url = type_url.as_str();
     let any_len = field_len(url.len()) + field_len(value.len());
     let body_len = field_len(version.len()) + field_len(any_len) + field_len(name.len());
     let mut buf = BytesMut::with_capacity(field_len(body_len));
     put_prefix(&mut buf, 2, body_len);
     put_field(&mut buf, 1, version.as_bytes());
+    let any_field = buf.len()..buf.len() + field_len(any_len);
     put_prefix(&mut buf, 2, any_len);
     put_field(&mut buf, 1, url.as_bytes());
     put_field(&mut buf, 2, value);
     put_field(&mut buf, 3, name.as_bytes());
-    buf.freeze()
+    let delta = buf.freeze();
+    let sotw = delta.slice(any_field);
+    (delta, sotw)
 }
 
 #[cfg(test)]

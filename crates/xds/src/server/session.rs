@@ -1,25 +1,32 @@
 //! Lifecycle of one stream: admission, the stream state machine, status records and observer events. Does no I/O;
 //! `body.rs` feeds it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::admission::{AckEvent, NackEvent, NodeInfo, PeerInfo};
 use super::engine::Shared;
+use super::request::Request;
 use super::resource::NAME_BYTES_MAX;
 use super::snapshot::Variant;
 use super::status::StreamRecord;
-use super::stream_state::{ClientReply, DeltaStreamState, StreamError, check_request_limits};
+use super::stream_state::{ClientReply, StreamError, StreamState};
 use super::wire::Response;
 use crate::{REFUSES_OLDER, TypeUrl};
 
 struct Admitted {
-    state: DeltaStreamState,
+    /// Shared only with CSDS, which reads it.
+    state: Arc<Mutex<StreamState>>,
     /// The variant assigned at admission.
     variant: Variant,
     record: Arc<StreamRecord>,
+}
+
+impl Admitted {
+    fn state(&self) -> MutexGuard<'_, StreamState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Tracks whether this server's snapshot may be older than the resources a client connected with.
@@ -60,10 +67,11 @@ impl Session {
         Ok(Self { shared, peer, stream, opened_ms, admitted: None, freshness: FreshnessCheck::EmptyClient, _slot })
     }
 
-    pub(crate) fn on_request(&mut self, request: &DeltaDiscoveryRequest) -> Result<(), StreamError> {
+    pub(crate) fn on_request(&mut self, request: &Request) -> Result<(), StreamError> {
         let now_ms = self.shared.now_ms();
-        let has_resources = !request.initial_resource_versions.is_empty();
-        if has_resources && self.freshness == FreshnessCheck::EmptyClient {
+        let first_of_type = TypeUrl::parse(request.type_url())
+            .is_some_and(|type_url| self.admitted.as_ref().is_none_or(|a| a.state().subscribed(type_url).is_none()));
+        if request.resumes(first_of_type) && self.freshness == FreshnessCheck::EmptyClient {
             self.freshness = if self.shared.freshness().is_some() {
                 FreshnessCheck::Waiting { until_ms: None }
             } else {
@@ -74,27 +82,28 @@ impl Session {
         if self.admitted.is_none() {
             self.admitted = Some(Box::new(self.admit(request, now_ms)?));
         }
-        let Some(admitted) = self.admitted.as_mut() else { return Ok(()) };
-        if let Some(node) = &request.node
+        let Some(admitted) = self.admitted.as_ref() else { return Ok(()) };
+        if let Some(node) = request.node()
             && !node.id.is_empty()
             && node.id != admitted.record.node.id
         {
             return Err(StreamError::InvalidArgument("node.id changed on an open stream".into()));
         }
-        if let Some(reply) = admitted.state.on_request(request, now_ms)? {
+        let reply = admitted.state().on_request(request, now_ms)?;
+        if let Some(reply) = reply {
             record_reply(&self.shared, &admitted.record, reply, now_ms);
         }
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
-            && (admitted.state.differs(request) || self.client_rejects_older())
+            && (admitted.state().differs(request) || self.client_rejects_older())
         {
             self.freshness = FreshnessCheck::from_now(&self.shared);
         }
         Ok(())
     }
 
-    fn admit(&self, request: &DeltaDiscoveryRequest, now_ms: u64) -> Result<Admitted, StreamError> {
+    fn admit(&self, request: &Request, now_ms: u64) -> Result<Admitted, StreamError> {
         let limits = &self.shared.config.limits;
-        check_request_limits(request, limits)?;
+        request.check_limits(limits)?;
         if let Some(peer_generation) =
             self.shared.newer().filter(|e| e.lag_persists && self.freshness != FreshnessCheck::EmptyClient)
         {
@@ -102,17 +111,16 @@ impl Session {
             let reason = format!("this server has generation {own} and another has {tag}; connect to that one");
             return Err(StreamError::Unavailable(reason));
         }
-        let node =
-            request.node.as_ref().filter(|n| !n.id.is_empty() && n.id.len() <= NAME_BYTES_MAX).ok_or_else(|| {
-                StreamError::InvalidArgument("the first request on a stream must carry a node with an id".into())
-            })?;
+        let node = request.node().filter(|n| !n.id.is_empty() && n.id.len() <= NAME_BYTES_MAX).ok_or_else(|| {
+            StreamError::InvalidArgument("the first request on a stream must carry a node with an id".into())
+        })?;
         let node = Arc::new(NodeInfo::of(node, self.peer.clone()));
         let variant = self.shared.config.admission.admit(&node)?;
         let published = self.shared.current.load_full();
         let published = published.ok_or_else(|| StreamError::Unavailable("not ready".into()))?;
         let served = published.snapshot.served(&node.id, &variant).clone();
-        let state = DeltaStreamState::new(limits.clone(), served.clone(), published, now_ms)?;
-        let record = self.shared.statuses.open(Arc::clone(&node), self.stream, served, now_ms);
+        let state = Arc::new(Mutex::new(StreamState::new(limits.clone(), served.clone(), published, now_ms)?));
+        let record = self.shared.statuses.open(Arc::clone(&node), self.stream, served, Arc::downgrade(&state), now_ms);
         self.shared.config.observer.connected(&node, self.stream);
         Ok(Admitted { state, variant, record })
     }
@@ -121,15 +129,15 @@ impl Session {
     pub(crate) fn on_signal(&mut self) -> Result<(), StreamError> {
         // Read the bound before the publication, because it applies only to the current publication and later ones.
         let bound = self.shared.freshness().filter(|bound| self.stream <= bound.streams);
-        let (Some(admitted), Some(published)) = (&mut self.admitted, self.shared.current.load_full()) else {
+        let (Some(admitted), Some(published)) = (&self.admitted, self.shared.current.load_full()) else {
             return Ok(());
         };
         let served = published.snapshot.served(&admitted.record.node.id, &admitted.variant);
-        if self.freshness == (FreshnessCheck::Waiting { until_ms: None }) && admitted.state.seq() != published.seq {
+        if self.freshness == (FreshnessCheck::Waiting { until_ms: None }) && admitted.state().seq() != published.seq {
             // There is an update that this server cannot safely send yet.
             self.freshness = FreshnessCheck::from_now(&self.shared);
         }
-        admitted.state.on_published(&published, served)?;
+        admitted.state().on_published(&published, served)?;
         admitted.record.serve(served);
         if self.freshness != FreshnessCheck::EmptyClient && bound.is_some_and(|bound| bound.tag <= published.tag) {
             self.freshness = FreshnessCheck::Confirmed;
@@ -143,31 +151,40 @@ impl Session {
         *published.snapshot.served(&admitted.record.node.id, &admitted.variant) != admitted.variant
     }
 
-    pub(crate) fn next_response(&mut self) -> Option<Response> {
+    pub(crate) fn next_response(&mut self) -> Result<Option<Response>, StreamError> {
         let now_ms = self.shared.now_ms();
         if self.wait_expired() && self.client_rejects_older() {
             self.freshness = FreshnessCheck::Confirmed;
         }
         match self.freshness {
-            FreshnessCheck::Waiting { .. } => return None,
-            FreshnessCheck::Confirmed if self.shared.newer().is_some() => return None,
+            FreshnessCheck::Waiting { .. } => return Ok(None),
+            FreshnessCheck::Confirmed if self.shared.newer().is_some() => return Ok(None),
             FreshnessCheck::Confirmed | FreshnessCheck::EmptyClient => {}
         }
-        let admitted = self.admitted.as_mut()?;
-        let response = admitted.state.next_response(now_ms);
+        let Some(admitted) = &self.admitted else { return Ok(None) };
+        let mut state = admitted.state();
+        let response = state.next_response(now_ms);
+        let max = self.shared.config.limits.response_bytes_max;
+        if let Some(large) = response.as_ref().filter(|response| response.entries_len() > max) {
+            let (type_url, bytes) = (large.type_url, large.entries_len());
+            let reason =
+                format!("the full {type_url} state is {bytes} bytes and the limit is {max}; use api_type DELTA_GRPC");
+            tracing::warn!(node = %admitted.record.node.id, reason, "closed a state-of-the-world stream");
+            return Err(StreamError::ResourceExhausted(reason));
+        }
         let mut types = admitted.record.types();
         let mut changed = response.is_some();
         if let Some(response) = &response {
             types[response.type_url.index()].sent(response.tag, now_ms);
         }
         for type_url in TypeUrl::ALL {
-            let state = &admitted.state;
+            changed |= state.nack_lapsed(type_url) && types[type_url.index()].clear_nack();
             changed |= types[type_url.index()].update_state(state.subscribed(type_url), state.synced(type_url));
         }
         if changed {
             self.shared.statuses.changed();
         }
-        response
+        Ok(response)
     }
 
     /// Milliseconds until the session must be polled again for a withheld response or a timeout.
@@ -176,7 +193,7 @@ impl Session {
         let at = match (&self.admitted, self.freshness) {
             (Some(_), FreshnessCheck::Waiting { until_ms }) => until_ms?,
             (Some(admitted), FreshnessCheck::EmptyClient | FreshnessCheck::Confirmed) => {
-                admitted.state.deadline_ms(now_ms)?
+                admitted.state().deadline_ms(now_ms)?
             }
             (None, _) => self.first_request_by_ms(),
         };

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
+use super::request::Protocol;
 use super::resource::Resource;
 use crate::TypeUrl;
 
@@ -35,8 +36,17 @@ impl fmt::Display for Variant {
 /// How many concatenations a table keeps for streams that ask for the same set.
 const CONCATENATIONS_MAX: usize = 8;
 
-/// A list of positions, and the entries at these joined into one buffer.
-type Concatenation = (Vec<u32>, Bytes);
+/// Up to this many resources are sent as one frame each. More are joined into a single frame.
+const FRAMES_MAX: usize = 3;
+
+/// A list of positions, and the protocol's entries at these joined into one buffer.
+type Concatenation = (Protocol, Vec<u32>, Bytes);
+
+/// Copies the resources' entries into one buffer.
+pub(crate) fn join<'a>(resources: impl IntoIterator<Item = &'a Arc<Resource>>, protocol: Protocol) -> Bytes {
+    let entries: Vec<&[u8]> = resources.into_iter().map(|resource| &resource.entry(protocol)[..]).collect();
+    entries.concat().into()
+}
 
 /// All resources of one type in one variant, by name. Streams keep positions into `names`.
 #[derive(Debug)]
@@ -64,22 +74,25 @@ impl Table {
         self.position(name).map(|p| self.resources[p].content())
     }
 
+    /// The entries at `positions`, in at most three shared buffers.
+    pub(crate) fn entries(&self, positions: &[u32], protocol: Protocol) -> Vec<Bytes> {
+        if positions.len() > FRAMES_MAX {
+            return vec![self.concatenated(positions, protocol)];
+        }
+        positions.iter().map(|&p| self.resources[p as usize].entry(protocol).clone()).collect()
+    }
+
     /// The entries at `positions` in one buffer, shared by all streams that ask for the same list.
-    pub(crate) fn concatenated(&self, positions: &[u32]) -> Bytes {
+    pub(crate) fn concatenated(&self, positions: &[u32], protocol: Protocol) -> Bytes {
         let mut cache = self.concatenations.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, bytes)) = cache.iter().find(|(key, _)| key == positions) {
+        if let Some((_, _, bytes)) = cache.iter().find(|(of, key, _)| *of == protocol && key == positions) {
             return bytes.clone();
         }
-        let len = positions.iter().map(|&p| self.resources[p as usize].encoded().len()).sum();
-        let mut buf = BytesMut::with_capacity(len);
-        for &p in positions {
-            buf.extend_from_slice(self.resources[p as usize].encoded());
-        }
-        let bytes = buf.freeze();
+        let bytes = join(positions.iter().map(|&p| &self.resources[p as usize]), protocol);
         if cache.len() == CONCATENATIONS_MAX {
             cache.remove(0);
         }
-        cache.push((positions.to_vec(), bytes.clone()));
+        cache.push((protocol, positions.to_vec(), bytes.clone()));
         bytes
     }
 

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::admission::NodeInfo;
 use super::engine::Progress;
 use super::snapshot::Variant;
+use super::stream_state::StreamState;
+use super::subscription::ResourceStatus;
 use crate::TypeUrl;
 
 /// A generation, and how long ago it was reached.
@@ -117,6 +119,11 @@ impl TypeRecord {
         self.counts[2] += 1;
     }
 
+    /// Clears the NACK, and returns whether there was one.
+    pub(crate) fn clear_nack(&mut self) -> bool {
+        self.nacked.take().is_some()
+    }
+
     /// Updates the subscription state and returns whether it changed.
     pub(crate) fn update_state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
         let before = (self.wildcard, self.synced);
@@ -151,9 +158,17 @@ pub(crate) struct StreamRecord {
     variant: Mutex<Variant>,
     since_ms: u64,
     types: Mutex<[TypeRecord; 4]>,
+    /// Weak, so that the record of a disconnected node keeps no snapshot alive.
+    state: Weak<Mutex<StreamState>>,
 }
 
 impl StreamRecord {
+    /// The status of every subscribed name. Empty once the stream has ended.
+    pub(crate) fn resources(&self) -> Vec<(TypeUrl, ResourceStatus)> {
+        let state = self.state.upgrade();
+        state.map(|state| state.lock().unwrap_or_else(PoisonError::into_inner).resources()).unwrap_or_default()
+    }
+
     pub(crate) fn types(&self) -> MutexGuard<'_, [TypeRecord; 4]> {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -211,11 +226,24 @@ impl StatusRegistry {
     }
 
     /// Records an admitted stream.
-    pub(crate) fn open(&self, node: Arc<NodeInfo>, stream: u64, variant: Variant, now_ms: u64) -> Arc<StreamRecord> {
+    pub(crate) fn open(
+        &self,
+        node: Arc<NodeInfo>,
+        stream: u64,
+        variant: Variant,
+        state: Weak<Mutex<StreamState>>,
+        now_ms: u64,
+    ) -> Arc<StreamRecord> {
         let mut records = self.records();
         records.disconnected.retain(|(other, _)| other.node.id != node.id);
-        let record =
-            StreamRecord { node, stream, variant: Mutex::new(variant), since_ms: now_ms, types: Mutex::default() };
+        let record = StreamRecord {
+            node,
+            stream,
+            variant: Mutex::new(variant),
+            since_ms: now_ms,
+            types: Mutex::default(),
+            state,
+        };
         let record = Arc::new(record);
         records.live.insert(stream, Arc::clone(&record));
         self.changed();
@@ -234,6 +262,11 @@ impl StatusRegistry {
         while records.disconnected.len() > disconnected_max {
             records.disconnected.pop_front();
         }
+    }
+
+    /// The open streams, oldest first.
+    pub(crate) fn live(&self) -> Vec<Arc<StreamRecord>> {
+        self.records().live.values().cloned().collect()
     }
 
     pub(crate) fn live_count(&self) -> usize {

@@ -1,6 +1,6 @@
-//! State machine for one delta stream: takes requests and publications, produces responses. Enforces type ordering
-//! (make before break), one outstanding response per type, and request limits. It does no I/O or authentication, and
-//! the caller passes in the time.
+//! State machine for one ADS stream: takes requests and publications, produces responses. Enforces type ordering (make
+//! before break), one outstanding response per type, and request limits. It does no I/O or authentication, and the
+//! caller passes in the time. It works on differences, which [`SotwAdapter`] converts for a state-of-the-world stream.
 //!
 //! | Change | Sent when |
 //! |---|---|
@@ -17,9 +17,11 @@ use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 
 use super::admission::AdmissionError;
 use super::engine::Limits;
-use super::resource::{NAME_BYTES_MAX, Resource};
+use super::request::{Protocol, Request};
+use super::resource::Resource;
 use super::snapshot::{Published, Variant};
-use super::subscription::{Difference, Outstanding, ResponseAllowance, Subscription};
+use super::sotw::{SotwAdapter, version_info};
+use super::subscription::{Difference, Outstanding, Rejection, ResourceStatus, ResponseAllowance, Subscription};
 use super::wire::Response;
 use crate::TypeUrl;
 
@@ -29,7 +31,7 @@ pub enum StreamError {
     /// The request breaks the protocol or a limit; the same request will be refused again.
     #[error("{0}")]
     InvalidArgument(String),
-    /// Too many requests; retry later.
+    /// Too many requests or streams, or a response that is too large; retry later.
     #[error("{0}")]
     ResourceExhausted(String),
     /// There is no configuration to serve this stream from; retry later.
@@ -80,16 +82,16 @@ pub enum ClientReply {
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// How many of a refused response's resources are kept.
 const NACK_RESOURCES_MAX: usize = 16;
-/// Up to this many resources are sent as one frame each. More are joined into a single frame.
-const FRAMES_MAX: usize = 3;
 
-/// One delta ADS stream.
+/// One ADS stream.
 #[derive(Debug)]
-pub struct DeltaStreamState {
+pub struct StreamState {
     limits: Limits,
     variant: Variant,
     published: Arc<Published>,
     subscriptions: [Option<Subscription>; 4],
+    /// Set for each subscribed type of a state-of-the-world stream.
+    adapters: [Option<Box<SotwAdapter>>; 4],
     synced: [Option<(u64, u64)>; 4],
     last_nonce: u64,
     started_ms: u64,
@@ -98,7 +100,7 @@ pub struct DeltaStreamState {
     tokens_at_ms: u64,
 }
 
-impl DeltaStreamState {
+impl StreamState {
     /// Creates a stream, opened at `now_ms`, that serves `variant` of `published`. Fails if that variant is missing.
     pub fn new(limits: Limits, variant: Variant, published: Arc<Published>, now_ms: u64) -> Result<Self, StreamError> {
         if !published.snapshot.variants.contains_key(&variant) {
@@ -110,6 +112,7 @@ impl DeltaStreamState {
             variant,
             published,
             subscriptions: Default::default(),
+            adapters: Default::default(),
             synced: [None; 4],
             last_nonce: 0,
             started_ms: now_ms,
@@ -145,40 +148,31 @@ impl DeltaStreamState {
     }
 
     /// Handles a client request. On error (a limit was exceeded) the stream must be closed.
-    pub fn on_request(
-        &mut self,
-        request: &DeltaDiscoveryRequest,
-        now_ms: u64,
-    ) -> Result<Option<ClientReply>, StreamError> {
+    pub fn on_request(&mut self, request: &Request, now_ms: u64) -> Result<Option<ClientReply>, StreamError> {
         self.spend_token(now_ms)?;
-        check_request_limits(request, &self.limits)?;
+        request.check_limits(&self.limits)?;
         // An unsupported type gets no response and does not close the stream.
-        let Some(type_url) = TypeUrl::parse(&request.type_url) else { return Ok(None) };
+        let Some(type_url) = TypeUrl::parse(request.type_url()) else { return Ok(None) };
         let index = type_url.index();
         let first = self.subscriptions[index].is_none();
         let table = &self.published.snapshot.variants[&self.variant][index];
         let subscription = self.subscriptions[index].get_or_insert_with(|| Subscription::new(table));
-        for name in &request.resource_names_unsubscribe {
-            subscription.unsubscribe(name);
-        }
-        if first && request.resource_names_subscribe.is_empty() && type_url.legacy_wildcard() {
-            subscription.subscribe("*");
-        }
-        for name in &request.resource_names_subscribe {
-            subscription.subscribe(name);
-        }
-        if first {
-            for (name, version) in &request.initial_resource_versions {
-                subscription.initial(name, version);
+        let subscribes = match request {
+            Request::Delta(request) => apply_delta(request, subscription, type_url, first),
+            Request::Sotw(request) => {
+                // Some clients repeat their previous stream's nonce until the first response. Continuing after it keeps
+                // such a request from being taken for an ACK.
+                self.last_nonce = self.last_nonce.max(request.response_nonce.parse::<u32>().map_or(0, u64::from));
+                let adapter = self.adapters[index].get_or_insert_with(|| Box::new(SotwAdapter::new(type_url, request)));
+                adapter.apply(request, subscription)
             }
-        }
+        };
         // A plain ACK must not close the stream, even if it acknowledges many removals.
-        let subscribes = first || !request.resource_names_subscribe.is_empty();
         if subscribes && subscription.unknown_len() > self.limits.unknown_names_max {
             let max = self.limits.unknown_names_max;
             return Err(StreamError::InvalidArgument(format!("more than {max} names of {type_url} do not exist")));
         }
-        Ok(self.take_reply(type_url, request))
+        Ok(self.take_reply(type_url, request, now_ms))
     }
 
     /// Sequence number of the publication being served.
@@ -187,11 +181,18 @@ impl DeltaStreamState {
     }
 
     /// Whether the client claims to hold a resource that differs from the published one.
-    pub(crate) fn differs(&self, request: &DeltaDiscoveryRequest) -> bool {
-        let Some(type_url) = TypeUrl::parse(&request.type_url) else { return false };
-        let table = &self.published.snapshot.variants[&self.variant][type_url.index()];
-        let mut held = request.initial_resource_versions.iter();
-        held.any(|(name, version)| table.position(name).is_none_or(|at| !table.resources[at].is_version(version)))
+    pub(crate) fn differs(&self, request: &Request) -> bool {
+        let subscription = TypeUrl::parse(request.type_url()).and_then(|type_url| self.subscription(type_url));
+        let Some(subscription) = subscription else { return false };
+        match request {
+            Request::Delta(request) => request.initial_resource_versions.iter().any(|(name, version)| {
+                let table = subscription.table();
+                table.position(name).is_none_or(|at| !table.resources[at].is_version(version))
+            }),
+            Request::Sotw(request) => {
+                !request.version_info.is_empty() && request.version_info != version_info(subscription.resources())
+            }
+        }
     }
 
     fn spend_token(&mut self, now_ms: u64) -> Result<(), StreamError> {
@@ -207,30 +208,34 @@ impl DeltaStreamState {
         Ok(())
     }
 
-    /// Extracts the ACK or NACK from a request. A stale nonce is ignored, though the request's subscription changes
-    /// still apply.
-    fn take_reply(&mut self, type_url: TypeUrl, request: &DeltaDiscoveryRequest) -> Option<ClientReply> {
+    /// Extracts the ACK or NACK from a request. A request with a stale nonce is neither.
+    fn take_reply(&mut self, type_url: TypeUrl, request: &Request, now_ms: u64) -> Option<ClientReply> {
         let index = type_url.index();
         let subscription = self.subscriptions[index].as_mut()?;
         let nonce = subscription.outstanding.as_ref()?.nonce;
-        if request.response_nonce.is_empty() || request.response_nonce != nonce.to_string() {
+        let (answered, error) = request.reply();
+        if answered != nonce.to_string() {
             return None;
         }
         let outstanding = subscription.outstanding.take()?;
         let tag = outstanding.tag;
-        if let Some(error) = &request.error_detail {
+        if let Some(error) = error {
+            let message = clip(error, MESSAGE_BYTES_MAX).to_owned();
+            let rejection = Arc::new(Rejection { message: message.clone(), at_ms: now_ms });
             // Envoy applies each cluster and listener of a response independently and reports all errors together. An
             // error in an assignment or route configuration makes it skip the ones that follow.
-            subscription.reject(&outstanding, &error.message, matches!(type_url, TypeUrl::Eds | TypeUrl::Rds));
+            subscription.reject(&outstanding, error, &rejection, matches!(type_url, TypeUrl::Eds | TypeUrl::Rds));
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
-            return Some(ClientReply::Nacked {
-                type_url,
-                tag,
-                message: clip(&error.message, MESSAGE_BYTES_MAX).to_owned(),
-                resources: resources.map(|e| (Arc::clone(&e.name), Arc::clone(&e.version))).collect(),
-            });
+            let resources = resources.map(|e| (Arc::clone(&e.name), Arc::clone(&e.version))).collect();
+            if let Some(adapter) = &mut self.adapters[index] {
+                adapter.rejected(outstanding.entries);
+            }
+            return Some(ClientReply::Nacked { type_url, tag, message, resources });
         }
         subscription.accept(&outstanding.entries);
+        if let Some(adapter) = &mut self.adapters[index] {
+            adapter.accepted();
+        }
         let clean = !subscription.has_rejected();
         if outstanding.complete && clean {
             self.synced[index] = Some((tag, outstanding.seq));
@@ -247,19 +252,26 @@ impl DeltaStreamState {
                 continue;
             }
             let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds);
+            let adapter = self.adapters[index].as_deref();
+            let full_state = adapter.is_some() && type_url.full_state();
             let allowed = ResponseAllowance {
                 adds: is_dependency || self.dependencies_ready(),
                 removals: !is_dependency || self.dependants_done(now_ms),
-                bytes_max: self.limits.response_bytes_max,
+                // The client would delete whatever a part of the full state left out.
+                bytes_max: if full_state { usize::MAX } else { self.limits.response_bytes_max },
             };
             let rejected = if is_dependency { Vec::new() } else { self.rejected_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
+            if adapter.is_some() && !full_state {
+                subscription.skip_removals();
+            }
             let difference = subscription.difference(allowed, |resource| uses_any(resource, &rejected));
             // A client waits for its first CDS response, even an empty one, which delta xDS allows. Envoy opens no
             // listener before that, and with `initial_fetch_timeout` 0 it waits forever.
             let first_response = subscription.is_unanswered() && allowed.adds && difference.complete;
-            if first_response || !difference.adds.is_empty() || !difference.removed.is_empty() {
-                return Some(self.send(type_url, difference));
+            let due = first_response || !difference.adds.is_empty() || !difference.removed.is_empty();
+            if due && !adapter.is_some_and(|adapter| adapter.must_wait(subscription, &difference.adds)) {
+                return self.send(type_url, difference);
             }
             if !subscription.pending() && !subscription.has_rejected() {
                 self.synced[index] = Some((self.published.tag, self.published.seq));
@@ -268,23 +280,21 @@ impl DeltaStreamState {
         None
     }
 
-    fn send(&mut self, type_url: TypeUrl, difference: Difference) -> Response {
+    fn send(&mut self, type_url: TypeUrl, difference: Difference) -> Option<Response> {
+        let subscription = self.subscriptions[type_url.index()].as_mut()?;
         self.last_nonce += 1;
         let (tag, seq, nonce) = (self.published.tag, self.published.seq, self.last_nonce);
-        let mut entries = Vec::new();
-        let mut sent: Vec<Arc<str>> = Vec::new();
-        if let Some(subscription) = self.subscriptions[type_url.index()].as_mut() {
-            let table = Arc::clone(subscription.table());
-            if difference.adds.len() <= FRAMES_MAX {
-                entries.extend(difference.adds.iter().map(|&at| table.resources[at as usize].encoded().clone()));
-            } else {
-                entries.push(table.concatenated(&difference.adds));
+        let (entries, removed) = subscription.mark_sent(&difference);
+        let mut outstanding = Outstanding { nonce, tag, seq, entries, removed, complete: difference.complete };
+        let (version_info, entries) = match &mut self.adapters[type_url.index()] {
+            None => (None, subscription.table().entries(&difference.adds, Protocol::Delta)),
+            Some(adapter) => {
+                let (version_info, entries) = adapter.respond(subscription, &difference.adds, &mut outstanding);
+                (Some(version_info), entries)
             }
-            let (entries, removed) = subscription.mark_sent(&difference);
-            let complete = difference.complete;
-            sent = entries.iter().map(|e| Arc::clone(&e.name)).collect();
-            subscription.outstanding = Some(Outstanding { nonce, tag, seq, entries, removed, complete });
-        }
+        };
+        let sent: Vec<Arc<str>> = outstanding.entries.iter().map(|e| Arc::clone(&e.name)).collect();
+        subscription.outstanding = Some(outstanding);
         if type_url == TypeUrl::Cds
             && let Some(endpoints) = self.subscriptions[TypeUrl::Eds.index()].as_mut()
         {
@@ -293,7 +303,7 @@ impl DeltaStreamState {
                 endpoints.resend_held(name);
             }
         }
-        Response { type_url, nonce: nonce.to_string(), tag, removed: difference.removed, entries }
+        Some(Response { type_url, nonce: nonce.to_string(), tag, version_info, removed: difference.removed, entries })
     }
 
     fn subscription(&self, type_url: TypeUrl) -> Option<&Subscription> {
@@ -329,7 +339,7 @@ impl DeltaStreamState {
         self.started_ms + self.limits.removal_grace_ms
     }
 
-    /// When [`DeltaStreamState::next_response`] must next be called even without new input, in milliseconds.
+    /// When [`StreamState::next_response`] must next be called even without new input, in milliseconds.
     #[must_use]
     pub fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         let at = self.removals_at_ms();
@@ -353,6 +363,46 @@ impl DeltaStreamState {
     pub fn subscribed(&self, type_url: TypeUrl) -> Option<bool> {
         self.subscription(type_url).map(Subscription::is_wildcard)
     }
+
+    /// Whether an earlier NACK is resolved although no ACK will say so. State-of-the-world xDS sends nothing when a
+    /// rejected assignment or route configuration is removed or unsubscribed.
+    pub(crate) fn nack_lapsed(&self, type_url: TypeUrl) -> bool {
+        let settled = |s: &Subscription| s.outstanding.is_none() && !s.has_rejected() && !s.adds_pending(false);
+        self.adapters[type_url.index()].is_some()
+            && !type_url.full_state()
+            && self.subscription(type_url).is_some_and(settled)
+    }
+
+    /// The status of every subscribed name, in make-before-break order of the types.
+    pub(crate) fn resources(&self) -> Vec<(TypeUrl, ResourceStatus)> {
+        let of_type =
+            |t| self.subscription(t).into_iter().flat_map(Subscription::statuses).map(move |status| (t, status));
+        TypeUrl::ALL.into_iter().flat_map(of_type).collect()
+    }
+}
+
+/// Applies a delta request's subscription changes. Returns whether it subscribes to anything.
+fn apply_delta(
+    request: &DeltaDiscoveryRequest,
+    subscription: &mut Subscription,
+    type_url: TypeUrl,
+    first: bool,
+) -> bool {
+    for name in &request.resource_names_unsubscribe {
+        subscription.unsubscribe(name);
+    }
+    if first && request.resource_names_subscribe.is_empty() && type_url.legacy_wildcard() {
+        subscription.subscribe("*");
+    }
+    for name in &request.resource_names_subscribe {
+        subscription.subscribe(name);
+    }
+    if first {
+        for (name, version) in &request.initial_resource_versions {
+            subscription.initial(name, version);
+        }
+    }
+    first || !request.resource_names_subscribe.is_empty()
 }
 
 fn no_variant(variant: &Variant) -> StreamError {
@@ -370,27 +420,4 @@ fn clip(text: &str, max: usize) -> &str {
         end -= 1;
     }
     &text[..end]
-}
-
-/// Checks a request against the limits before any of it is stored.
-pub(crate) fn check_request_limits(request: &DeltaDiscoveryRequest, limits: &Limits) -> Result<(), StreamError> {
-    let refuse = |text: String| Err(StreamError::InvalidArgument(text));
-    if request.type_url.is_empty() {
-        return refuse("type_url is empty".into());
-    }
-    if request.type_url.len() > NAME_BYTES_MAX {
-        return refuse(format!("type_url is longer than {NAME_BYTES_MAX} bytes"));
-    }
-    let lists = [&request.resource_names_subscribe, &request.resource_names_unsubscribe];
-    let count = lists.iter().map(|l| l.len()).sum::<usize>() + request.initial_resource_versions.len();
-    if count > limits.names_max {
-        return refuse(format!("{count} names in one request; the limit is {}", limits.names_max));
-    }
-    let names = lists.into_iter().flatten().chain(request.initial_resource_versions.keys());
-    for name in names {
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return refuse(format!("a resource name is empty or longer than {NAME_BYTES_MAX} bytes"));
-        }
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! State of one resource type on one stream: what is subscribed, sent and rejected, and the difference from a table.
-//! Ordering between types is handled by [`super::DeltaStreamState`].
+//! Ordering between types is handled by [`super::StreamState`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::resource::Resource;
@@ -31,7 +31,7 @@ impl Bits {
 }
 
 /// State of a name that is not in the table. Kept only while one of the first three fields is true.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct MissingName {
     /// Subscribed by name.
     named: bool,
@@ -40,12 +40,38 @@ struct MissingName {
     /// The client must be notified that the resource does not exist.
     needs_response: bool,
     /// The client rejected the removal, which is not retried until the table changes.
-    refused: bool,
+    refused: Option<Arc<Rejection>>,
+}
+
+/// The details of a NACK.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    pub(crate) message: String,
+    pub(crate) at_ms: u64,
+}
+
+/// How far the published form of a resource has got towards the client.
+#[derive(Debug)]
+pub(crate) enum Delivery {
+    NotSent,
+    Sent,
+    Accepted,
+    Rejected(Arc<Rejection>),
+}
+
+/// The status of one subscribed name.
+#[derive(Debug)]
+pub(crate) struct ResourceStatus {
+    pub(crate) name: Arc<str>,
+    /// `None` if nothing is published under the name.
+    pub(crate) resource: Option<Arc<Resource>>,
+    pub(crate) delivery: Delivery,
 }
 
 /// A resource that the client refused.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Rejected {
+    rejection: Arc<Rejection>,
     content: u64,
     /// The client has never accepted any version, so resources that depend on it must wait.
     fresh: bool,
@@ -137,6 +163,60 @@ impl Subscription {
         self.wildcard
     }
 
+    /// The subscribed names, with `*` for a wildcard.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let published = self.table.names.iter().enumerate().filter(|(at, _)| self.named.get(*at)).map(|(_, name)| name);
+        let missing = self.missing.iter().filter(|(_, entry)| entry.named).map(|(name, _)| name);
+        published.chain(missing).map(|name| &**name).chain(self.wildcard.then_some("*"))
+    }
+
+    /// The published resources that the subscription covers.
+    pub(crate) fn resources(&self) -> impl Iterator<Item = &Arc<Resource>> {
+        (0..self.held.len()).filter(|&at| self.wanted(at)).map(|at| &self.table.resources[at])
+    }
+
+    fn is_up_to_date(&self, at: usize) -> bool {
+        self.held[at] == self.table.resources[at].content()
+    }
+
+    /// Positions of the resources that were sent in their published form.
+    pub(crate) fn up_to_date(&self) -> Vec<u32> {
+        (0..self.held.len()).filter(|&at| self.is_up_to_date(at)).map(|at| at as u32).collect()
+    }
+
+    /// Whether the client may hold any version of the resource.
+    pub(crate) fn holds(&self, name: &str) -> bool {
+        match self.table.position(name) {
+            Some(at) => self.held[at] != 0,
+            None => self.missing.get(name).is_some_and(|entry| entry.held),
+        }
+    }
+
+    /// Whether the client may hold the resource, and its change or removal has not been sent.
+    pub(crate) fn holds_outdated(&self, name: &str) -> bool {
+        !self.table.position(name).is_some_and(|at| self.is_up_to_date(at)) && self.holds(name)
+    }
+
+    /// The status of every subscribed resource, then of the names that are not published.
+    pub(crate) fn statuses(&self) -> Vec<ResourceStatus> {
+        let in_flight: BTreeSet<&str> = self.outstanding.iter().flat_map(|o| &o.entries).map(|e| &*e.name).collect();
+        let published = (0..self.held.len()).filter(|&at| self.wanted(at)).map(|at| {
+            let resource = &self.table.resources[at];
+            let delivery = match self.rejected.get(resource.name()).filter(|r| r.content == resource.content()) {
+                Some(rejected) => Delivery::Rejected(Arc::clone(&rejected.rejection)),
+                None if !self.is_up_to_date(at) => Delivery::NotSent,
+                None if in_flight.contains(&**resource.name()) => Delivery::Sent,
+                None => Delivery::Accepted,
+            };
+            ResourceStatus { name: Arc::clone(resource.name()), resource: Some(Arc::clone(resource)), delivery }
+        });
+        let missing = self.missing.iter().map(|(name, entry)| {
+            let delivery = entry.refused.clone().map_or(Delivery::NotSent, Delivery::Rejected);
+            ResourceStatus { name: Arc::clone(name), resource: None, delivery }
+        });
+        published.chain(missing).collect()
+    }
+
     /// Number of tracked names that are in no table and not held by the client, which a hostile client could grow
     /// without bound. Held names are excluded: they are due for removal, and the request limit bounds how many can be
     /// claimed.
@@ -161,19 +241,22 @@ impl Subscription {
         self.adopt_outstanding();
     }
 
-    /// An in-flight response may deliver a resource that the client unsubscribed from and has now subscribed to again.
     fn adopt_outstanding(&mut self) {
-        let Some(outstanding) = &self.outstanding else { return };
+        let Some(outstanding) = self.outstanding.take() else { return };
         for entry in &outstanding.entries {
-            match self.table.position(&entry.name) {
-                Some(at) if (self.wildcard || self.named.get(at)) && self.held[at] == 0 => {
-                    self.held[at] = UNKNOWN_VERSION
-                }
-                None if self.wildcard || self.missing.get(&entry.name).is_some_and(|missing| missing.named) => {
-                    self.missing.entry(Arc::clone(&entry.name)).or_default().held = true;
-                }
-                _ => {}
+            self.adopt(&entry.name);
+        }
+        self.outstanding = Some(outstanding);
+    }
+
+    /// An in-flight response may deliver a resource that the client unsubscribed from and has now subscribed to again.
+    pub(crate) fn adopt(&mut self, name: &Arc<str>) {
+        match self.table.position(name) {
+            Some(at) if self.wanted(at) && self.held[at] == 0 => self.held[at] = UNKNOWN_VERSION,
+            None if self.wildcard || self.missing.get(name).is_some_and(|missing| missing.named) => {
+                self.missing.entry(Arc::clone(name)).or_default().held = true;
             }
+            _ => {}
         }
     }
 
@@ -233,7 +316,7 @@ impl Subscription {
         self.dirty = true;
         let old = std::mem::replace(&mut self.table, Arc::clone(table));
         for entry in self.missing.values_mut() {
-            entry.refused = false;
+            entry.refused = None;
         }
         if !Arc::ptr_eq(&old.names, &table.names) {
             self.reindex(&old);
@@ -260,7 +343,7 @@ impl Subscription {
             } else if named.get(old_at) || held[old_at] != 0 {
                 let (named, held) = (named.get(old_at), held[old_at] != 0);
                 self.missing
-                    .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: false });
+                    .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: None });
             }
         }
         let table = &self.table;
@@ -288,7 +371,7 @@ impl Subscription {
     }
 
     fn is_due(&self, at: usize) -> bool {
-        self.wanted(at) && (self.held[at] != self.table.resources[at].content() || self.resend.get(at))
+        self.wanted(at) && (!self.is_up_to_date(at) || self.resend.get(at))
     }
 
     /// Whether a resource waits to be sent; with `fresh_only`, one that the client does not hold in any version.
@@ -298,11 +381,20 @@ impl Subscription {
 
     /// Whether a removal of something that the client holds waits to be sent.
     pub(crate) fn removals_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|entry| entry.held && !entry.refused)
+        self.dirty && self.missing.values().any(|entry| entry.held && entry.refused.is_none())
     }
 
     fn answers_pending(&self) -> bool {
         self.dirty && self.missing.values().any(|entry| entry.needs_response && !entry.held)
+    }
+
+    /// Drops everything that is due except resources, for a protocol that cannot say that a resource does not exist.
+    pub(crate) fn skip_removals(&mut self) {
+        self.unanswered = false;
+        self.missing.retain(|_, entry| {
+            (entry.held, entry.needs_response) = (false, false);
+            entry.named
+        });
     }
 
     /// Whether anything is waiting to be sent. Caches a negative result.
@@ -318,7 +410,7 @@ impl Subscription {
     }
 
     pub(crate) fn has_rejected(&self) -> bool {
-        self.current_rejections().next().is_some() || self.missing.values().any(|entry| entry.refused)
+        self.current_rejections().next().is_some() || self.missing.values().any(|entry| entry.refused.is_some())
     }
 
     /// Names that the client refused and of which it has no earlier version.
@@ -334,7 +426,7 @@ impl Subscription {
         }
         let mut bytes = 0;
         for (name, entry) in &self.missing {
-            if entry.refused {
+            if entry.refused.is_some() {
                 found.complete = false;
                 continue;
             }
@@ -416,7 +508,13 @@ impl Subscription {
     ///
     /// With `resend_others`, the unnamed resources are resent without the rejected ones, because the client may have
     /// stopped at the first error. This terminates, since each NACK leaves fewer.
-    pub(crate) fn reject(&mut self, outstanding: &Outstanding, message: &str, resend_others: bool) {
+    pub(crate) fn reject(
+        &mut self,
+        outstanding: &Outstanding,
+        message: &str,
+        rejection: &Arc<Rejection>,
+        resend_others: bool,
+    ) {
         let (entries, removed) = (&outstanding.entries, &outstanding.removed);
         let names = entries.iter().map(|e| &e.name).chain(removed);
         let by_name = names.into_iter().any(|name| mentions(message, name));
@@ -425,7 +523,8 @@ impl Subscription {
         for entry in entries.iter().filter(|e| affected(&e.name)) {
             // If newer content is already pending, it gets its own ACK or NACK.
             if self.table.content(&entry.name) == Some(entry.content) {
-                let rejected = Rejected { content: entry.content, fresh: entry.fresh };
+                let rejected =
+                    Rejected { rejection: Arc::clone(rejection), content: entry.content, fresh: entry.fresh };
                 self.rejected.insert(Arc::clone(&entry.name), rejected);
             }
         }
@@ -436,7 +535,7 @@ impl Subscription {
             let named = self.missing.get(name).is_some_and(|entry| entry.named);
             if self.table.position(name).is_none() && (self.wildcard || named) {
                 let entry = self.missing.entry(Arc::clone(name)).or_default();
-                (entry.held, entry.refused) = (true, true);
+                (entry.held, entry.refused) = (true, Some(Arc::clone(rejection)));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Encodes a delta response from shared entries, with gRPC framing. Resources are copied only to join more than three
+//! Encodes a response from shared entries, with gRPC framing. Resources are copied only to join more than three
 //! into one frame, because every queued body frame takes an h2 slot that is never released.
 
 use std::sync::Arc;
@@ -8,35 +8,44 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::resource::{field_len, put_field, put_prefix};
 use crate::TypeUrl;
 
-/// One `DeltaDiscoveryResponse`, not yet framed.
+/// One `DeltaDiscoveryResponse` or `DiscoveryResponse`, not yet framed.
 #[derive(Debug, Clone)]
 pub struct Response {
     pub type_url: TypeUrl,
     /// Unique within the stream.
     pub nonce: String,
-    /// The caller's generation that it was made from; `system_version_info` on the wire.
+    /// The caller's generation that it was made from; `system_version_info` in a delta response.
     pub tag: u64,
-    /// Names that the client must forget, or that it asked for and do not exist.
+    /// The version of a state-of-the-world response. `None` makes this a delta response.
+    pub version_info: Option<String>,
+    /// Names that the client must forget, or that it asked for and do not exist. Only delta sends them.
     pub removed: Vec<Arc<str>>,
     /// At most three shared buffers of pre-encoded field-2 entries.
     pub entries: Vec<Bytes>,
 }
 
 impl Response {
+    pub(crate) fn entries_len(&self) -> usize {
+        self.entries.iter().map(Bytes::len).sum()
+    }
+
     /// The gRPC message as at most four frames: a head with the small fields, then the shared entries.
     #[must_use]
     pub fn frames(&self, control_plane: &str) -> Vec<Bytes> {
         let mut small = BytesMut::with_capacity(192);
-        put_field(&mut small, 1, self.tag.to_string().as_bytes());
+        put_field(&mut small, 1, self.version_info.clone().unwrap_or_else(|| self.tag.to_string()).as_bytes());
         put_field(&mut small, 4, self.type_url.as_str().as_bytes());
         put_field(&mut small, 5, self.nonce.as_bytes());
-        for name in &self.removed {
+        // The two messages number their fields alike, up to here.
+        let (removed, control_plane_field) =
+            if self.version_info.is_some() { (&[][..], 6) } else { (&self.removed[..], 7) };
+        for name in removed {
             put_field(&mut small, 6, name.as_bytes());
         }
-        put_prefix(&mut small, 7, field_len(control_plane.len()));
+        put_prefix(&mut small, control_plane_field, field_len(control_plane.len()));
         put_field(&mut small, 1, control_plane.as_bytes());
 
-        let len = small.len() + self.entries.iter().map(Bytes::len).sum::<usize>();
+        let len = small.len() + self.entries_len();
         let mut head = BytesMut::with_capacity(5 + small.len());
         head.put_u8(0); // not compressed
         head.put_u32(u32::try_from(len).unwrap_or(u32::MAX));

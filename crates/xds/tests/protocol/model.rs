@@ -9,7 +9,7 @@ use envoy_types::pb::google::rpc::Status as RpcStatus;
 use proptest::prelude::*;
 use prost::Message;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{DeltaStreamState, Limits, Published};
+use tidegate_xds::server::{Limits, Published, Request, StreamState};
 
 use crate::support::{request, snapshot, subscribe, unsubscribe, variant};
 
@@ -74,7 +74,7 @@ impl ClientSubscription {
 struct Run {
     content: PublishedContent,
     published: Arc<Published>,
-    state: DeltaStreamState,
+    state: StreamState,
     client: BTreeMap<TypeUrl, ClientSubscription>,
     limits: Limits,
     now_ms: u64,
@@ -91,7 +91,7 @@ impl Run {
     fn new(limits: Limits) -> Self {
         let content = PublishedContent::new();
         let published = publish(&content, 1);
-        let state = DeltaStreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
+        let state = StreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
         Self { content, published, state, client: BTreeMap::new(), limits, now_ms: 0 }
     }
 
@@ -123,7 +123,7 @@ impl Run {
     }
 
     fn send(&mut self, request: &DeltaDiscoveryRequest) {
-        self.state.on_request(request, self.now_ms).unwrap();
+        self.state.on_request(&Request::Delta(request.clone()), self.now_ms).unwrap();
     }
 
     fn subscribe(&mut self, type_url: TypeUrl, names: &[&str]) {
@@ -175,7 +175,7 @@ impl Run {
 
     fn reconnect(&mut self) {
         let published = Arc::clone(&self.published);
-        self.state = DeltaStreamState::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
+        self.state = StreamState::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
         let types: Vec<TypeUrl> = self.client.keys().copied().collect();
         for type_url in types {
             let client = self.client.get_mut(&type_url).unwrap();

@@ -1,12 +1,11 @@
-//! Black-box tests of the delta xDS protocol rules. A test named `row_NN_…` checks rule NN of the project's list of
-//! xDS server rules.
+//! Black-box tests of the delta xDS protocol rules. A test named `row_NN_…` checks row NN of the table in
+//! `docs/reference/xds.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use envoy_types::pb::envoy::config::core::v3::Node;
-use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
-use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryRequest};
+use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 use tidegate_xds::TypeUrl::{Cds, Eds, Lds, Rds};
 use tidegate_xds::server::{
     Admission, AdmissionError, ChannelObserver, EngineConfig, Event, Limits, NodeInfo, PublishError, Resource,
@@ -471,7 +470,7 @@ async fn row_44_large_state_is_split_and_a_resource_too_large_is_refused() {
     assert!(matches!(refused, PublishError::TooLarge { .. }), "{refused}");
 }
 
-struct ByCluster;
+pub(crate) struct ByCluster;
 
 impl Admission for ByCluster {
     fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError> {
@@ -565,13 +564,16 @@ async fn row_50_hostile_input_is_refused() {
 #[tokio::test]
 async fn row_50_malformed_requests_are_rejected() {
     // Field 2 (type_url) with a byte that is not UTF-8, and a field cut off.
-    for message in [&b"\x12\x01\xff"[..], &b"\x12\x7f"[..]] {
+    let delta = [&b"\x12\x01\xff"[..], &b"\x12\x7f"[..]].map(|message| ("Delta", message));
+    // The same for state of the world, where type_url is field 4.
+    let sotw = [&b"\x22\x01\xff"[..], &b"\x22\x7f"[..]].map(|message| ("Stream", message));
+    for (method, message) in delta.into_iter().chain(sotw) {
         let server = server(&AB).await;
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", server.address)).unwrap();
         let mut channel = channel.connect().await.unwrap();
         let mut framed = vec![0, 0, 0, 0, message.len() as u8];
         framed.extend_from_slice(message);
-        let path = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+        let path = format!("/envoy.service.discovery.v3.AggregatedDiscoveryService/{method}AggregatedResources");
         let request = http::Request::post(format!("http://{}{path}", server.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
@@ -585,13 +587,15 @@ async fn row_50_malformed_requests_are_rejected() {
 }
 
 #[tokio::test]
-async fn state_of_the_world_is_rejected_with_a_hint() {
-    let server = server(&AB).await;
-    let mut rpc = AggregatedDiscoveryServiceClient::connect(format!("http://{}", server.address)).await.unwrap();
-    let requests = tokio_stream::iter([DiscoveryRequest::default()]);
-    let status = rpc.stream_aggregated_resources(requests).await.unwrap_err();
-    assert_eq!(status.code(), Code::Unimplemented);
-    assert!(status.message().contains("DELTA_GRPC"));
+async fn row_49_client_that_names_every_resource_gets_only_those() {
+    let server = server(&[&GROWN[..], &[(Lds, "other", "l")]].concat()).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Lds, &["l"])).await;
+    assert_eq!(names(&raw.accept(Lds).await), ["l"]);
+    for (type_url, name) in [(Rds, "r"), (Cds, "new"), (Eds, "new")] {
+        raw.send(subscribe(type_url, &[name])).await;
+        assert_eq!(names(&raw.accept(type_url).await), [name]);
+    }
+    until("the client is synced", || server.engine.acked_by_all(1).acked == 1).await;
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! A server on loopback, and a raw client that can break every rule.
 
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,9 +62,8 @@ pub(crate) async fn serve(config: EngineConfig) -> Server {
     let engine = Engine::new(config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let service = engine.service();
+    let server = engine.transport().add_service(engine.service()).add_service(engine.status_service());
     let task = tokio::spawn(async move {
-        let server = tonic::transport::Server::builder().add_service(service);
         server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
     });
     Server { engine, address, task }
@@ -103,10 +103,41 @@ pub(crate) fn with_versions(mut request: DeltaDiscoveryRequest, versions: &[(&st
 }
 
 /// A stream that sends exactly the requests a test gives it.
-pub(crate) struct RawStream {
-    requests: mpsc::Sender<DeltaDiscoveryRequest>,
-    responses: Streaming<DeltaDiscoveryResponse>,
+pub(crate) struct Exchange<Request, Response> {
+    pub(crate) requests: mpsc::Sender<Request>,
+    pub(crate) responses: Streaming<Response>,
 }
+
+impl<Request, Response: Debug> Exchange<Request, Response> {
+    pub(crate) async fn send(&mut self, request: Request) {
+        // Sending fails once the server has closed the stream; the test then reads the status.
+        let _ = self.requests.send(request).await;
+    }
+
+    pub(crate) async fn next(&mut self) -> Response {
+        timeout(SOON, self.responses.message()).await.expect("no response came").unwrap().expect("the stream ended")
+    }
+
+    /// Asserts that no response arrives within [`QUIET`].
+    pub(crate) async fn assert_quiet(&mut self) {
+        let received = timeout(QUIET, self.responses.message()).await;
+        assert!(received.is_err(), "unexpected response: {received:?}");
+    }
+
+    /// How the server ends the stream; responses before that are skipped.
+    pub(crate) async fn end(&mut self) -> Status {
+        loop {
+            match timeout(SOON, self.responses.message()).await.expect("the stream did not end") {
+                Ok(Some(_)) => {}
+                Ok(None) => return Status::ok(""),
+                Err(status) => return status,
+            }
+        }
+    }
+}
+
+/// A delta stream.
+pub(crate) type RawStream = Exchange<DeltaDiscoveryRequest, DeltaDiscoveryResponse>;
 
 impl RawStream {
     pub(crate) async fn open_bare(server: &Server) -> Result<Self, Status> {
@@ -122,15 +153,6 @@ impl RawStream {
         let mut raw = Self::open_bare(server).await.unwrap();
         raw.send(DeltaDiscoveryRequest { node: node(id), ..first }).await;
         raw
-    }
-
-    pub(crate) async fn send(&mut self, request: DeltaDiscoveryRequest) {
-        // Sending fails once the server has closed the stream; the test then reads the status.
-        let _ = self.requests.send(request).await;
-    }
-
-    pub(crate) async fn next(&mut self) -> DeltaDiscoveryResponse {
-        timeout(SOON, self.responses.message()).await.expect("no response came").unwrap().expect("the stream ended")
     }
 
     /// The next response, which must be of this type.
@@ -161,23 +183,6 @@ impl RawStream {
     pub(crate) async fn nack(&mut self, response: &DeltaDiscoveryResponse, message: &str) {
         let error_detail = Some(RpcStatus { code: 3, message: message.into(), ..RpcStatus::default() });
         self.send(DeltaDiscoveryRequest { error_detail, ..reply_to(response) }).await;
-    }
-
-    /// Asserts that no response arrives within [`QUIET`].
-    pub(crate) async fn assert_quiet(&mut self) {
-        let received = timeout(QUIET, self.responses.message()).await;
-        assert!(received.is_err(), "unexpected response: {received:?}");
-    }
-
-    /// How the server ends the stream; responses before that are skipped.
-    pub(crate) async fn end(&mut self) -> Status {
-        loop {
-            match timeout(SOON, self.responses.message()).await.expect("the stream did not end") {
-                Ok(Some(_)) => {}
-                Ok(None) => return Status::ok(""),
-                Err(status) => return status,
-            }
-        }
     }
 }
 
