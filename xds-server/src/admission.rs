@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::Fleet;
 use tidegate_identity::{ComponentRole, expect};
-use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, Variant};
+use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, PeerInfo, Variant};
 
 /// Client groups of the published fleet.
 #[derive(Debug, Default)]
@@ -35,5 +35,26 @@ impl Admission for Groups {
             node.region,
             known.join(", ")
         )))
+    }
+
+    /// No other role can subscribe to resources. An operator's certificate grants nothing without the token file, which
+    /// only the operator API consults.
+    fn admit_status_reader(&self, peer: &PeerInfo) -> Result<(), AdmissionError> {
+        expect(peer.identity.as_deref(), ComponentRole::Edge, None)
+            .map_err(|error| AdmissionError::Permission(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_is_refused_to_certificates_of_other_roles_than_edge() {
+        let admitted = |identity| Groups::default().admit_status_reader(&PeerInfo { address: None, identity }).is_ok();
+        for role in ComponentRole::ALL {
+            assert_eq!(admitted(Some(format!("{role}/name"))), role == ComponentRole::Edge, "{role}");
+        }
+        assert!(admitted(None), "a plaintext peer can already subscribe as any node");
     }
 }

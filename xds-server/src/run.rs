@@ -174,10 +174,10 @@ async fn grpc(
     let agents = discovery::Agents { discovery: Arc::clone(&app.discovery), inputs: app.inputs.clone() };
     let probers =
         targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
-    tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_secs(10)))
-        .http2_keepalive_timeout(Some(Duration::from_secs(5)))
+    app.engine
+        .transport()
         .add_service(app.engine.service())
+        .add_service(app.engine.status_service())
         .add_service(lrs::service(LoadConfig::new(groups, Arc::new(loads))))
         .add_service(app.peers.service())
         .add_service(ClusterAgentsServer::new(agents))
