@@ -15,7 +15,9 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     let mut out = CanonicalEncoder(Vec::with_capacity(4096));
     out.number(VERSION);
     fleet_into(fleet, &mut out);
-    kubernetes_into(fleet, &mut out);
+    // These add nothing for a fleet that does not use them, so its revision is unchanged.
+    facts_into(crate::facts::kubernetes::facts(fleet), &mut out);
+    facts_into(crate::facts::upstream::facts(fleet), &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -119,9 +121,8 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
     }
 }
 
-/// Adds nothing for a fleet without clusters, so its revision is unchanged.
-fn kubernetes_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
-    for (object, keys) in crate::facts::kubernetes::facts(fleet) {
+fn facts_into(facts: impl IntoIterator<Item = (String, crate::facts::Keys)>, out: &mut CanonicalEncoder) {
+    for (object, keys) in facts {
         out.text(&object);
         out.list(&Vec::from_iter(keys), |out, (key, value)| {
             out.text(key);
@@ -227,8 +228,18 @@ fn user_path_into(user_path: &UserPath, out: &mut CanonicalEncoder) {
 }
 
 fn region(out: &mut CanonicalEncoder, region: &Region) {
-    let Region { name, provider, jurisdiction, area, zone, capacity, safe_utilisation, cost_per_million, vantage_only } =
-        region;
+    let Region {
+        name,
+        provider,
+        jurisdiction,
+        area,
+        zone,
+        capacity,
+        safe_utilisation,
+        cost_per_million,
+        vantage_only,
+        address_ranges: _,
+    } = region;
     out.text(&name.to_string());
     out.number(provider.0);
     out.text(jurisdiction.as_str());
@@ -241,7 +252,7 @@ fn region(out: &mut CanonicalEncoder, region: &Region) {
 }
 
 fn service(out: &mut CanonicalEncoder, service: &Service) {
-    let Service { name, listener, domains, routes, classes, unmatched, check } = service;
+    let Service { name, listener, domains, routes, classes, unmatched, check, upstream: _ } = service;
     let Listener { name: listener, address, port } = listener;
     out.text(name.as_str());
     out.text(listener.as_str());

@@ -214,8 +214,10 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     for (object, keys) in &after {
         let Some(old_keys) = before.get(object) else { continue };
         // Changes to a permitted set are reported as widenings or narrowings.
-        for (key, value) in keys.iter().filter(|(key, _)| *key != "permitted") {
-            if let Some(old_value) = old_keys.get(key).filter(|old_value| *old_value != value) {
+        let names: BTreeSet<&String> = keys.keys().chain(old_keys.keys()).collect();
+        for key in names.into_iter().filter(|key| *key != "permitted") {
+            let [old_value, value] = [old_keys, keys].map(|keys| keys.get(key).map_or("none", String::as_str));
+            if old_value != value {
                 change.changes.push(format!("{object} {key}: {old_value} -> {value}"));
             }
         }

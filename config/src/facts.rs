@@ -3,6 +3,7 @@
 
 mod economics;
 pub(crate) mod kubernetes;
+pub(crate) mod upstream;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -46,6 +47,9 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     }
     all.extend(regions.iter().map(|r| (format!("Region {}", r.name), region(r, fleet))));
     all.extend(services.iter().map(|s| (format!("Service {}", s.name), service(s, fleet))));
+    for (object, keys) in upstream::facts(fleet) {
+        all.entry(object).or_default().extend(keys);
+    }
     let class_object = |i: usize| format!("class {}", fleet.class_name(i.into()));
     all.extend(classes.iter().enumerate().map(|(i, c)| (class_object(i), class(c, fleet))));
     for e in endpoints {
@@ -138,6 +142,7 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
         safe_utilisation,
         cost_per_million,
         vantage_only,
+        address_ranges: _,
     } = region;
     keys([
         ("jurisdiction", jurisdiction.to_string()),
@@ -151,7 +156,7 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
 }
 
 fn service(service: &Service, fleet: &Fleet) -> Keys {
-    let Service { name: _, listener, domains, routes, classes, unmatched, check } = service;
+    let Service { name: _, listener, domains, routes, classes, unmatched, check, upstream: _ } = service;
     let Listener { name, address, port } = listener;
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
     let for_host = |host: &Option<String>| host.as_ref().map_or(String::new(), |h| format!(" for host {h}"));

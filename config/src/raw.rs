@@ -184,6 +184,10 @@ pub(crate) struct RegionSpec {
     /// The region only hosts vantages and may have no endpoints.
     #[serde(default)]
     pub(crate) vantage_only: bool,
+    /// The region's networks in CIDR notation, such as `10.1.0.0/16`. If set, no request goes to an endpoint of this
+    /// region whose address is outside them, whether it is listed, resolved or discovered.
+    #[serde(default)]
+    pub(crate) address_ranges: Vec<At<String>>,
 }
 
 /// A service: its listener, domains, routes, residency classes and endpoints.
@@ -200,10 +204,34 @@ pub(crate) struct ServiceSpec {
     pub(crate) health_check: HealthCheckSpec,
     /// Residency classes.
     pub(crate) classes: At<Vec<ClassSpec>>,
-    /// Default class for unmatched requests. If omitted, they are served only in countries that every class permits.
+    /// Class for requests without a class header. If omitted, they are served only in countries that every class permits.
     pub(crate) unmatched: Option<At<String>>,
     /// Static addresses of the service. Optional if its classes have Placements.
     pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,
+    /// How proxies connect to the endpoints.
+    pub(crate) upstream: Option<UpstreamSpec>,
+}
+
+/// How proxies connect to a service's endpoints.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct UpstreamSpec {
+    /// Defaults to `http2` if the health check is `grpc`, and to `http1` otherwise.
+    pub(crate) protocol: Option<UpstreamProtocolSpec>,
+    /// How long an unused connection stays open. Keep it below the endpoints' own keep-alive time. Defaults to 1500 ms
+    /// for `http1` and 60 s for `http2`.
+    pub(crate) idle_timeout: Option<At<DurationText>>,
+}
+
+/// The HTTP version that proxies use towards endpoints. Clients may use either.
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum UpstreamProtocolSpec {
+    /// HTTP/1.1, which WebSockets need.
+    Http1,
+    /// HTTP/2 with prior knowledge, which gRPC needs.
+    #[serde(alias = "h2c", alias = "grpc")]
+    Http2,
 }
 
 /// The address on which edges listen. Services that name the same listener share it.
@@ -226,7 +254,8 @@ pub(crate) struct RouteSpec {
     pub(crate) prefix: At<String>,
     /// Timeout for the whole request; `none` for long-lived streams.
     pub(crate) timeout: At<TimeoutText>,
-    /// Timeout for each attempt; `none` for long-lived streams.
+    /// How long one attempt of a GET, HEAD or OPTIONS request may wait for response headers; `none` for no limit. Other
+    /// methods cannot be repeated, so only `timeout` limits them.
     pub(crate) per_try_timeout: At<TimeoutText>,
     /// Retries after the first attempt, for requests that are safe to repeat.
     pub(crate) retries: At<u8>,

@@ -3,6 +3,7 @@
 mod aliases;
 mod economics;
 mod kubernetes;
+mod upstream;
 mod user_path;
 
 use super::*;
@@ -244,6 +245,14 @@ fn fleet_wide_errors_point_at_last_document_of_the_kind() {
     let last = example_text("senses.yaml").lines().position(|line| line == "name: outside-2").unwrap() + 1;
     let moved = [("senses.yaml", "region: outside/frankfurt", "region: aws/eu-central-1"); 2];
     assert_one_diagnostic(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage is outside"));
+}
+
+#[test]
+fn class_header_that_proxies_remove_is_refused() {
+    for name in ["x-envoy-internal", "x-forwarded-client-cert", "te"] {
+        let errors = diagnostics(&[(SERVICE, "name: x-residency-class", &format!("name: {name}"))]).concat();
+        assert!(errors.contains(&format!("match.header.name: proxies remove or rewrite `{name}`")), "{errors}");
+    }
 }
 
 #[test]

@@ -51,12 +51,24 @@ pub mod metadata {
     pub const PERMITTED: &str = "permitted";
     /// The [`PERMITTED`] entry that means every country.
     pub const ANYWHERE: &str = "*";
+    /// On clusters: the regions that have endpoints of the service but are not permitted for the class. Open streams to
+    /// them must end. Absent if there are none.
+    pub const FORBIDDEN: &str = "forbidden";
+    /// On HTTP filter chains: the residency rules of the listener's classes. Envoy drains a chain that changes, which
+    /// is its only way to end open streams.
+    pub const RESIDENCY: &str = "residency";
     /// On clusters: [`TCP`] for databases; absent for HTTP.
     pub const PROTOCOL: &str = "protocol";
     /// The one value of [`PROTOCOL`].
     pub const TCP: &str = "tcp";
     /// On the filter chain of a database's writer route: the epoch in decimal. Such a route is never persisted.
     pub const EPOCH: &str = "epoch";
+}
+
+/// Limits and rules for requests, the same for Envoy and the edge.
+pub mod request {
+    /// Headers with these prefixes never reach a backend, so a backend cannot mistake a client's for a proxy's.
+    pub const RESERVED_HEADER_PREFIXES: [&str; 2] = ["x-tidegate-", "x-envoy-"];
 }
 
 /// TCP keepalive on both sides of a database session, the same for Envoy and the edge.

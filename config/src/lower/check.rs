@@ -25,6 +25,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         vantages(raw, &built.fleet, sink);
         super::api::check_detectable(raw, built, sink);
         super::user_path::check_class_residency(raw, built, sink);
+        super::upstream::check_address_ranges(raw, built, sink);
         demand(built, sink);
     }
 }

@@ -12,6 +12,7 @@ mod rules;
 mod service;
 mod tariffs;
 mod text;
+mod upstream;
 mod user_path;
 
 use crate::diagnostic::{Severity, Sink, Src};

@@ -1,7 +1,7 @@
 //! Services: listener, domains, routes, health check, classes, endpoints.
 
 use super::text::{country, covers, is_domain, is_host, unit};
-use super::{PartialFleet, SourcePosition, Tables, name, user_path};
+use super::{PartialFleet, SourcePosition, Tables, name, upstream, user_path};
 use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
@@ -17,6 +17,21 @@ use tidegate_domain::{
 
 /// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
 const RETRIES_MAX: u8 = 8;
+
+/// Headers that Envoy removes or rewrites before it routes a request, besides `x-envoy-*`.
+const PROXY_HEADERS: [&str; 11] = [
+    "connection",
+    "expect",
+    "http2-settings",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "transfer-encoding",
+    "upgrade",
+    "x-forwarded-client-cert",
+    "x-forwarded-for",
+    "x-forwarded-proto",
+];
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     for (i, doc) in raw.services.iter().enumerate() {
@@ -45,6 +60,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
             routes,
             classes,
             unmatched,
+            upstream: spec.upstream.as_ref().map(|spec| upstream::settings(spec, src, sink)).unwrap_or_default(),
             check,
         });
     }
@@ -340,6 +356,11 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
             if !HealthCheck::is_header(&header.name.value) {
                 let what = format!("`{}` is not a valid header name", header.name.value);
                 let hint = "write an HTTP token in lower case";
+                sink.error(src, header.name.line, &format!("{key}.header.name"), what, hint);
+            } else if header.name.value.starts_with("x-envoy-") || PROXY_HEADERS.contains(&header.name.value.as_str()) {
+                let what =
+                    format!("proxies remove or rewrite `{}`, so requests would lose their class", header.name.value);
+                let hint = "choose a header of your own, such as `x-residency-class`";
                 sink.error(src, header.name.line, &format!("{key}.header.name"), what, hint);
             }
             let At { value, line } = &header.value;

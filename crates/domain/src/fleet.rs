@@ -7,7 +7,9 @@ use crate::ids::{
 use crate::kubernetes::Kubernetes;
 use crate::time::{Millis, Wall};
 use crate::units::{Bps, MilliRps, PicoDollars};
+use crate::upstream::UpstreamSettings;
 use crate::verdict::Subject;
+use ipnet::IpNet;
 use std::collections::BTreeSet;
 
 /// The complete configuration at one revision. Indexes from one fleet are never valid in another.
@@ -172,6 +174,8 @@ pub struct Region {
     pub cost_per_million: PicoDollars,
     /// The region hosts only vantages and may not have endpoints.
     pub vantage_only: bool,
+    /// If not empty, the only addresses that its endpoints may have. Sorted.
+    pub address_ranges: Vec<IpNet>,
 }
 
 /// A service: one listener, its domains and routes, its classes.
@@ -190,6 +194,7 @@ pub struct Service {
     /// permitted sets.
     pub unmatched: Option<ClassIx>,
     pub check: HealthCheck,
+    pub upstream: UpstreamSettings,
 }
 
 /// The address on which edges listen for a service.

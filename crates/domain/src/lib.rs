@@ -25,6 +25,7 @@ pub mod rollout;
 pub mod state;
 pub mod time;
 pub mod units;
+pub mod upstream;
 pub mod verdict;
 
 pub use blocker::{CandidateRejection, FailoverBlocker};
@@ -48,6 +49,7 @@ pub use ids::{
     RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
 pub use intent::{ApiOverride, Automation, AutomationSwitch, Drain, Intents, Principal, Restore, Scope};
+pub use ipnet::IpNet;
 pub use kubernetes::{
     Backends, Cluster, DeploymentName, Kubernetes, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
     WorkloadRole,
@@ -71,6 +73,7 @@ pub use state::{
 };
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
+pub use upstream::{UpstreamProtocol, UpstreamSettings};
 pub use verdict::{
     ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, Finding, FollowedFailure, Health, LowVisibility,
     Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,

@@ -113,6 +113,7 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
             // This places the first plan, which is made before any price is known.
             cost_per_million: from_dollars(if at == home { 1.0 } else { 2.0 + at as f64 }),
             vantage_only,
+            address_ranges: Vec::new(),
         });
     }
     for migration in migrations {
@@ -132,6 +133,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
         routes: Vec::new(),
         classes: vec![at.into()],
         unmatched: Some(at.into()),
+        upstream: Default::default(),
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: second,

@@ -55,8 +55,8 @@ fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
 /// The settings that determine whether a request of the class is accepted and how it is forwarded.
 fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
     let Class { service, permitted, matched_by, client_can_set, .. } = &fleet.classes[class.at()];
-    let Service { listener, domains, routes, unmatched, .. } = &fleet.services[service.at()];
-    (permitted, matched_by, client_can_set, listener, domains, routes, *unmatched == Some(class))
+    let Service { listener, domains, routes, unmatched, upstream, .. } = &fleet.services[service.at()];
+    (permitted, matched_by, client_can_set, listener, domains, routes, upstream, *unmatched == Some(class))
 }
 
 /// Hosts and ports.

@@ -41,6 +41,7 @@ fn fleet() -> Fleet {
         safe_utilisation: Bps::FULL,
         cost_per_million: PicoDollars(0),
         vantage_only: false,
+        address_ranges: Vec::new(),
     };
     let class = |text: &str, permitted: Permitted| Class {
         name: name(text),
@@ -60,6 +61,7 @@ fn fleet() -> Fleet {
         routes: vec![Route { prefix: "/".to_owned(), timeout: Millis(1), per_try_timeout: Millis(1), retries: 0 }],
         classes: vec![ClassIx(0), ClassIx(1)],
         unmatched: None,
+        upstream: Default::default(),
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),

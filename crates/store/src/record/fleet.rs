@@ -3,7 +3,8 @@
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
 use tidegate_domain::{
     Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Listener,
-    Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service, UserPath, Vantage,
+    Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service, UpstreamSettings,
+    UserPath, Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -17,8 +18,9 @@ mirror! {
     ProviderApi => w::ProviderApi { provider, host, port; check }
     Area => w::Area { name, rings }
     Region => w::Region { name, provider, jurisdiction, area, zone, capacity as capacity_mrps,
-        safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only }
-    Service => w::Service { name, domains, routes, classes, unmatched; listener, check }
+        safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only, address_ranges }
+    Service => w::Service { name, domains, routes, classes, unmatched, upstream; listener, check }
+    UpstreamSettings => w::UpstreamSettings { protocol, idle_timeout as idle_timeout_ms }
     Listener => w::Listener { name, address, port }
     Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries }
     Class => w::Class { name, service, client_can_set, priority, demand, provider_share_max as provider_share_max_bps,
@@ -38,6 +40,8 @@ mirror! {
 
 values! {
     Provider => String, |Provider { name }| name.to_wire(), |field, name| Ok(Self { name: parse(field, name)? });
+    UpstreamSettings => Option<w::UpstreamSettings>, |v| (*v != Self::default()).then(|| v.to_wire()),
+        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
 }
 
 impl Wire<w::class::Permitted> for Permitted {

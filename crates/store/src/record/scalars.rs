@@ -3,9 +3,10 @@
 use crate::record::blob::BlobHash;
 use crate::record::codec::{Field, RecordError, Wire, bad, parse, values};
 use tidegate_domain::{
-    AreaIx, Bps, CarbonMethod, ClassIx, ClusterIx, EndpointIx, Epoch, GroupIx, Health, Incarnation, Jurisdiction,
-    MilliRps, Millis, Mono, MoveBasis, MoveKind, Name, PicoDollars, PlacementIx, PoolIx, Principal, ProviderIx,
-    RampPhase, RegionIx, RegionName, Revision, RolloutStage, ServiceIx, VantageIx, VoteKind, Wall,
+    AreaIx, Bps, CarbonMethod, ClassIx, ClusterIx, EndpointIx, Epoch, GroupIx, Health, Incarnation, IpNet,
+    Jurisdiction, MilliRps, Millis, Mono, MoveBasis, MoveKind, Name, PicoDollars, PlacementIx, PoolIx, Principal,
+    ProviderIx, RampPhase, RegionIx, RegionName, Revision, RolloutStage, ServiceIx, UpstreamProtocol, VantageIx,
+    VoteKind, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -22,6 +23,7 @@ values! {
     PicoDollars => Vec<u8>, |v| v.0.to_be_bytes().to_vec(),
         |field, v| exact_bytes(field, &v).map(i128::from_be_bytes).map(Self);
     Bps => u32, |v| u32::from(v.get()), |field, v| Self::new(parse(field, v)?).map_err(|_| bad(field, v));
+    IpNet => String, |v| v.to_string(), |field, v| v.parse().map_err(|e| bad(field, e));
     Name => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
     RegionName => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
     Jurisdiction => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
@@ -69,6 +71,7 @@ enums! {
     MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits }
     CarbonMethod { AverageLifecycle, AverageDirect, Marginal }
     RampPhase { Settling, Held }
+    UpstreamProtocol { Http1, Http2 }
     RolloutStage { CanarySent, CanaryRunning, Complete, RolledBack }
 }
 

@@ -40,6 +40,7 @@ fn region(full: &str, provider: u16, country_code: &str, area: u16) -> Region {
         safe_utilisation: Bps::clamped(8000),
         cost_per_million: PicoDollars(0),
         vantage_only: false,
+        address_ranges: Vec::new(),
     }
 }
 
@@ -75,6 +76,7 @@ fn service() -> Service {
         routes: vec![route("/stream", 0, 0, 0), route("/", 2000, 250, 2)],
         classes: vec![EU, US_CA, OPEN],
         unmatched: None,
+        upstream: Default::default(),
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),

@@ -43,6 +43,7 @@ fn regions() -> Vec<tidegate_domain::Region> {
             safe_utilisation: Bps::clamped(8000),
             cost_per_million: PicoDollars(350_000_000_000),
             vantage_only: provider == "outside",
+            address_ranges: Vec::new(),
         });
     }
     regions
@@ -140,6 +141,7 @@ fn service() -> Service {
         routes: vec![route("/stream", 0, 0), route("/", 2000, 250)],
         classes: (0..5_usize).map(ClassIx::from).collect(),
         unmatched: None,
+        upstream: Default::default(),
         check: HealthCheck {
             kind: CheckKind::Http { path: "/healthz".into(), tls: false, host: None },
             interval: Millis(500),

@@ -85,7 +85,16 @@ fn service(service_name: &str, kind: CheckKind) -> Service {
     let check = HealthCheck { kind, interval, timeout, unhealthy_after: 2, healthy_after: 3, user_path: None };
     let listener = Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443 };
     let (domains, routes, classes) = (Vec::new(), Vec::new(), Vec::new());
-    Service { name: name(service_name), listener, domains, routes, classes, unmatched: None, check }
+    Service {
+        name: name(service_name),
+        listener,
+        domains,
+        routes,
+        classes,
+        unmatched: None,
+        upstream: Default::default(),
+        check,
+    }
 }
 
 /// Five regions with one endpoint each, checked by HTTP, HTTPS with a user path, TCP, gRPC and gRPC over TLS.

@@ -67,6 +67,7 @@ impl FleetBuilder {
             safe_utilisation: Bps::clamped(8000),
             cost_per_million: PicoDollars(cost),
             vantage_only: false,
+            address_ranges: Vec::new(),
         });
         self
     }
@@ -91,6 +92,7 @@ impl FleetBuilder {
             routes: vec![route],
             classes: Vec::new(),
             unmatched: None,
+            upstream: Default::default(),
             check: HealthCheck {
                 kind: CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None },
                 interval: Millis(500),

@@ -407,3 +407,14 @@ fn fuzz_corpus_is_accepted_or_rejected_as_named() {
         files.filter_map(|file| corpus::decoder_of(&std::fs::read(file.unwrap().path()).unwrap())).collect();
     assert_eq!(decoders.len(), corpus::COUNT, "every decoder has a corpus file");
 }
+
+#[test]
+fn address_ranges_and_upstream_settings_round_trip() {
+    use tidegate_domain::{Millis, UpstreamProtocol, UpstreamSettings};
+    let mut fleets = (0..=u8::MAX).map(|byte| draw(&[byte; 4096]).fleet());
+    let mut fleet = fleets.find(|fleet| !fleet.regions.is_empty() && !fleet.services.is_empty()).unwrap();
+    fleet.regions[0].address_ranges = ["10.0.0.0/8", "2001:db8::/32"].map(|range| range.parse().unwrap()).to_vec();
+    fleet.services[0].upstream =
+        UpstreamSettings { protocol: Some(UpstreamProtocol::Http2), idle_timeout: Some(Millis(4)) };
+    assert_eq!(decode_fleet(&encode_fleet(&fleet)), Ok(fleet));
+}

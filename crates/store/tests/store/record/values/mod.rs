@@ -139,6 +139,7 @@ impl Draw {
             }),
             classes: self.list(Draw::class),
             unmatched: self.some(Draw::class),
+            upstream: Default::default(),
             check: self.check(),
         }
     }
@@ -177,6 +178,7 @@ impl Draw {
                 safe_utilisation: d.bps(),
                 cost_per_million: d.money(),
                 vantage_only: d.bit(),
+                address_ranges: Vec::new(),
             }),
             services: self.list(Draw::service),
             classes: self.list(Draw::residency_class),
