@@ -4,7 +4,7 @@
 
 use crate::listen::{BoundSocket, Listeners};
 use crate::lkg::StateWriter;
-use crate::model::InvalidResourceError;
+use crate::model::{self, InvalidResourceError, ListenerSpec};
 use crate::shared::Shared;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,11 +206,27 @@ impl Subscriber {
         ))
     }
 
+    /// The HTTP listeners of a configuration change whose address cannot be bound. Rejecting them rolls the change back.
+    /// In a server's first response they are accepted and retried, because this edge's predecessor may hold the address.
+    fn unavailable_listeners(&self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
+        if update.token.type_url != TypeUrl::Lds || !self.answered.contains(&TypeUrl::Lds) {
+            return BTreeMap::new();
+        }
+        let specs = update.added.iter().filter_map(|resource| model::listener(&resource.name, &resource.value).ok());
+        let rejection = |spec: ListenerSpec| {
+            let why = self.listeners.unavailable(&spec, &self.state.listeners)?;
+            Some((spec.name, InvalidResourceError(why)))
+        };
+        specs.filter(|spec| spec.routes().is_some()).filter_map(rejection).collect()
+    }
+
     /// Applies the valid resources of a response and returns the rejected ones by name.
     fn apply(&mut self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
         let added = &update.added;
-        let mut change = self.state.validate(update.token.type_url, added, &update.removed);
-        let refused = std::mem::take(&mut change.refused);
+        let mut refused = self.unavailable_listeners(update);
+        let others: Vec<_> = added.iter().filter(|resource| !refused.contains_key(&resource.name)).cloned().collect();
+        let mut change = self.state.validate(update.token.type_url, &others, &update.removed);
+        refused.append(&mut change.refused);
         if !added.is_empty() && refused.len() == added.len() && update.removed.is_empty() {
             return refused;
         }

@@ -58,6 +58,10 @@ fn assignment(name: &str, data: &[u8]) -> bool {
 /// Checks that no request goes to a forbidden jurisdiction or a draining endpoint.
 fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignment: &Assignment) {
     let spec = ClusterSpec {
+        forbidden_regions: Default::default(),
+        http2: false,
+        idle_timeout: None,
+        streams_max: 1024,
         name: name.to_owned(),
         class: name.to_owned(),
         permitted,

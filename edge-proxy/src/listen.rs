@@ -4,24 +4,18 @@
 //! over a fixed limit are refused, to avoid running out of file descriptors.
 
 use crate::model::{ListenerKind, ListenerSpec};
-use crate::proxy::ListenerProxy;
+use crate::proxy::{ListenerProxy, connection};
 use crate::shared::Shared;
-use arc_swap::ArcSwap;
-use pingora::apps::HttpServerApp;
-use pingora::protocols::l4::stream::Stream;
-use pingora::protocols::{GetSocketDigest, SocketDigest};
-use pingora::proxy::{HttpProxy, http_proxy};
-use pingora::server::configuration::ServerConf;
-use pingora::services::listening::Service;
+use crate::upstream::Pool;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Maximum concurrent client connections across all listeners.
@@ -35,12 +29,12 @@ struct RunningListener {
     wanted: SocketAddr,
     bound: SocketAddr,
     stop: watch::Sender<bool>,
-    routes: Arc<ArcSwap<String>>,
+    proxy: Proxy,
 }
 
 pub(crate) struct Listeners {
     shared: Arc<Shared>,
-    conf: Arc<ServerConf>,
+    pool: Arc<Pool>,
     overrides: BTreeMap<String, SocketAddr>,
     /// Use `SO_REUSEPORT`, so a predecessor or replacement process can listen on the same addresses.
     reuse_port: bool,
@@ -65,11 +59,9 @@ impl Listeners {
         reuse_port: bool,
         threads: usize,
     ) -> Self {
-        let conf =
-            ServerConf { threads, upstream_keepalive_pool_size: 1_024, max_retries: 32, ..ServerConf::default() };
         Self {
             shared,
-            conf: Arc::new(conf),
+            pool: Arc::new(Pool::new(threads)),
             overrides,
             reuse_port,
             running: Mutex::default(),
@@ -97,12 +89,22 @@ impl Listeners {
             if waits || running.get(&spec.name).is_some_and(|r| r.wanted == address) {
                 continue;
             }
-            match listen(address, self.reuse_port) {
+            match bind(address, self.reuse_port).and_then(|socket| socket.listen(BACKLOG)) {
                 Ok(listener) => bound.push(BoundSocket(spec.clone(), address, listener)),
-                Err(error) => unbound.push(format!("listener `{}` cannot be bound to {address}: {error}", spec.name)),
+                Err(error) => unbound.push(bind_error(spec, address, &error)),
             }
         }
         (bound, unbound)
+    }
+
+    /// Explains why `spec` cannot be bound. A port that one of the `current` listeners uses counts as available,
+    /// because it becomes free when that listener is replaced.
+    pub(crate) fn unavailable(&self, spec: &ListenerSpec, current: &BTreeMap<String, ListenerSpec>) -> Option<String> {
+        let address = self.wanted(spec);
+        let error = bind(address, self.reuse_port).err()?;
+        let is_ours =
+            |own: SocketAddr| own == address || (own.port() == address.port() && error.kind() == ErrorKind::AddrInUse);
+        (!current.values().any(|own| is_ours(self.wanted(own)))).then(|| bind_error(spec, address, &error))
     }
 
     /// Starts and stops listeners to match `wanted`.
@@ -128,8 +130,10 @@ impl Listeners {
             keep
         });
         for (name, listener) in running.iter() {
-            if let Some(routes) = wanted.get(name).and_then(ListenerSpec::routes) {
-                listener.routes.store(Arc::new(routes.clone()));
+            if let (Proxy::Http(proxy), Some(ListenerKind::Http(settings))) =
+                (&listener.proxy, wanted.get(name).map(|spec| &spec.kind))
+            {
+                proxy.settings.store(Arc::new(settings.clone()));
             }
         }
     }
@@ -149,22 +153,25 @@ impl Listeners {
 
     fn start(&self, spec: &ListenerSpec, wanted: SocketAddr, listener: TcpListener) -> io::Result<RunningListener> {
         let bound = listener.local_addr()?;
-        let routes = Arc::new(ArcSwap::from_pointee(spec.routes().cloned().unwrap_or_default()));
-        let edge = ListenerProxy { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
-        let proxy = match spec.kind {
-            ListenerKind::Http(_) => Proxy::Http(Arc::new(http_proxy(&self.conf, edge))),
+        let proxy = match &spec.kind {
+            ListenerKind::Http(settings) => Proxy::Http(Arc::new(ListenerProxy::new(
+                Arc::clone(&self.shared),
+                Arc::clone(&self.pool),
+                settings.clone(),
+            ))),
             ListenerKind::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
         };
         let (stop, stopping) = watch::channel(false);
         let accept = AcceptLoop {
-            proxy,
+            proxy: proxy.clone(),
             stopping,
+            close_idle: CancellationToken::new(),
             shared: Arc::clone(&self.shared),
             connections: Arc::clone(&self.connections),
             tasks: self.tasks.clone(),
         };
         self.tasks.spawn(accept.run(listener));
-        Ok(RunningListener { wanted, bound, stop, routes })
+        Ok(RunningListener { wanted, bound, stop, proxy })
     }
 }
 
@@ -172,18 +179,24 @@ fn retire(old: &RunningListener) {
     old.stop.send_replace(true);
 }
 
-fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+fn bind(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuse_port)?;
+    // Accepted connections inherit this, so a client that vanished does not hold a stream for ever.
+    socket.set_keepalive(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    Ok(socket)
+}
+
+fn bind_error(spec: &ListenerSpec, address: SocketAddr, error: &std::io::Error) -> String {
+    format!("listener `{}` cannot be bound to {address}: {error}", spec.name)
 }
 
 /// Handler for a listener's connections.
 #[derive(Clone)]
 enum Proxy {
-    Http(Arc<HttpProxy<ListenerProxy>>),
+    Http(Arc<ListenerProxy>),
     /// The TCP route of this name.
     Tcp(Arc<str>),
 }
@@ -192,6 +205,7 @@ enum Proxy {
 struct AcceptLoop {
     proxy: Proxy,
     stopping: watch::Receiver<bool>,
+    close_idle: CancellationToken,
     shared: Arc<Shared>,
     connections: Arc<AtomicUsize>,
     tasks: TaskTracker,
@@ -219,9 +233,9 @@ impl AcceptLoop {
             }
         }
         self.drain_accept_queue(listener);
-        if let Proxy::Http(proxy) = &self.proxy {
+        if let Proxy::Http(_) = &self.proxy {
             tokio::time::sleep(LINGER).await;
-            proxy.http_cleanup().await;
+            self.close_idle.cancel();
         }
     }
 
@@ -251,26 +265,13 @@ impl AcceptLoop {
         }
         metrics.connections.inc();
         let counted = ConnectionGuard(Arc::clone(&self.shared), Arc::clone(&self.connections));
-        match self.proxy.clone() {
-            Proxy::Http(proxy) => self.serve_http(socket, proxy, counted),
-            Proxy::Tcp(route) => {
-                self.tasks.spawn(async move {
-                    counted.0.relays.serve(&route, socket).await;
-                    drop(counted);
-                });
-            }
-        }
-    }
-
-    fn serve_http(&self, socket: TcpStream, proxy: Arc<HttpProxy<ListenerProxy>>, counted: ConnectionGuard) {
-        let _ = socket.set_nodelay(true);
-        let digest = SocketDigest::from_raw_fd(socket.as_raw_fd());
-        let mut stream = Stream::from(socket);
-        stream.set_socket_digest(digest);
-        let stopping = self.stopping.clone();
+        let (proxy, stopping, close_idle) = (self.proxy.clone(), self.stopping.clone(), self.close_idle.child_token());
         self.tasks.spawn(async move {
-            let _counted = counted;
-            Service::<HttpProxy<ListenerProxy>>::handle_event(Box::new(stream), proxy, stopping).await;
+            match proxy {
+                Proxy::Http(proxy) => connection::serve(proxy, socket, stopping, close_idle).await,
+                Proxy::Tcp(route) => counted.0.relays.serve(&route, socket).await,
+            }
+            drop(counted);
         });
     }
 }

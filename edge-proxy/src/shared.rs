@@ -74,6 +74,10 @@ impl Shared {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    pub(crate) fn cluster(&self, name: &str) -> Option<Arc<Cluster>> {
+        self.table.load().clusters.get(name).map(|slot| slot.load_full())
+    }
+
     pub(crate) fn swap_table(&self, table: Table) {
         let old = self.table.swap(Arc::new(table));
         self.janitor.retire(old);

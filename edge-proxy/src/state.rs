@@ -160,7 +160,7 @@ impl State {
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
         self.listeners.get(listener).is_some_and(|listener| match &listener.kind {
-            ListenerKind::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
+            ListenerKind::Http(http) => self.routes.get(&http.routes).is_some_and(|r| r.clusters().all(routed)),
             // Without its cluster it closes incoming connections. A database never delays readiness or saving the
             // state.
             ListenerKind::Tcp { .. } => true,

@@ -1,165 +1,216 @@
-//! Backend connections and per-attempt timers: connect, response header and whole-request timeouts.
-//!
-//! Pingora has only a per-read timeout, which would also cut a stream that is briefly idle. So each connection keeps a
-//! duplicate socket handle that a timer can shut down. The timer and the response race on one compare-and-set, so a
-//! timer never closes a connection that has returned to the pool.
+//! Pooled connections to backends, and one request on such a connection, over HTTP/1.1 or HTTP/2.
 
-use async_trait::async_trait;
-use nix::sys::socket::{setsockopt, sockopt};
-use pingora::connectors::L4Connect;
-use pingora::protocols::GetProxyDigest;
-use pingora::protocols::l4::socket::SocketAddr;
-use pingora::protocols::l4::stream::Stream;
-use pingora::protocols::raw_connect::ProxyDigest;
-use pingora::{Error, ErrorType, Result};
-use std::io::ErrorKind;
-use std::net::{Shutdown, TcpStream as StdTcpStream};
-use std::os::fd::AsFd;
+use crate::model::ClusterSpec;
+use bytes::Bytes;
+use http::{Uri, Version, header};
+use pingora::connectors::{ConnectorOptions, http::Connector};
+use pingora::http::RequestHeader;
+use pingora::protocols::http::HttpTask;
+use pingora::protocols::http::client::HttpSession;
+use pingora::protocols::http::v2::client::Http2Session;
+use pingora::protocols::{Stream, TcpKeepalive};
+use pingora::upstreams::peer::HttpPeer;
+use pingora::{Error, ErrorType, OrErr, Result, RetryType};
+use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::net::TcpSocket;
+use tokio::time::timeout;
 
-/// Opens connections with a timeout.
-#[derive(Debug)]
-pub(crate) struct Dialer {
-    pub(crate) timeout: Duration,
+/// Idle connections kept per worker thread, across all backends.
+const POOL_SIZE: usize = 1_024;
+/// Requests that share one HTTP/2 connection.
+const STREAMS_PER_CONNECTION: usize = 100;
+/// Unsent bytes that the OS may queue. With its default of megabytes, a slow backend would look like a stalled one.
+const UNSENT_MAX: u32 = 128 * 1024;
+/// Ends connections to a backend that vanished, which a stream without a timeout would otherwise never notice.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive {
+    idle: Duration::from_secs(15),
+    interval: Duration::from_secs(5),
+    count: 3,
+    user_timeout: Duration::ZERO,
+};
+
+type SocketHook = Arc<dyn Fn(&TcpSocket) -> Result<()> + Send + Sync>;
+
+/// The connection pool of all listeners.
+pub(crate) struct Pool {
+    connector: Connector,
+    prepare_socket: SocketHook,
 }
 
-/// A duplicate handle to a connection's socket.
-struct SecondHandle(StdTcpStream);
-
-#[async_trait]
-impl L4Connect for Dialer {
-    async fn connect(&self, address: &SocketAddr) -> Result<Stream> {
-        let SocketAddr::Inet(address) = address else {
-            return Error::e_explain(ErrorType::ConnectError, "only IP addresses are connected to");
-        };
-        let socket = match tokio::time::timeout(self.timeout, TcpStream::connect(address)).await {
-            Ok(Ok(socket)) => socket,
-            Ok(Err(error)) => {
-                let kind = match error.kind() {
-                    ErrorKind::ConnectionRefused => ErrorType::ConnectRefused,
-                    ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => ErrorType::ConnectNoRoute,
-                    ErrorKind::TimedOut => ErrorType::ConnectTimedout,
-                    _ => ErrorType::ConnectError,
-                };
-                return Err(Error::because(kind, "connecting", error));
-            }
-            Err(late) => return Err(Error::because(ErrorType::ConnectTimedout, "connecting", late)),
-        };
-        let second = socket.as_fd().try_clone_to_owned();
-        let second = second.map_err(|e| Error::because(ErrorType::SocketError, "cannot duplicate the socket", e))?;
-        let head = pingora::http::ResponseHeader::build(200, None)?;
-        let mut stream = Stream::from(socket);
-        stream.set_proxy_digest(ProxyDigest::new(Box::new(head), Some(Box::new(SecondHandle(second.into())))));
-        Ok(stream)
-    }
-}
-
-/// Sets `TCP_USER_TIMEOUT`, so the OS closes the connection if the peer accepts no data for `time`. This is needed
-/// because Pingora keeps reading after a write times out, and no response timer runs until the request is fully sent.
-pub(crate) fn bound_writes(connection: &ProxyDigest, time: Duration) -> std::io::Result<()> {
-    let Some(handle) = second_handle(connection) else { return Ok(()) };
-    let millis = u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
-    Ok(setsockopt(&handle.0, sockopt::TcpUserTimeout, &millis)?)
-}
-
-/// Whether the connection was closed by that timeout.
-pub(crate) fn timed_out(error: &Error) -> bool {
-    let cause = error.cause.as_ref().and_then(|c| c.downcast_ref::<std::io::Error>());
-    cause.is_some_and(|e| e.kind() == ErrorKind::TimedOut)
-}
-
-fn second_handle(connection: &ProxyDigest) -> Option<&SecondHandle> {
-    connection.user_data.as_ref().and_then(|d| d.downcast_ref::<SecondHandle>())
-}
-
-const WAITING: u8 = 0;
-const ANSWERING: u8 = 1;
-const DONE: u8 = 2;
-const HEAD_LATE: u8 = 3;
-const REQUEST_LATE: u8 = 4;
-
-/// Which timer expired.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ExpiredTimer {
-    /// The response headers did not arrive within the per-try timeout.
-    Head,
-    /// The whole request took too long.
-    Request,
-}
-
-/// The timers of one attempt. Dropping this stops them.
-#[derive(Debug, Default)]
-pub(crate) struct AttemptTimers {
-    state: Arc<AtomicU8>,
-    task: Option<JoinHandle<()>>,
-}
-
-impl AttemptTimers {
-    /// Starts the timers on a connection. Does nothing if there is no deadline.
-    pub(crate) fn start(
-        &mut self,
-        connection: Option<&Arc<ProxyDigest>>,
-        head: Option<Instant>,
-        request: Option<Instant>,
-    ) {
-        let Some(first) = head.into_iter().chain(request).min() else { return };
-        let Some(connection) = connection.map(Arc::clone) else { return };
-        let state = Arc::clone(&self.state);
-        let run = async move {
-            let end = |from: u8, to: u8| {
-                let first = state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok();
-                if let (true, Some(handle)) = (first, second_handle(&connection)) {
-                    // Fails only if the connection is already closed.
-                    let _ = handle.0.shutdown(Shutdown::Both);
-                }
-                first
-            };
-            tokio::time::sleep_until(first).await;
-            let late = if request == Some(first) { REQUEST_LATE } else { HEAD_LATE };
-            if end(WAITING, late) {
-                return;
-            }
-            if let Some(request) = request {
-                tokio::time::sleep_until(request).await;
-                end(ANSWERING, REQUEST_LATE);
-            }
-        };
-        self.task = Some(tokio::spawn(run));
+impl Pool {
+    pub(crate) fn new(threads: usize) -> Self {
+        let prepare_socket = Arc::new(|socket: &TcpSocket| {
+            let limited = socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_MAX);
+            limited.or_err(ErrorType::SocketError, "cannot limit the send queue")
+        });
+        Self { connector: Connector::new(Some(ConnectorOptions::new(POOL_SIZE * threads))), prepare_socket }
     }
 
-    pub(crate) fn is_started(&self) -> bool {
-        self.task.is_some()
+    /// Takes a pooled connection or opens one. Returns `None` if that fails or times out.
+    pub(crate) async fn connect(&self, address: SocketAddr, cluster: &ClusterSpec) -> Option<Upstream> {
+        let mut peer = Box::new(HttpPeer::new(address, false, String::new()));
+        peer.options.connection_timeout = Some(cluster.connect_timeout);
+        peer.options.idle_timeout = cluster.idle_timeout;
+        peer.options.tcp_keepalive = Some(KEEPALIVE);
+        peer.options.upstream_tcp_sock_tweak_hook = Some(Arc::clone(&self.prepare_socket));
+        if cluster.http2 {
+            peer.options.set_http_version(2, 2);
+            peer.options.max_h2_streams = STREAMS_PER_CONNECTION;
+            // The connection's window exceeds those of all its streams, so a slow client cannot stall the others.
+            peer.options.h2_stream_window_size = Some(1 << 20);
+            peer.options.h2_connection_window_size = Some(256 << 20);
+        }
+        let (session, reused) = self.connector.get_http_session(&*peer).await.ok()?;
+        Some(Upstream { peer, session, reused, body: None })
     }
 
-    /// Records that the response headers arrived. Returns false if a timer has already closed the connection.
-    pub(crate) fn headers_received(&self) -> bool {
-        self.state.compare_exchange(WAITING, ANSWERING, Ordering::AcqRel, Ordering::Acquire).is_ok()
-            || self.state.load(Ordering::Acquire) < HEAD_LATE
-    }
-
-    /// Records that the response is complete, or no longer subject to the timeout.
-    pub(crate) fn done(&self) {
-        let _ = self.state.compare_exchange(ANSWERING, DONE, Ordering::AcqRel, Ordering::Acquire);
-    }
-
-    pub(crate) fn expired(&self) -> Option<ExpiredTimer> {
-        match self.state.load(Ordering::Acquire) {
-            HEAD_LATE => Some(ExpiredTimer::Head),
-            REQUEST_LATE => Some(ExpiredTimer::Request),
-            _ => None,
+    /// Returns the connection to the pool. An HTTP/1.1 connection is closed unless the exchange was `complete`.
+    pub(crate) async fn release(&self, upstream: Upstream, complete: bool) {
+        let Upstream { peer, session, body, .. } = upstream;
+        drop(body);
+        if complete || session.as_http2().is_some() {
+            self.connector.release_http_session(session, &*peer, peer.options.idle_timeout).await;
         }
     }
 }
 
-impl Drop for AttemptTimers {
-    fn drop(&mut self) {
-        if let Some(task) = self.task.take() {
-            task.abort();
+/// One request to a backend.
+pub(crate) struct Upstream {
+    peer: Box<HttpPeer>,
+    session: HttpSession,
+    /// The connection came from the pool, so the backend may have closed it meanwhile.
+    pub(crate) reused: bool,
+    body: Option<Http2Body>,
+}
+
+/// What [`Upstream::next`] waited for.
+pub(crate) enum Progress {
+    /// A part of the response.
+    Response(Result<HttpTask>),
+    /// The queued part of the request body was sent, or could not be.
+    Sent(Result<()>),
+}
+
+impl Upstream {
+    /// Sends the request line and headers. `head` must have an origin-form target and a `Host` header.
+    pub(crate) async fn send_head(&mut self, mut head: Box<RequestHeader>, has_body: bool) -> Result<()> {
+        if let HttpSession::H2(session) = &mut self.session {
+            let host = head.remove_header(&header::HOST);
+            let uri = Uri::builder().scheme("http").authority(host.as_ref().map_or(&[][..], |host| host.as_bytes()));
+            let uri = uri.path_and_query(head.uri.path_and_query().map_or("/", |target| target.as_str())).build();
+            head.set_uri(uri.or_err(ErrorType::InvalidHTTPHeader, "the request has no HTTP/2 form")?);
+            session.write_request_header(head, !has_body)?;
+            self.body = session.take_request_body_writer().map(|writer| Http2Body { writer, queued: None });
+            return Ok(());
+        }
+        head.set_version(Version::HTTP_11);
+        if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
+            head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
+        }
+        self.session.write_request_header(head).await
+    }
+
+    /// Sends a part of the body. HTTP/2 only queues it, and [`Upstream::next`] reports when it is sent: a backend may
+    /// withhold its flow-control window until we read its response.
+    pub(crate) async fn send_body(&mut self, data: Bytes, end: bool, limit: Duration) -> Result<()> {
+        if let Some(body) = &mut self.body {
+            body.queued = Some((data, end));
+            return Ok(());
+        }
+        let write = async {
+            // An empty chunk would end the body.
+            if !data.is_empty() {
+                self.session.write_request_body(data, end).await?;
+            }
+            if end { self.session.finish_request_body().await } else { Ok(()) }
+        };
+        timeout(limit, write).await.or_err(ErrorType::WriteTimedout, "the backend stopped reading")?
+    }
+
+    /// Whether a part of the body is still queued.
+    pub(crate) fn is_sending(&self) -> bool {
+        self.body.as_ref().is_some_and(|body| body.queued.is_some())
+    }
+
+    /// Waits for the next part of the response, and sends the queued body meanwhile. This is cancel-safe.
+    pub(crate) async fn next(&mut self) -> Progress {
+        match (&mut self.session, &mut self.body) {
+            (HttpSession::H1(session), _) => Progress::Response(session.read_response_task().await),
+            (HttpSession::H2(session), Some(body)) => tokio::select! {
+                task = read_http2(session) => Progress::Response(task),
+                sent = body.flush(), if body.queued.is_some() => {
+                    body.queued = None;
+                    Progress::Sent(sent.or_err(ErrorType::WriteError, "cannot send the request body"))
+                }
+            },
+            _ => Progress::Response(Error::e_explain(ErrorType::InternalError, "no request was sent")),
+        }
+    }
+
+    /// Whether the backend has accepted a protocol upgrade.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.session.as_http1().is_some_and(|session| session.was_upgraded())
+    }
+
+    /// The connection after an upgrade, and the bytes that arrived together with the backend's 101.
+    pub(crate) async fn into_tunnel(self) -> Option<(Stream, Bytes)> {
+        let HttpSession::H1(mut session) = self.session else { return None };
+        let early = buffered(session.read_body_bytes()).await?;
+        Some((session.into_inner(), early))
+    }
+}
+
+/// The bytes that `read` returns without waiting, or `None` if it fails.
+pub(crate) async fn buffered(read: impl Future<Output = Result<Option<Bytes>>>) -> Option<Bytes> {
+    tokio::select! {
+        biased;
+        read = tokio::task::unconstrained(read) => read.ok().map(Option::unwrap_or_default),
+        () = std::future::ready(()) => Some(Bytes::new()),
+    }
+}
+
+/// Whether an HTTP/2 backend has promised, by GOAWAY or REFUSED_STREAM, that it did not process the request.
+pub(crate) fn was_refused(error: &Error) -> bool {
+    *error.etype() == ErrorType::H2Error && error.retry == RetryType::Decided(true)
+}
+
+async fn read_http2(session: &mut Http2Session) -> Result<HttpTask> {
+    if session.response_header().is_none() {
+        session.read_response_header().await?;
+        let end = session.check_response_end_or_error()?;
+        let head = session.response_header().cloned();
+        return Ok(head.map_or(HttpTask::Done, |head| HttpTask::Header(Box::new(head), end)));
+    }
+    match session.read_response_body().await? {
+        Some(data) => Ok(HttpTask::Body(Some(data), session.check_response_end_or_error()?)),
+        None => Ok(HttpTask::Trailer(session.read_trailers().await?.map(Box::new))),
+    }
+}
+
+/// The sending half of an HTTP/2 stream.
+struct Http2Body {
+    writer: h2::SendStream<Bytes>,
+    /// Unsent bytes, and whether they end the body.
+    queued: Option<(Bytes, bool)>,
+}
+
+impl Http2Body {
+    /// Sends the queued bytes as flow control allows. This is cancel-safe.
+    async fn flush(&mut self) -> std::result::Result<(), h2::Error> {
+        let Some((data, end)) = &mut self.queued else { return Ok(()) };
+        loop {
+            self.writer.reserve_capacity(data.len());
+            while self.writer.capacity() == 0 && !data.is_empty() {
+                poll_fn(|cx| self.writer.poll_capacity(cx)).await.ok_or(h2::Reason::STREAM_CLOSED)??;
+            }
+            let part = data.split_to(self.writer.capacity().min(data.len()));
+            self.writer.send_data(part, *end && data.is_empty())?;
+            if data.is_empty() {
+                return Ok(());
+            }
         }
     }
 }

@@ -9,7 +9,6 @@ use super::{Host, Sequence, SharedHealth, random_below};
 use crate::load::LocalityCounters;
 use crate::metrics::{Metrics, RegionMeters};
 use crate::model::{Assignment, ClusterSpec, RetryBudget};
-use crate::upstream::Dialer;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -44,6 +43,7 @@ pub(crate) struct BalancedLocality {
 #[derive(Debug, Default)]
 pub(crate) struct ClusterRuntime {
     pub(crate) requests: AtomicU32,
+    streams: AtomicU32,
     pub(crate) retries: AtomicU32,
     /// Requests refused because they were shed or over a limit.
     pub(crate) dropped: AtomicU64,
@@ -52,6 +52,11 @@ pub(crate) struct ClusterRuntime {
 }
 
 impl ClusterRuntime {
+    /// The number of open streams, or of other requests in flight.
+    pub(crate) fn in_flight(&self, streams: bool) -> &AtomicU32 {
+        if streams { &self.streams } else { &self.requests }
+    }
+
     /// Reserves one retry from the budget, if available. Release it with [`ClusterRuntime::end_retry`].
     pub(crate) fn begin_retry(&self, budget: RetryBudget) -> bool {
         let limit = match budget {
@@ -106,7 +111,6 @@ pub(crate) enum PickError {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) spec: Arc<ClusterSpec>,
-    pub(crate) dialer: Arc<Dialer>,
     pub(crate) localities: Vec<BalancedLocality>,
     pub(crate) shed_ppm: u32,
     overprovisioning: u64,
@@ -166,7 +170,6 @@ impl Cluster {
         let runtime = old.map(|old| Arc::clone(&old.runtime)).unwrap_or_default();
         let (cluster_version, assignment_version) = versions;
         let cluster = Self {
-            dialer: Arc::new(Dialer { timeout: spec.connect_timeout }),
             spec,
             localities,
             shed_ppm: assignment.shed_ppm,

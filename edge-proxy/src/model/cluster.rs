@@ -2,13 +2,18 @@
 //!
 //! Absent fields get Envoy's documented defaults. Only EDS clusters are accepted.
 
-use super::{InvalidResourceError, decode, duration, field, refused, text};
+use super::{InvalidResourceError, decode, duration, field, only_fields, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
     cluster::{ClusterDiscoveryType, DiscoveryType},
 };
 use envoy_types::pb::envoy::config::core::v3::RoutingPriority;
-use envoy_types::pb::google::protobuf::{UInt32Value, value::Kind};
+use envoy_types::pb::envoy::extensions::upstreams::http::v3::{
+    HttpProtocolOptions,
+    http_protocol_options::{UpstreamProtocolOptions, explicit_http_config::ProtocolConfig},
+};
+use envoy_types::pb::google::protobuf::{UInt32Value, Value, value::Kind};
+use prost::Name;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tidegate_proto::metadata;
@@ -43,9 +48,15 @@ pub(crate) struct ClusterSpec {
     pub(crate) class: String,
     /// Permitted countries. `None` means anywhere.
     pub(crate) permitted: Option<BTreeSet<String>>,
+    /// Regions to which open streams must end, even if they began when the region was in a permitted country.
+    pub(crate) forbidden_regions: BTreeSet<String>,
+    pub(crate) http2: bool,
     pub(crate) connect_timeout: Duration,
+    /// How long an unused connection is kept. `None` means for ever.
+    pub(crate) idle_timeout: Option<Duration>,
     pub(crate) ejection: Option<Ejection>,
     pub(crate) requests_max: u32,
+    pub(crate) streams_max: u32,
     pub(crate) per_host_max: u32,
     pub(crate) budget: RetryBudget,
     /// Name of its assignment.
@@ -76,12 +87,21 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     if cluster.transport_socket.is_some() || !cluster.transport_socket_matches.is_empty() {
         return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
+    only_fields!(format!("cluster `{name}`: "), &cluster; name, metadata, cluster_discovery_type, eds_cluster_config,
+        connect_timeout, lb_policy, common_lb_config, circuit_breakers, outlier_detection, typed_extension_protocol_options)?;
     let permitted = permitted(name, &cluster)?;
+    let (http2, idle_timeout) = protocol(name, &cluster)?;
+    let mut thresholds = cluster.circuit_breakers.iter().flat_map(|breakers| &breakers.thresholds);
+    let streams = thresholds.find(|thresholds| thresholds.priority == RoutingPriority::High as i32);
     let assignment = cluster.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
     let (requests_max, per_host_max, budget) = limits(cluster.circuit_breakers.as_ref());
     Ok(ClusterSpec {
         class: text(cluster.metadata.as_ref(), metadata::CLASS).unwrap_or_else(|| name.to_owned()),
         permitted,
+        forbidden_regions: strings(name, &cluster, metadata::FORBIDDEN, "forbidden regions")?.unwrap_or_default(),
+        http2,
+        idle_timeout,
+        streams_max: value_or(streams.and_then(|thresholds| thresholds.max_requests), 1024),
         connect_timeout: connect_timeout(&cluster),
         ejection: cluster.outlier_detection.as_ref().map(ejection),
         requests_max,
@@ -92,25 +112,60 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     })
 }
 
+/// Whether the endpoints speak HTTP/2, and the idle timeout of connections to them.
+fn protocol(name: &str, cluster: &Cluster) -> Result<(bool, Option<Duration>), InvalidResourceError> {
+    let mut all = cluster.typed_extension_protocol_options.clone();
+    let encoded = all.remove(&HttpProtocolOptions::full_name()).unwrap_or_default();
+    if let Some(other) = all.keys().next() {
+        return refused(format!("cluster `{name}`: the protocol options `{other}` are not supported"));
+    }
+    let (options, prefix): (HttpProtocolOptions, _) =
+        (decode("cluster", name, &encoded.value)?, format!("cluster `{name}`: "));
+    only_fields!(prefix, &options; common_http_protocol_options, upstream_protocol_options)?;
+    let common = options.common_http_protocol_options.unwrap_or_default();
+    only_fields!(prefix, &common; idle_timeout)?;
+    let protocol = match options.upstream_protocol_options {
+        None => None,
+        Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)) => explicit.protocol_config,
+        Some(_) => return refused(format!("{prefix}only an explicit upstream protocol is supported")),
+    };
+    let http2 = match protocol {
+        None | Some(ProtocolConfig::HttpProtocolOptions(_)) => false,
+        Some(ProtocolConfig::Http2ProtocolOptions(_)) => true,
+        Some(ProtocolConfig::Http3ProtocolOptions(_)) => return refused(format!("{prefix}HTTP/3 is not supported")),
+    };
+    // Older servers send no idle timeout. Envoy's default of an hour outlasts that of most backends.
+    let idle_timeout = duration(common.idle_timeout.as_ref()).unwrap_or(Duration::from_secs(30));
+    Ok((http2, (!idle_timeout.is_zero()).then_some(idle_timeout)))
+}
+
+/// A list of strings in the cluster's metadata. `what` names it in errors.
+fn strings(
+    name: &str,
+    cluster: &Cluster,
+    key: &str,
+    what: &str,
+) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
+    let Some(value) = field(cluster.metadata.as_ref(), key) else { return Ok(None) };
+    let Some(Kind::ListValue(list)) = &value.kind else {
+        return refused(format!("cluster `{name}`: the {what} are not a list"));
+    };
+    let string = |value: &Value| match &value.kind {
+        Some(Kind::StringValue(text)) => Ok(text.clone()),
+        _ => refused(format!("cluster `{name}`: one of the {what} is not a string")),
+    };
+    list.values.iter().map(string).collect::<Result<_, _>>().map(Some)
+}
+
 pub(super) fn connect_timeout(cluster: &Cluster) -> Duration {
     duration(cluster.connect_timeout.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(5))
 }
 
 pub(super) fn permitted(name: &str, cluster: &Cluster) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
     // A missing field must not mean "anywhere", or losing it would permit every country.
-    let Some(value) = field(cluster.metadata.as_ref(), metadata::PERMITTED) else {
+    let Some(all) = strings(name, cluster, metadata::PERMITTED, "permitted countries")? else {
         return refused(format!("cluster `{name}`: the permitted countries are missing (use `*` for anywhere)"));
     };
-    let Some(Kind::ListValue(list)) = &value.kind else {
-        return refused(format!("cluster `{name}`: the permitted countries are not a list"));
-    };
-    let mut all = BTreeSet::new();
-    for value in &list.values {
-        match &value.kind {
-            Some(Kind::StringValue(country)) => all.insert(country.clone()),
-            _ => return refused(format!("cluster `{name}`: a permitted country is not a string")),
-        };
-    }
     if !all.contains(metadata::ANYWHERE) {
         return Ok(Some(all));
     }

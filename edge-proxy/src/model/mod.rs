@@ -13,13 +13,14 @@ mod tcp;
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
 pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
-pub(crate) use listener::{ListenerKind, ListenerSpec, listener};
+pub(crate) use listener::{HttpSettings, ListenerKind, ListenerSpec, listener};
 pub(crate) use routes::{Action, DirectResponse, Forward, RequestHeaders, RetryOn, RouteTable, route_table};
 pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
 
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::google::protobuf::{Value, value::Kind};
 use prost::Name;
+use std::fmt::Debug;
 use std::time::Duration;
 use tidegate_proto::metadata;
 
@@ -35,6 +36,27 @@ pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, InvalidResourceErr
 /// Decodes the resource `name` of this `kind`, such as `cluster`.
 fn decode<M: Name + Default>(kind: &str, name: &str, value: &[u8]) -> Result<M, InvalidResourceError> {
     M::decode(value).map_err(|e| InvalidResourceError(format!("{kind} `{name}`: not a {}: {e}", M::NAME)))
+}
+
+/// Rejects a message in which a field other than the listed ones is set. The error starts with the given prefix. A
+/// setting that is silently ignored would make the edge behave differently from Envoy under the same configuration.
+macro_rules! only_fields {
+    ($prefix:expr, $message:expr; $($field:ident),+ $(,)?) => {{
+        let mut rest = Clone::clone($message);
+        $(rest.$field = Default::default();)+
+        $crate::model::reject_set_field(&rest).map_err(|why| $crate::model::InvalidResourceError(format!("{}{why}", $prefix)))
+    }};
+}
+use only_fields;
+
+fn reject_set_field<M: Name + Default + PartialEq + Debug>(message: &M) -> Result<(), String> {
+    if *message == M::default() {
+        return Ok(());
+    }
+    // The generated types have no reflection, but their debug output starts each field on its own line.
+    let (set, unset) = (format!("{message:#?}"), format!("{:#?}", M::default()));
+    let line = set.lines().zip(unset.lines()).find(|(set, unset)| set != unset).map_or("", |(set, _)| set);
+    Err(format!("the setting `{}.{}` is not supported", M::NAME, line.trim().split(':').next().unwrap_or_default()))
 }
 
 /// Converts a protobuf duration. Negative or out-of-range values count as absent.

@@ -4,8 +4,8 @@
 //! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
 //! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
-use super::{InvalidResourceError, decode, duration, refused, text};
-use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, data_source};
+use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
+use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, RoutingPriority, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
     header_matcher::HeaderMatchSpecifier,
@@ -41,6 +41,8 @@ pub(crate) struct Forward {
     pub(crate) retry_on: RetryOn,
     /// Whether WebSocket upgrades are allowed. No other upgrade ever is.
     pub(crate) websocket: bool,
+    /// Whether requests count against the cluster's limit for streams (the high priority).
+    pub(crate) is_stream: bool,
 }
 
 /// A response that the edge sends without contacting a backend.
@@ -56,6 +58,15 @@ pub(crate) struct DirectResponse {
 pub(crate) enum Action {
     Forward(Arc<Forward>),
     Direct(Arc<DirectResponse>),
+}
+
+impl Action {
+    pub(crate) fn class(&self) -> Option<&str> {
+        match self {
+            Self::Forward(forward) => Some(&forward.class),
+            Self::Direct(direct) => direct.class.as_deref(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,8 +126,7 @@ impl RouteTable {
     pub(crate) fn find(&self, host: &str, path: &str, request: &dyn RequestHeaders) -> Option<&Action> {
         let mut host = host.to_ascii_lowercase();
         if self.ignore_port
-            && let Some((name, port)) = host.rsplit_once(':')
-            && port.bytes().all(|b| b.is_ascii_digit())
+            && let Some((name, _port)) = host.rsplit_once(':')
             && (!name.contains(':') || name.ends_with(']'))
         {
             host.truncate(name.len());
@@ -190,12 +200,15 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
     if config.name != name {
         return refused(format!("routes `{name}`: the resource is named `{}`", config.name));
     }
+    let prefix = format!("routes `{name}`: ");
+    only_fields!(prefix, &config; name, virtual_hosts, ignore_port_in_host_matching)?;
     let mut table = RouteTable { ignore_port: config.ignore_port_in_host_matching, ..RouteTable::default() };
     for (at, host) in config.virtual_hosts.iter().enumerate() {
         if host.matcher.is_some() {
             let host = &host.name;
             return refused(format!("routes `{name}`: host `{host}` has a matcher tree, which is not supported"));
         }
+        only_fields!(prefix, host; name, domains, routes)?;
         for domain in &host.domains {
             let domain = domain.to_ascii_lowercase();
             let is_duplicate = match domain.as_str() {
@@ -249,6 +262,10 @@ fn route(route: &pb::Route) -> Result<Route, InvalidResourceError> {
         Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(route, direct, class)?)),
         _ => return refused("this kind of action is not supported"),
     };
+    only_fields!("", route; name, r#match, metadata, stat_prefix, action, response_headers_to_add)?;
+    if matches!(action, Action::Forward(_)) && !route.response_headers_to_add.is_empty() {
+        return refused("headers can be added only to a direct response");
+    }
     Ok(Route {
         path,
         case_sensitive: matching.case_sensitive.as_ref().is_none_or(|v| v.value),
@@ -265,12 +282,14 @@ fn forward(action: &RouteAction, class: Option<String>) -> Result<Forward, Inval
     let Some(ClusterSpecifier::Cluster(cluster)) = &action.cluster_specifier else {
         return refused("only a single named cluster is supported");
     };
+    only_fields!("", action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs)?;
     let policy = action.retry_policy.as_ref();
     let timeout = duration(action.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
     Ok(Forward {
         class: class.unwrap_or_else(|| cluster.clone()),
         cluster: cluster.clone(),
         timeout: (!timeout.is_zero()).then_some(timeout),
+        is_stream: action.priority == RoutingPriority::High as i32,
         websocket: action.upgrade_configs.iter().any(websocket),
         per_try_timeout: duration(policy.and_then(|p| p.per_try_timeout.as_ref())).filter(|d| !d.is_zero()),
         retries: policy.map_or(0, |p| p.num_retries.as_ref().map_or(1, |n| n.value)),
@@ -279,6 +298,9 @@ fn forward(action: &RouteAction, class: Option<String>) -> Result<Forward, Inval
 }
 
 fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
+    // A retry always goes to another provider or host at once, which is the purpose of the last four fields.
+    only_fields!("", policy; retry_on, num_retries, per_try_timeout,
+        retry_host_predicate, retry_priority, host_selection_retry_max_attempts, retry_back_off)?;
     let mut on = RetryOn::default();
     for condition in policy.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
         match condition {

@@ -3,8 +3,6 @@
 use crate::balance::{Cluster, ClusterRuntime, Host, Outcome};
 use crate::metrics::RegionMeters;
 use crate::shared::Shared;
-use crate::upstream::AttemptTimers;
-use pingora::protocols::raw_connect::ProxyDigest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -34,9 +32,6 @@ pub(super) struct Attempt {
     pub(super) cluster: Arc<Cluster>,
     pub(super) locality: usize,
     pub(super) host: Arc<Host>,
-    pub(super) timers: AttemptTimers,
-    /// The upstream connection, which the timers close on expiry.
-    pub(super) connection: Option<Arc<ProxyDigest>>,
     permit: Option<RetryPermit>,
     stream: bool,
     began_ms: u64,
@@ -68,8 +63,6 @@ impl Attempt {
             cluster,
             locality,
             host,
-            timers: AttemptTimers::default(),
-            connection: None,
             permit,
             stream,
             began_ms,
@@ -99,8 +92,22 @@ impl Attempt {
         }
     }
 
-    pub(super) fn into_permit(mut self) -> Option<RetryPermit> {
+    pub(super) fn take_permit(&mut self) -> Option<RetryPermit> {
         self.permit.take()
+    }
+
+    /// Whether the class may still be served in this attempt's region, under the latest rules.
+    pub(super) fn is_permitted(&self, shared: &Shared) -> bool {
+        let locality = &self.cluster.localities[self.locality];
+        shared.cluster(&self.cluster.spec.name).is_some_and(|latest| {
+            latest.spec.permits(&locality.jurisdiction) && !latest.spec.forbidden_regions.contains(&*locality.region)
+        })
+    }
+
+    /// Records that the backend sent no complete response.
+    pub(super) fn failed(&self, shared: &Shared) {
+        self.ended(shared, Outcome::Gateway);
+        self.meters().failed.inc();
     }
 
     /// Records the outcome for the endpoint. It does not count towards ejection if this process stalled meanwhile.

@@ -1,30 +1,57 @@
-//! Request validation and header handling.
-//!
-//! Ambiguous framing is rejected, and internal headers are stripped. Route matching sees the request as the client sent
-//! it, with a normalised path.
+//! Validates a request and normalises its host and path as Envoy does, so that routes see what a backend will.
 
-use crate::balance::random;
+use super::LocalReply;
 use crate::model::RequestHeaders;
-use http::header::{self, HeaderName};
-use pingora::Result;
+use http::uri::Authority;
+use http::{Method, header};
 use pingora::http::RequestHeader;
+use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
-use pingora::proxy::Session;
 
-/// Returns the reason if the request is ambiguous and must not be forwarded.
-pub(super) fn ambiguity(session: &Session) -> Option<&'static str> {
-    let head = session.req_header();
-    if head.headers.contains_key(header::TRANSFER_ENCODING)
-        && let ServerSession::H1(raw) = session.as_downstream()
-        && has_content_length(&raw.get_headers_raw_bytes())
-    {
-        // The parser has already dropped Content-Length, so check the raw headers.
-        return Some("a request must not have both Content-Length and Transfer-Encoding");
+/// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
+pub(super) fn normalise(session: &mut ServerSession) -> Result<(), LocalReply> {
+    check_framing(session)?;
+    let head = session.req_header_mut();
+    if head.method == Method::CONNECT {
+        return Err(LocalReply::refusal(405, "malformed", "CONNECT is not supported"));
     }
-    if head.headers.get_all(header::HOST).iter().count() > 1 {
-        return Some("a request must not have more than one Host header");
+    // Pingora has already rejected a request whose URL and `Host` header disagree.
+    let (authority, target) = match raw_target_authority(head.raw_path()) {
+        RawTargetAuthority::Absolute { authority, path_and_query, .. } => (Some(authority), path_and_query),
+        RawTargetAuthority::None | RawTargetAuthority::AmbiguousAuthority => {
+            (head.uri.authority().map(|authority| authority.as_str().as_bytes()), head.raw_path())
+        }
+    };
+    let named = authority.or(head.headers.get(header::HOST).map(|host| host.as_bytes()));
+    let named = named.and_then(|host| Authority::try_from(host).ok());
+    let named = named.ok_or_else(|| LocalReply::malformed("the host is missing or malformed"))?;
+    let new_host = without_trailing_dot(named.as_str()).or_else(|| authority.map(|_| named.to_string()));
+    let (path, query) = target.split_at(target.iter().position(|byte| *byte == b'?').unwrap_or(target.len()));
+    if path.windows(3).any(|part| part == b"%00") {
+        return Err(LocalReply::malformed("the path has a NUL"));
     }
-    None
+    let needs_work = path.iter().any(|byte| matches!(byte, b'%' | b'\\' | b'.')) && path.starts_with(b"/");
+    if needs_work || authority.is_some() {
+        let target = [&normal_path(path), query].concat();
+        head.set_raw_path(&target).map_err(|_| LocalReply::malformed("the path is malformed"))?;
+    }
+    if let Some(host) = new_host {
+        head.insert_header(header::HOST, host).map_err(|_| LocalReply::malformed("the host is malformed"))?;
+    }
+    Ok(())
+}
+
+fn check_framing(session: &ServerSession) -> Result<(), LocalReply> {
+    let mut encodings = session.req_header().headers.get_all(header::TRANSFER_ENCODING).iter();
+    let (Some(encoding), ServerSession::H1(raw)) = (encodings.next(), session) else { return Ok(()) };
+    // The parser has already dropped Content-Length, so check the raw headers.
+    if has_content_length(&raw.get_headers_raw_bytes()) {
+        return Err(LocalReply::malformed("a request must not have both Content-Length and Transfer-Encoding"));
+    }
+    if encodings.next().is_some() || !encoding.as_bytes().eq_ignore_ascii_case(b"chunked") {
+        return Err(LocalReply::refusal(501, "malformed", "the only supported Transfer-Encoding is `chunked`"));
+    }
+    Ok(())
 }
 
 fn has_content_length(raw: &[u8]) -> bool {
@@ -36,21 +63,54 @@ fn has_content_length(raw: &[u8]) -> bool {
     })
 }
 
-/// The host that the client requested, or empty if it gave none.
-pub(super) fn host(head: &RequestHeader) -> String {
-    let from_uri = || head.uri.authority().map(|a| a.as_str().to_owned());
-    let named = head.headers.get(header::HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
-    named.or_else(from_uri).unwrap_or_default()
+/// Removes one dot from the end of the host name, which may be followed by a port. `None` if there is no such dot.
+fn without_trailing_dot(host: &str) -> Option<String> {
+    let (name, rest) = host.rsplit_once('.')?;
+    (rest.is_empty() || rest.starts_with(':')).then(|| [name, rest].concat())
 }
 
-/// A request as the matchers of a route see it.
-pub(super) struct RequestView<'a>(pub(super) &'a RequestHeader);
+/// Decodes needlessly percent-encoded characters, turns backslashes into slashes, and resolves `.` and `..`. A path
+/// cannot climb above the root.
+fn normal_path(path: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(path.len());
+    let mut rest = path;
+    while let [byte, tail @ ..] = rest {
+        let decoded = (*byte == b'%').then(|| tail.get(..2).and_then(decode_unreserved)).flatten();
+        plain.push(decoded.unwrap_or(if *byte == b'\\' { b'/' } else { *byte }));
+        rest = if decoded.is_some() { &tail[2..] } else { tail };
+    }
+    let mut segments: Vec<&[u8]> = Vec::new();
+    let mut ends_in_dots = false;
+    for segment in plain.split(|byte| *byte == b'/').skip(1) {
+        ends_in_dots = matches!(segment, b"." | b"..");
+        match segment {
+            b".." => drop(segments.pop()),
+            b"." => {}
+            _ => segments.push(segment),
+        }
+    }
+    segments.extend(ends_in_dots.then_some(&b""[..]));
+    [&b"/"[..], &segments.join(&b'/')].concat()
+}
 
-impl RequestHeaders for RequestView<'_> {
+fn decode_unreserved(hex: &[u8]) -> Option<u8> {
+    let byte = hex.iter().try_fold(0, |value, digit| Some(value * 16 + char::from(*digit).to_digit(16)? as u8))?;
+    (byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)).then_some(byte)
+}
+
+/// The host of a normalised request.
+pub(super) fn host(head: &RequestHeader) -> &str {
+    head.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
+}
+
+/// A normalised request as the matchers of a route see it.
+pub(super) struct View<'a>(pub(super) &'a RequestHeader);
+
+impl RequestHeaders for View<'_> {
     fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
             ":method" => Some(predicate(self.0.method.as_str().as_bytes())),
-            ":path" => Some(predicate(self.0.uri.path_and_query().map_or("/", |p| p.as_str()).as_bytes())),
+            ":path" => Some(predicate(self.0.raw_path())),
             ":authority" => Some(predicate(host(self.0).as_bytes())),
             _ => {
                 let mut values = self.0.headers.get_all(name).iter().peekable();
@@ -61,115 +121,26 @@ impl RequestHeaders for RequestView<'_> {
     }
 }
 
-/// The path leads above the root.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct PathAboveRootError;
-
-/// Resolves `.` and `..`, also where their dots are encoded, so that routes see what a backend will.
-pub(super) fn normalise_path(head: &mut RequestHeader) -> std::result::Result<(), PathAboveRootError> {
-    let path = head.uri.path();
-    let Some(normal) = normal_path(path)? else { return Ok(()) };
-    let whole = match head.uri.query() {
-        Some(query) => format!("{normal}?{query}"),
-        None => normal,
-    };
-    let mut parts = head.uri.clone().into_parts();
-    parts.path_and_query = whole.parse().ok();
-    if let Ok(uri) = http::Uri::from_parts(parts) {
-        head.set_uri(uri);
-    }
-    Ok(())
-}
-
-/// Returns `None` if the path is already normalised.
-fn normal_path(path: &str) -> std::result::Result<Option<String>, PathAboveRootError> {
-    fn dots(segment: &str) -> Option<usize> {
-        let plain = segment.replace("%2e", ".").replace("%2E", ".");
-        matches!(plain.as_str(), "." | "..").then_some(plain.len())
-    }
-    if !path.split('/').any(|s| dots(s).is_some()) {
-        return Ok(None);
-    }
-    let mut resolved: Vec<&str> = Vec::new();
-    let segments: Vec<&str> = path.split('/').skip(1).collect();
-    for (at, segment) in segments.iter().enumerate() {
-        let last = at + 1 == segments.len();
-        match dots(segment) {
-            Some(2) => {
-                resolved.pop().ok_or(PathAboveRootError)?;
-            }
-            Some(_) => {}
-            None => resolved.push(segment),
-        }
-        if last && dots(segment).is_some() {
-            resolved.push("");
-        }
-    }
-    Ok(Some(format!("/{}", resolved.join("/"))))
-}
-
-/// The protocol that a request wants to upgrade to. Like Envoy, ignores an upgrade to HTTP/2 or one not listed in the
-/// `Connection` header, and forwards such a request as a normal one.
-pub(super) fn resolve_upgrade(head: &mut RequestHeader) -> Option<String> {
-    let wanted = head.headers.get(header::UPGRADE).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())?;
-    let mut options = head.headers.get_all(header::CONNECTION).iter().filter_map(|v| v.to_str().ok());
-    let is_listed = options.any(|line| line.split(',').any(|o| o.trim().eq_ignore_ascii_case("upgrade")));
-    if is_listed && !wanted.eq_ignore_ascii_case("h2c") {
-        return Some(wanted);
-    }
-    head.remove_header(&header::UPGRADE);
-    head.remove_header("http2-settings");
-    None
-}
-
-/// Strips internal headers and adds forwarding headers.
-pub(super) fn prepare_upstream_headers(session: &Session, upstream: &mut RequestHeader) -> Result<()> {
-    let is_internal = |n: &&HeaderName| n.as_str().starts_with("x-tidegate-") || n.as_str().starts_with("x-envoy-");
-    let internal: Vec<HeaderName> = upstream.headers.keys().filter(is_internal).cloned().collect();
-    for name in internal {
-        upstream.remove_header(&name);
-    }
-    if let Some(client) = session.client_addr().and_then(|a| a.as_inet()) {
-        let earlier = upstream.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
-        let hops: Vec<String> = earlier.map(str::to_owned).chain([client.ip().to_string()]).collect();
-        upstream.insert_header("x-forwarded-for", hops.join(", "))?;
-    }
-    upstream.insert_header("x-forwarded-proto", "http")?;
-    if !upstream.headers.contains_key("x-request-id") {
-        upstream.insert_header("x-request-id", format!("{:016x}{:016x}", random(), random()))?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn dots_are_resolved_also_when_encoded() {
-        let normal = |path: &str| normal_path(path).map(|p| p.unwrap_or_else(|| path.to_owned()));
-        assert_eq!(normal("/a/b").unwrap(), "/a/b");
-        assert_eq!(normal("/stream/../admin").unwrap(), "/admin");
-        assert_eq!(normal("/a/./b/%2e%2E/c").unwrap(), "/a/c");
-        assert_eq!(normal("/a/b/..").unwrap(), "/a/");
-        assert_eq!(normal("/a//b/..").unwrap(), "/a//");
-        assert_eq!(normal("/a/..b/...").unwrap(), "/a/..b/...");
-        assert_eq!(normal("/../x"), Err(PathAboveRootError));
-    }
-
-    #[test]
-    fn upgrade_requires_both_headers() {
-        let resolve = |upgrade: &str, connection: &str| {
-            let mut head = RequestHeader::build("GET", b"/", None).unwrap();
-            head.insert_header("upgrade", upgrade).unwrap();
-            head.insert_header("connection", connection).unwrap();
-            let protocol = resolve_upgrade(&mut head);
-            (protocol, head.headers.contains_key("upgrade"))
-        };
-        assert_eq!(resolve("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));
-        assert_eq!(resolve("WebSocket", "upgrade"), (Some("WebSocket".into()), true));
-        assert_eq!(resolve("h2c", "Upgrade, HTTP2-Settings"), (None, false));
-        assert_eq!(resolve("websocket", "keep-alive"), (None, false));
+        for (path, normal) in [
+            ("/a/b", "/a/b"),
+            ("/stream/../admin", "/admin"),
+            ("/a/./b/%2e%2E/c", "/a/c"),
+            ("/a/b/..", "/a/"),
+            ("/a//b/..", "/a//"),
+            ("/a/..b/...", "/a/..b/..."),
+            ("/../x", "/x"),
+            ("/%73tream%2Fa%2", "/stream%2Fa%2"),
+            ("/a\\..\\b", "/b"),
+            ("", "/"),
+        ] {
+            assert_eq!(String::from_utf8(normal_path(path.as_bytes())).unwrap(), normal, "{path}");
+        }
     }
 
     #[test]

@@ -136,12 +136,13 @@ async fn stalled_upload_ends_at_the_route_timeout() {
     let (mut reads, mut writes) = tokio::net::TcpStream::connect(public(&edge)).await.unwrap().into_split();
     let began = Instant::now();
     let upload = tokio::spawn(async move {
-        let length = 16 << 20;
+        // Far more than the edge can discard after its response.
+        let length = 1_u64 << 40;
         let head = format!(
             "POST /x HTTP/1.1\r\nHost: payroll.example\r\nX-Residency-Class: eu\r\nContent-Length: {length}\r\n\r\n"
         );
         writes.write_all(head.as_bytes()).await.unwrap();
-        let written = writes.write_all(&vec![b'x'; length]).await;
+        let written = tokio::io::copy(&mut tokio::io::repeat(b'x').take(length), &mut writes).await;
         assert!(written.is_err(), "the upload must not complete");
     });
     let mut response = vec![0; 64];

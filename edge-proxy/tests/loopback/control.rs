@@ -131,3 +131,30 @@ async fn older_generation_is_rejected_without_accept_older() {
     until("the older state is accepted", || is_served_by(&a, &edge, CLAIM)).await;
     assert_eq!(dump(&edge).await["generation"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn setting_that_the_edge_does_not_implement_is_rejected_by_name() {
+    let a = Backend::healthy().await;
+    let server = Server::with_payroll(&[aws(10_000, a.address)]).await;
+    let (_state, edge) = fresh_edge(&server).await;
+    let rejected = async |setting: &str| {
+        server.publish();
+        let expected = format!("the setting `{setting}` is not supported");
+        until(&expected, || async { refusal(&server).is_some_and(|why| why.contains(&expected)) }).await;
+        assert_eq!(get_eu(&edge).await.status, 200);
+        server.payroll(&[aws(10_000, a.address)]);
+        server.publish_and_wait().await;
+    };
+    let mut cluster = xds::cluster(EU, &["DE", "NL"]);
+    cluster.close_connections_on_host_health_failure = true;
+    server.set(EU, &cluster);
+    rejected("Cluster.close_connections_on_host_health_failure").await;
+    let mut routes = xds::routes("public", &[EU], &[], xds::TIMES);
+    routes.virtual_hosts[0].request_headers_to_remove.push("cookie".to_owned());
+    server.set("public", &routes);
+    rejected("VirtualHost.request_headers_to_remove").await;
+    let mut listener = xds::listener("public", "127.0.0.1:0".parse().unwrap());
+    listener.listener_filters.push(Default::default());
+    server.set("public", &listener);
+    rejected("Listener.listener_filters").await;
+}

@@ -1,0 +1,239 @@
+//! Moves one attempt's request and response between the client and a backend, in both directions at once, and enforces
+//! its timeouts.
+
+use super::attempt::Attempt;
+use super::headers;
+use crate::model::Forward;
+use crate::retry::Failure;
+use crate::shared::Shared;
+use crate::upstream::{self, Progress, Upstream};
+use bytes::Bytes;
+use pingora::http::ResponseHeader;
+use pingora::protocols::http::{HttpTask, ServerSession};
+use pingora::{Error, ErrorType};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// How often an open request checks that its backend's region is still permitted.
+pub(super) const RESIDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client may send or read nothing, on a route with a timeout. This is Envoy's default.
+pub(super) const STREAM_IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// Why an exchange ended early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The client left.
+    Client,
+    MalformedBody,
+    /// The client stopped sending its body.
+    Idle,
+    /// The backend's region is no longer permitted for the class.
+    Forbidden,
+    /// The route's timeout expired.
+    Deadline,
+    Backend(Failure),
+}
+
+/// How far the request has been sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Upload {
+    Open,
+    /// The client has sent everything, but the last part is still queued.
+    Ending,
+    Sent,
+    /// The backend stopped reading. It may still respond, for example with 413.
+    Refused,
+}
+
+pub(super) struct Exchange<'a> {
+    shared: &'a Shared,
+    route: &'a Forward,
+    pub(super) session: &'a mut ServerSession,
+    pub(super) attempt: &'a mut Attempt,
+    pub(super) upstream: Upstream,
+    upload: Upload,
+    /// When the route's timeout expires, once it has started.
+    pub(super) deadline: Option<Instant>,
+    /// When the backend must have responded, or have read the queued part of the body.
+    attempt_deadline: Option<Instant>,
+    responding: bool,
+    last_upload: Instant,
+    next_residency_check: Instant,
+}
+
+impl<'a> Exchange<'a> {
+    pub(super) fn new(
+        shared: &'a Shared,
+        route: &'a Forward,
+        session: &'a mut ServerSession,
+        attempt: &'a mut Attempt,
+        upstream: Upstream,
+        deadline: Option<Instant>,
+    ) -> Self {
+        // Pingora's default of 60 s would cut a quiet upload.
+        session.set_read_timeout(None);
+        session.set_write_timeout(route.timeout.map(|_| STREAM_IDLE_MAX));
+        let now = Instant::now();
+        Self {
+            shared,
+            route,
+            session,
+            attempt,
+            upstream,
+            upload: Upload::Open,
+            deadline,
+            attempt_deadline: None,
+            responding: false,
+            last_upload: now,
+            next_residency_check: now + RESIDENCY_CHECK_INTERVAL,
+        }
+    }
+
+    pub(super) fn is_request_sent(&self) -> bool {
+        self.upload == Upload::Sent
+    }
+
+    /// Sends the request until the backend responds. Returns the response head, and whether there is no body.
+    pub(super) async fn send_request(&mut self) -> Result<(Box<ResponseHeader>, bool), Stop> {
+        let (head, has_body) = (Box::new(self.session.req_header().clone()), !self.session.is_body_empty());
+        match timeout(self.stall_limit(), self.upstream.send_head(head, has_body)).await {
+            Ok(sent) => sent.map_err(|error| backend_failure(&error))?,
+            Err(_) => return Err(Stop::Backend(Failure::PerTryTimeout)),
+        }
+        if !has_body {
+            self.upload = Upload::Ending;
+            self.sent(Ok(()));
+        } else if self.session.body_bytes_read() > 0 || self.session.is_body_done() {
+            // An earlier attempt has already read this part from the client.
+            self.send_body(self.session.get_retry_buffer()).await;
+        }
+        loop {
+            match self.next().await? {
+                HttpTask::Header(head, end) if !head.status.is_informational() || self.upstream.is_upgraded() => {
+                    (self.responding, self.attempt_deadline) = (true, None);
+                    self.attempt.headers_received(self.shared);
+                    return Ok((head, end));
+                }
+                HttpTask::Header(head, _) if head.status != 101 => {}
+                _ => return Err(Stop::Backend(Failure::Reset)),
+            }
+        }
+    }
+
+    /// Passes the response to the client, and the rest of the request to the backend. An upgrade ends after its head.
+    pub(super) async fn relay_response(&mut self, mut head: Box<ResponseHeader>, end: bool) -> Result<(), Stop> {
+        headers::prepare_response(&mut head, self.session.req_header().version, end);
+        if self.upstream.is_upgraded() {
+            return self.session.write_response_header(head).await.map_err(|_| Stop::Client);
+        }
+        let mut task = HttpTask::Header(head, end);
+        loop {
+            let is_last = task.is_end();
+            self.session.response_duplex_vec(vec![task]).await.map_err(|_| Stop::Client)?;
+            if is_last {
+                return Ok(());
+            }
+            task = self.next().await?;
+        }
+    }
+
+    /// Waits for the next part of the response, and forwards the request body meanwhile.
+    async fn next(&mut self) -> Result<HttpTask, Stop> {
+        loop {
+            let wake =
+                [self.attempt_deadline, self.deadline].into_iter().flatten().fold(self.next_residency_check, Ord::min);
+            // With nothing to read, the client is only watched for leaving. On HTTP/1 that would consume body bytes.
+            let only_watch = self.upload != Upload::Open || self.upstream.is_sending();
+            let may_read = !only_watch || self.session.is_http2() || self.session.is_body_done();
+            tokio::select! {
+                progress = self.upstream.next() => match progress {
+                    Progress::Response(task) => return task.map_err(|error| backend_failure(&error)),
+                    Progress::Sent(sent) => self.sent(sent),
+                },
+                data = self.session.read_body_or_idle(only_watch), if may_read => match data {
+                    Ok(data) => self.send_body(data).await,
+                    Err(error) if error.etype().as_str() == "InvalidChunk" => return Err(Stop::MalformedBody),
+                    Err(_) => return Err(Stop::Client),
+                },
+                () = sleep_until(wake) => if let Err(stop) = self.check_timers() {
+                    return self.last_look(stop).await;
+                },
+            }
+        }
+    }
+
+    /// Prefers response headers that have already arrived to a timeout. This process may have been stalled, or the
+    /// backend may have rejected an upload without reading it.
+    async fn last_look(&mut self, stop: Stop) -> Result<HttpTask, Stop> {
+        if self.responding || stop == Stop::Forbidden {
+            return Err(stop);
+        }
+        tokio::select! {
+            biased;
+            Progress::Response(Ok(task)) = self.upstream.next() => Ok(task),
+            () = std::future::ready(()) => Err(stop),
+        }
+    }
+
+    fn check_timers(&mut self) -> Result<(), Stop> {
+        let now = Instant::now();
+        let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| now >= deadline);
+        self.next_residency_check = now + RESIDENCY_CHECK_INTERVAL;
+        if !self.attempt.is_permitted(self.shared) {
+            Err(Stop::Forbidden)
+        } else if has_passed(self.deadline) {
+            Err(Stop::Deadline)
+        } else if has_passed(self.attempt_deadline) {
+            Err(Stop::Backend(Failure::PerTryTimeout))
+        } else if self.upload == Upload::Open
+            && has_passed(self.route.timeout.map(|_| self.last_upload + STREAM_IDLE_MAX))
+        {
+            Err(Stop::Idle)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// How long the backend may read nothing. The other timers start only once the request is fully sent.
+    fn stall_limit(&self) -> Duration {
+        self.route.per_try_timeout.or(self.route.timeout).unwrap_or(STREAM_IDLE_MAX)
+    }
+
+    async fn send_body(&mut self, data: Option<Bytes>) {
+        if data.is_none() || self.session.is_body_done() {
+            self.upload = Upload::Ending;
+        }
+        let (end, limit) = (self.upload == Upload::Ending, self.stall_limit());
+        let sent = self.upstream.send_body(data.unwrap_or_default(), end, limit).await;
+        if self.upstream.is_sending() {
+            // On a route without a timeout, flow control may hold a stream back for any time.
+            self.attempt_deadline = self.route.timeout.map(|_| Instant::now() + limit);
+        } else {
+            self.sent(sent);
+        }
+    }
+
+    /// Advances the timers after a part of the request was sent, or could not be.
+    fn sent(&mut self, result: pingora::Result<()>) {
+        let now = Instant::now();
+        (self.last_upload, self.attempt_deadline) = (now, None);
+        match result {
+            Ok(()) if self.upload == Upload::Open => return,
+            Ok(()) => {
+                self.upload = Upload::Sent;
+                self.attempt.sent(self.shared);
+                self.attempt_deadline = self.route.per_try_timeout.map(|limit| now + limit);
+            }
+            Err(error) => {
+                self.upload = Upload::Refused;
+                self.attempt_deadline = (*error.etype() == ErrorType::WriteTimedout).then_some(now);
+            }
+        }
+        self.attempt_deadline = self.attempt_deadline.filter(|_| !self.responding);
+        self.deadline = self.deadline.or(self.route.timeout.map(|limit| now + limit));
+    }
+}
+
+fn backend_failure(error: &Error) -> Stop {
+    Stop::Backend(if upstream::was_refused(error) { Failure::Connect } else { Failure::Reset })
+}
