@@ -172,6 +172,14 @@ groups:
           summary: "{{ $value }} service regions have no address on {{ $labels.instance }}"
           description: None of their host names has ever resolved. Requests sent there fail.
           runbook: docs/runbooks/publish-failed.md
+      - alert: TidegateAddressRefused
+        expr: tidegate_addresses_refused > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} refuses endpoint addresses that may be in another country"
+          description: A host name or a pod has an address outside its region. That address gets no requests.
+          runbook: docs/runbooks/publish-failed.md
       - alert: TidegateSeriesDropped
         expr: tidegate_series_dropped > 0
         for: 10m

@@ -477,6 +477,21 @@ tests:
               summary: '2 service regions have no address on s1'
               description: 'None of their host names has ever resolved. Requests sent there fail.'
               runbook: 'docs/runbooks/publish-failed.md'
+  - name: TidegateAddressRefused fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_addresses_refused{instance="s1"}', values: '0x24 1x56' }
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: TidegateAddressRefused
+      - eval_time: 4m
+        alertname: TidegateAddressRefused
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "page" }
+            exp_annotations:
+              summary: 's1 refuses endpoint addresses that may be in another country'
+              description: 'A host name or a pod has an address outside its region. That address gets no requests.'
+              runbook: 'docs/runbooks/publish-failed.md'
   - name: TidegatePlanRefused fires on its counter
     interval: 5s
     input_series:

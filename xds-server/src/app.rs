@@ -47,6 +47,8 @@ pub(crate) struct App {
     pub(crate) metrics: Metrics,
     /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
+    /// Alarms for endpoint addresses that are refused because they may be in another country.
+    pub(crate) misplaced: ArcSwap<Vec<String>>,
     /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
     /// Sends active alerts to Alertmanagers.
@@ -92,6 +94,7 @@ impl App {
             events: Events::default(),
             metrics,
             unresolved: ArcSwap::default(),
+            misplaced: ArcSwap::default(),
             addresses: Arc::default(),
             paging,
             databases: Arc::default(),

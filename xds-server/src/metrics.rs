@@ -45,6 +45,7 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) store: &'a StoreHealth,
     /// Number of locations without an address.
     pub(crate) unresolved: usize,
+    pub(crate) misplaced: usize,
     pub(crate) gossip: &'a Snapshot,
     /// Servers sharing the store.
     pub(crate) servers: &'a [ServerLine],
@@ -129,6 +130,11 @@ impl Metrics {
         let (make, store) = (MetricBuilder(&scraped), inputs.store);
         make.gauge("edges_connected", "Connected xDS clients.", inputs.engine.connected())?;
         make.gauge("places_unresolved", "Service and region pairs without any resolved address.", inputs.unresolved)?;
+        make.gauge(
+            "addresses_refused",
+            "Alarms for endpoint addresses that may be in another country.",
+            inputs.misplaced,
+        )?;
         make.gauge("store_file_bytes", "Size of the store's file in bytes.", store.file_bytes)?;
         let help = "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.";
         make.gauge("store_quota_bytes", help, store.quota_bytes)?;

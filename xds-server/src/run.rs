@@ -21,6 +21,7 @@ use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
 use tidegate_store::Store;
+use tidegate_translate::addresses::{misplaced_pools, without_misplaced};
 use tidegate_translate::hosts::{hosts, known, unresolved_locations};
 use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_translate::{CanaryPlan as CanaryOverride, Publisher, ResolvedHosts};
@@ -416,10 +417,13 @@ impl Loop {
 
     fn publish(&mut self) {
         let Some(CurrentPublication { fleet, plan, generation, decision }) = &self.current else { return };
-        let lost = unresolved_locations(fleet, &self.resolved);
-        for location in &lost {
-            tracing::error!(decision, generation, "{location}");
+        let (usable, mut misplaced) = without_misplaced(fleet, &self.resolved);
+        let lost = unresolved_locations(fleet, &usable);
+        misplaced.extend(misplaced_pools(fleet, self.publisher.discovered()));
+        for alarm in lost.iter().chain(&misplaced) {
+            tracing::error!(decision, generation, "{alarm}");
         }
+        self.app.misplaced.store(Arc::new(misplaced));
         self.app.unresolved.store(Arc::new(lost));
         let variant = self.canary.as_ref().map(|(canary, _)| canary.variant()).unwrap_or_default();
         let canary = self.canary.as_ref().map(|(canary, _)| {
@@ -496,7 +500,9 @@ impl Loop {
         if let Some(CurrentPublication { fleet, .. }) = &self.current
             && (changed || self.app.addresses.load().revision != fleet.revision)
         {
-            self.app.addresses.store(Arc::new(EndpointAddressIndex::of(fleet, &self.resolved)));
+            self.app
+                .addresses
+                .store(Arc::new(EndpointAddressIndex::of(fleet, &without_misplaced(fleet, &self.resolved).0)));
         }
         changed
     }

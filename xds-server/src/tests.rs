@@ -496,8 +496,16 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
             let (model, store) = (app.model.load_full(), app.store.health());
             let (engine, gossip) = (&app.engine, &app.gossip.load_full());
             let (model, store, servers, components) = (model.as_deref(), &store, &[], &[]);
-            let inputs =
-                crate::metrics::ScrapeInputs { model, engine, store, unresolved: 0, gossip, servers, components };
+            let inputs = crate::metrics::ScrapeInputs {
+                model,
+                engine,
+                store,
+                unresolved: 0,
+                misplaced: 0,
+                gossip,
+                servers,
+                components,
+            };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();
             let page = |_| app.metrics.page(&inputs).map_or(0, |p| count(p + &others));

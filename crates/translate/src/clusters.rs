@@ -5,7 +5,7 @@
 //! that, and a wrong check path would empty every cluster.
 
 use crate::names;
-use crate::values::{ads, list, millis, text, tidegate, uint};
+use crate::values::{ads, any, list, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
     circuit_breakers::{Thresholds, thresholds::RetryBudget},
@@ -14,35 +14,49 @@ use envoy_types::pb::envoy::config::cluster::v3::{
         common_lb_config::{LocalityConfigSpecifier, LocalityWeightedLbConfig},
     },
 };
-use envoy_types::pb::envoy::config::core::v3::{Metadata, RoutingPriority};
+use envoy_types::pb::envoy::config::core::v3::{
+    Http1ProtocolOptions, Http2ProtocolOptions, HttpProtocolOptions as CommonOptions, Metadata, RoutingPriority,
+};
+use envoy_types::pb::envoy::extensions::upstreams::http::v3::{
+    HttpProtocolOptions,
+    http_protocol_options::{ExplicitHttpConfig, UpstreamProtocolOptions, explicit_http_config::ProtocolConfig},
+};
 use envoy_types::pb::envoy::r#type::v3::Percent;
-use envoy_types::pb::google::protobuf::{BoolValue, Value};
-use std::collections::BTreeMap;
-use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, ServiceIx};
+use envoy_types::pb::google::protobuf::{Any, BoolValue, Value};
+use prost::Name;
+use std::collections::{BTreeMap, HashMap};
+use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, Service, ServiceIx, UpstreamProtocol};
 use tidegate_proto::metadata;
 
 /// Upper bound on the connect timeout, in milliseconds.
 const CONNECT_MS_MAX: u64 = 500;
 /// Lower bound on the connect timeout. Below this, the round trip to a distant region would look like an outage.
 const CONNECT_MS_MIN: u64 = 100;
+/// Lower bound on the number of streams of one class that a proxy keeps open.
+const STREAMS_MIN: u64 = 10_000;
 
 /// All clusters, by class index.
 pub(crate) fn all(fleet: &Fleet) -> Vec<Cluster> {
-    let mut hosts = EndpointCounts::new();
-    for endpoint in &fleet.endpoints {
-        *hosts.entry((endpoint.service, endpoint.region)).or_default() += 1;
-    }
+    let hosts = endpoint_counts(fleet);
     (0..fleet.classes.len()).map(|c| cluster(fleet, ClassIx::from(c), &hosts)).collect()
 }
 
 /// How many endpoints a service has in a region.
-type EndpointCounts = BTreeMap<(ServiceIx, RegionIx), u64>;
+pub(crate) type EndpointCounts = BTreeMap<(ServiceIx, RegionIx), u64>;
+
+pub(crate) fn endpoint_counts(fleet: &Fleet) -> EndpointCounts {
+    let mut hosts = EndpointCounts::new();
+    for endpoint in &fleet.endpoints {
+        *hosts.entry((endpoint.service, endpoint.region)).or_default() += 1;
+    }
+    hosts
+}
 
 fn cluster(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Cluster {
     let service = fleet.classes[class.at()].service;
     let name = names::cluster(fleet, class);
     Cluster {
-        metadata: class_metadata(fleet, class),
+        metadata: class_metadata(fleet, class, hosts),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)),
         eds_cluster_config: Some(EdsClusterConfig { eds_config: ads(), service_name: String::new() }),
         connect_timeout: millis(connect_ms(fleet, service)),
@@ -50,14 +64,49 @@ fn cluster(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Cluster {
         common_lb_config: Some(balancing()),
         circuit_breakers: Some(breakers(fleet, class, hosts)),
         outlier_detection: Some(ejection()),
+        typed_extension_protocol_options: protocol_options(&fleet.services[service.at()]),
         name,
         ..Cluster::default()
     }
 }
 
-fn class_metadata(fleet: &Fleet, class: ClassIx) -> Option<Metadata> {
-    let name = text(fleet.class_name(class));
-    tidegate([(metadata::CLASS, name), (metadata::PERMITTED, permitted(fleet, class))])
+fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Option<Metadata> {
+    let (name, permitted) =
+        ((metadata::CLASS, text(fleet.class_name(class))), (metadata::PERMITTED, permitted(fleet, class)));
+    let forbidden = forbidden_regions(fleet, class, hosts);
+    if forbidden.is_empty() {
+        return tidegate([name, permitted]);
+    }
+    tidegate([name, permitted, (metadata::FORBIDDEN, list(forbidden))])
+}
+
+/// The regions that have endpoints of the class's service, but that the class does not permit.
+pub(crate) fn forbidden_regions(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Vec<String> {
+    let regions = regions_of(fleet.classes[class.at()].service, hosts).map(|(region, _)| region);
+    regions
+        .filter(|region| !fleet.permits(class, *region))
+        .map(|region| names::locality_region(fleet, region))
+        .collect()
+}
+
+/// The regions of a service, each with its number of endpoints.
+fn regions_of(service: ServiceIx, hosts: &EndpointCounts) -> impl Iterator<Item = (RegionIx, u64)> {
+    hosts.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|((_, region), count)| (*region, *count))
+}
+
+fn protocol_options(service: &Service) -> HashMap<String, Any> {
+    let protocol = match service.upstream_protocol() {
+        UpstreamProtocol::Http1 => ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default()),
+        UpstreamProtocol::Http2 => ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default()),
+    };
+    let idle_timeout = millis(service.upstream_idle_timeout().0);
+    let explicit = ExplicitHttpConfig { protocol_config: Some(protocol) };
+    let options = HttpProtocolOptions {
+        common_http_protocol_options: Some(CommonOptions { idle_timeout, ..CommonOptions::default() }),
+        upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
+        ..HttpProtocolOptions::default()
+    };
+    HashMap::from([(HttpProtocolOptions::full_name(), any(&options))])
 }
 
 /// The countries permitted for `class`, as metadata.
@@ -92,42 +141,44 @@ fn balancing() -> CommonLbConfig {
 /// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
 /// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
 /// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
+///
+/// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
 fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBreakers {
-    let settings = &fleet.classes[class.at()];
+    let spec = &fleet.classes[class.at()];
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
-    let first = (settings.service, RegionIx(0));
-    for ((_, region), count) in hosts.range(first..=(settings.service, RegionIx(u16::MAX))) {
-        if fleet.permits(class, *region) {
-            let rps = fleet.regions[region.at()].capacity.0 / 1000;
-            cluster_rps = cluster_rps.saturating_add(rps);
-            host_rps = host_rps.max(rps.div_ceil((*count).max(1)));
-        }
+    for (region, count) in regions_of(spec.service, hosts).filter(|(region, _)| fleet.permits(class, *region)) {
+        let rps = fleet.regions[region.at()].capacity.0 / 1000;
+        cluster_rps = cluster_rps.saturating_add(rps);
+        host_rps = host_rps.max(rps.div_ceil(count.max(1)));
     }
-    let demand_rps = settings.demand.iter().fold(0_u64, |sum, d| sum.saturating_add(d.load.0)) / 1000;
-    let limit = |value: u64, floor: u64| uint(u32::try_from(value.max(floor)).unwrap_or(u32::MAX));
-    let in_flight = limit(cluster_rps.saturating_mul(2), 1024);
-    let budget = RetryBudget {
-        budget_percent: Some(Percent { value: 50.0 }),
-        min_retry_concurrency: limit(demand_rps / 2, 64),
-        budget_interval: None,
-    };
-    let thresholds = Thresholds {
-        priority: RoutingPriority::Default as i32,
-        max_connections: in_flight,
-        max_pending_requests: in_flight,
-        max_requests: in_flight,
-        retry_budget: Some(budget),
+    let demand_rps = spec.demand.iter().fold(0_u64, |sum, d| sum.saturating_add(d.load.0)) / 1000;
+    let limit = |value: u64| uint(u32::try_from(value).unwrap_or(u32::MAX));
+    let thresholds = |priority: RoutingPriority, in_flight: u64| Thresholds {
+        priority: priority as i32,
+        max_connections: limit(in_flight),
+        max_pending_requests: limit(in_flight),
+        max_requests: limit(in_flight),
+        retry_budget: Some(RetryBudget {
+            budget_percent: Some(Percent { value: 50.0 }),
+            min_retry_concurrency: limit((demand_rps / 2).max(64)),
+            budget_interval: None,
+        }),
         track_remaining: true,
         ..Thresholds::default()
     };
-    // The connection limit is the only one that Envoy supports per host.
-    let per_host = Thresholds {
-        priority: RoutingPriority::Default as i32,
-        max_connections: limit(host_rps.saturating_mul(2), 256),
-        ..Thresholds::default()
-    };
-    CircuitBreakers { thresholds: vec![thresholds], per_host_thresholds: vec![per_host] }
+    let requests = cluster_rps.saturating_mul(2).max(1024);
+    let mut all = vec![thresholds(RoutingPriority::Default, requests)];
+    let mut host_connections = host_rps.saturating_mul(2).max(256);
+    if fleet.services[spec.service.at()].routes.iter().any(|route| route.timeout.0 == 0) {
+        let streams = requests.max(STREAMS_MIN);
+        all.push(thresholds(RoutingPriority::High, streams));
+        // Envoy counts a host's connections across both priorities, and one host may hold every stream.
+        host_connections = host_connections.saturating_add(streams);
+    }
+    // Connections are the only limit that Envoy keeps per host.
+    let per_host = Thresholds { max_connections: limit(host_connections), ..Thresholds::default() };
+    CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
 }
 
 /// Ejects a host after three consecutive failures of any kind. With split errors, a host that accepts connections but
@@ -143,7 +194,8 @@ fn ejection() -> OutlierDetection {
         base_ejection_time: millis(5_000),
         max_ejection_time: millis(10_000),
         max_ejection_time_jitter: millis(0),
-        max_ejection_percent: uint(100),
+        // A URL that fails everywhere is retried on every host. Ejecting them all would fail the class's other requests.
+        max_ejection_percent: uint(99),
         enforcing_success_rate: uint(0),
         enforcing_failure_percentage: uint(0),
         split_external_local_origin_errors: false,

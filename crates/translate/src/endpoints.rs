@@ -112,7 +112,8 @@ impl EndpointsByRegion {
             let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
             // Pods get no metadata: there are many, and their locality already names the country.
             let metadata = self.metadata[region.at()].as_ref().filter(|_| *gateway);
-            hosts.extend(pool.all.iter().map(|at| LbEndpoint {
+            let in_range = pool.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
+            hosts.extend(in_range.map(|at| LbEndpoint {
                 load_balancing_weight: weight.and_then(uint),
                 ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
             }));

@@ -53,17 +53,22 @@ pub fn unresolved_locations(fleet: &Fleet, resolved: &ResolvedHosts) -> Vec<Stri
 /// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved, or one error
 /// per service that would be left with no address. A service that already has none does not block the change.
 pub fn validate(old: &Fleet, new: &Fleet, resolved: &ResolvedHosts) -> Result<Option<String>, Vec<String>> {
-    let services =
-        |fleet: &Fleet| groups_without_address(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());
+    let usable = |fleet: &Fleet| crate::addresses::without_misplaced(fleet, resolved);
+    let services = |fleet: &Fleet| {
+        groups_without_address(fleet, &usable(fleet).0, |e| fleet.services[e.service.at()].name.clone())
+    };
+    let mut warnings = usable(new).1;
     let before = services(old);
     let broken = services(new).into_iter().filter(|(service, _)| !before.contains_key(service));
     let errors: Vec<String> =
         broken.map(|(service, hosts)| format!("{service} would have no address: not resolved: {hosts}")).collect();
     if !errors.is_empty() {
-        return Err(errors);
+        return Err([errors, warnings].concat());
     }
     let names: Vec<String> =
         groups_without_address(new, resolved, |e| e.host.to_ascii_lowercase()).into_keys().collect();
-    let warning = || format!("these host names get no requests until they resolve: {}", names.join(", "));
-    Ok((!names.is_empty()).then(warning))
+    if !names.is_empty() {
+        warnings.push(format!("these host names get no requests until they resolve: {}", names.join(", ")));
+    }
+    Ok((!warnings.is_empty()).then(|| warnings.join(". ")))
 }

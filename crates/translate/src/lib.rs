@@ -7,6 +7,7 @@
 //! To keep version changes minimal, clusters and listeners depend only on the fleet; routes on the fleet and the
 //! [`tidegate_domain::Serving`] variant; and assignments on weights, spill rings, shed share and removed endpoints.
 
+pub mod addresses;
 pub mod bootstrap;
 mod clusters;
 pub mod databases;
@@ -14,6 +15,7 @@ mod encoded;
 mod endpoints;
 pub mod hosts;
 mod listeners;
+mod matchers;
 pub mod names;
 mod routes;
 mod snapshot;

@@ -1,11 +1,10 @@
 //! One route configuration per listener, with one virtual host per service and one per host that selects a class.
 //!
-//! Defines class matching, retry policies and refusal responses. A request that matches no class gets 451 unless there
-//! is a fallback class ([`crate::names::unmatched`]).
+//! Defines retry policies and refusal responses. A request without a class header gets 451 unless there is a fallback
+//! class ([`crate::names::unmatched`]).
 //!
-//! - A class is selected by its header value or host, and only if no other class's value is also present (Envoy checks
-//!   each value of a repeated header). Class order therefore does not matter, and a request that claims two classes
-//!   gets 451 even if there is a fallback. On a host that selects a class, headers are ignored.
+//! - A class is selected by its host or its header ([`crate::matchers`]). A request with a class header never gets the
+//!   fallback, so an unknown value or two classes get 451. On a host that selects a class, headers are ignored.
 //! - The class header is forwarded unchanged. If clients must not set it, a proxy in front of the edge has to set and
 //!   strip it; the edge cannot distinguish the two sources.
 //! - GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
@@ -13,12 +12,12 @@
 //!   because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try
 //!   timeout: they cannot be repeated, so giving up early only loses them.
 
+use crate::matchers::{self, ClassHeader};
 use crate::values::{any, header, inline, millis, text, tidegate, uint};
 use crate::{RouteOutcome, names, serving};
-use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
+use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, RoutingPriority};
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, HeaderMatcher, RetryPolicy, Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost,
-    header_matcher::HeaderMatchSpecifier,
     retry_policy::{RetryBackOff, RetryHostPredicate, RetryPriority, retry_host_predicate, retry_priority},
     route::Action,
     route_action::{ClusterSpecifier, UpgradeConfig},
@@ -26,9 +25,8 @@ use envoy_types::pb::envoy::config::route::v3::{
 };
 use envoy_types::pb::envoy::extensions::retry::host::previous_hosts::v3::PreviousHostsPredicate;
 use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3::PreviousPrioritiesConfig;
-use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, ServiceIx};
+use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Listener, Permitted, Plan, ServiceIx};
 use tidegate_proto::{metadata, refusal as refusal_header};
 
 /// Reason the edge responds locally: the value of [`refusal::HEADER`](tidegate_proto::refusal::HEADER).
@@ -36,8 +34,10 @@ use tidegate_proto::{metadata, refusal as refusal_header};
 pub enum Refusal {
     /// 451: the class may not be served from this edge's jurisdiction.
     Jurisdiction,
-    /// 451: the request claims no class and there is no fallback, or it claims two.
+    /// 451: the class header names no class or several, or is missing and there is no fallback.
     NoClass,
+    /// 400: the host is malformed.
+    Malformed,
     /// 503: no permitted location is available for the class.
     NoLocation,
     /// 404: the class has no such path.
@@ -52,6 +52,7 @@ impl Refusal {
         match self {
             Self::Jurisdiction => "jurisdiction",
             Self::NoClass => "no-class",
+            Self::Malformed => "malformed",
             Self::NoLocation => "no-place",
             Self::NoRoute => "no-route",
             Self::Shed => "shed",
@@ -70,9 +71,19 @@ impl Refusal {
 /// One configuration per listener, by name.
 pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, RouteConfiguration)> {
     let mut by_listener: BTreeMap<String, Vec<VirtualHost>> = BTreeMap::new();
+    let mut domains: BTreeMap<&Listener, BTreeSet<String>> = BTreeMap::new();
+    for service in &fleet.services {
+        let class_hosts = service.classes.iter().filter_map(|class| match &fleet.classes[class.at()].matched_by {
+            ClassMatch::Host(host) => Some(host),
+            ClassMatch::Header { .. } => None,
+        });
+        let all = service.domains.iter().chain(class_hosts).map(|domain| domain.to_ascii_lowercase());
+        domains.entry(&service.listener).or_default().extend(all);
+    }
     for (i, service) in fleet.services.iter().enumerate() {
-        let hosts = by_listener.entry(names::listener(&service.listener)).or_default();
-        hosts.extend(virtual_hosts(&ServiceRouteInputs { fleet, plan, group, service: ServiceIx::from(i) }));
+        let listener_domains = &domains[&service.listener];
+        let inputs = ServiceRouteInputs { fleet, plan, group, service: ServiceIx::from(i), listener_domains };
+        by_listener.entry(names::listener(&service.listener)).or_default().extend(virtual_hosts(&inputs));
     }
     let config = |(name, virtual_hosts): (String, Vec<VirtualHost>)| {
         let config = RouteConfiguration {
@@ -93,6 +104,8 @@ struct ServiceRouteInputs<'a> {
     plan: &'a Plan,
     group: GroupIx,
     service: ServiceIx,
+    /// The domains and class hosts of all services on its listener.
+    listener_domains: &'a BTreeSet<String>,
 }
 
 fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
@@ -104,21 +117,20 @@ fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
             ClassMatch::Host(host) => {
                 by_host.insert(host.to_ascii_lowercase(), *class);
             }
-            ClassMatch::Header { name, value } => by_header.push((*class, name.as_str(), value.as_str())),
+            ClassMatch::Header { name, value } => by_header.push((*class, (name.as_str(), value.as_str()))),
         }
     }
     let mut all = Vec::new();
     let shared: BTreeSet<String> = service.domains.iter().map(|d| d.to_ascii_lowercase()).collect();
     let domains: Vec<String> = shared.into_iter().filter(|d| !by_host.contains_key(d)).collect();
     if !domains.is_empty() {
-        let mut routes = Vec::new();
-        for (class, _, _) in &by_header {
-            routes.extend(class_routes(inputs, *class, &claims(&by_header, Some(*class)), ""));
-        }
-        if let Some(class) = names::unmatched(inputs.fleet, inputs.service) {
-            routes.extend(class_routes(inputs, class, &claims(&by_header, None), "unmatched:"));
-        }
-        routes.push(no_class(inputs));
+        let malformed = |matcher: HeaderMatcher| {
+            let body = "400: the host is malformed.\n".to_owned();
+            refusal(inputs, None, &[matcher], &format!("{}/host", service.name), 400, Refusal::Malformed, body)
+        };
+        let mut routes: Vec<Route> =
+            matchers::malformed_hosts(&domains, inputs.listener_domains).into_iter().map(malformed).collect();
+        routes.extend(routes_by_header(inputs, &by_header));
         all.push(VirtualHost { name: service.name.to_string(), domains, routes, ..VirtualHost::default() });
     }
     for (host, class) in by_host {
@@ -132,14 +144,19 @@ fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
     all
 }
 
-/// The header matchers of a request that claims `class` and no other class. With `None`, it claims no class.
-fn claims(by_header: &[(ClassIx, &str, &str)], class: Option<ClassIx>) -> Vec<HeaderMatcher> {
-    let matcher = |(candidate, name, value): &(ClassIx, &str, &str)| {
-        let wanted = Some(*candidate) == class;
-        // A missing header does not match another class's value.
-        HeaderMatcher { invert_match: !wanted, treat_missing_header_as_empty: !wanted, ..exactly(name, value) }
-    };
-    by_header.iter().map(matcher).collect()
+/// The routes of a virtual host on which a header selects the class.
+fn routes_by_header(inputs: &ServiceRouteInputs<'_>, by_header: &[(ClassIx, ClassHeader<'_>)]) -> Vec<Route> {
+    let headers: Vec<ClassHeader<'_>> = by_header.iter().map(|(_, header)| *header).collect();
+    let misspelled = matchers::misspelled_class_headers(&headers).into_iter();
+    let mut routes: Vec<Route> = misspelled.map(|matcher| no_class(inputs, &[matcher])).collect();
+    for (class, header) in by_header {
+        routes.extend(class_routes(inputs, *class, &matchers::only_class(*header, &headers), ""));
+    }
+    if let Some(class) = names::unmatched(inputs.fleet, inputs.service) {
+        routes.extend(class_routes(inputs, class, &matchers::no_class_header(&headers), "unmatched:"));
+    }
+    routes.push(no_class(inputs, &[]));
+    routes
 }
 
 /// All routes of one class. `select` holds the header matchers that identify it, and is empty if it has its own host.
@@ -168,7 +185,7 @@ fn routed(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatch
         for (kind, retries) in [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)] {
             let mut headers = select.to_vec();
             if retries == Retries::AnyFailure {
-                headers.push(safe_methods());
+                headers.push(matchers::safe_methods());
             }
             let action = RouteAction {
                 cluster_specifier: Some(ClusterSpecifier::Cluster(names::cluster(inputs.fleet, class))),
@@ -176,7 +193,11 @@ fn routed(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatch
                 timeout: millis(route.timeout.0),
                 // A stream with no timeout may also be idle indefinitely.
                 idle_timeout: if route.timeout.0 == 0 { millis(0) } else { None },
-                retry_policy: (route.retries > 0).then(|| retry_policy(route, retries)),
+                // Streams have their own circuit breaker.
+                priority: if route.timeout.0 == 0 { RoutingPriority::High } else { RoutingPriority::Default } as i32,
+                // The policy also holds the per-try timeout, which applies without retries too.
+                retry_policy: Some(retry_policy(route, retries))
+                    .filter(|policy| route.retries > 0 || policy.per_try_timeout.is_some()),
                 // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for
                 // other upgrade protocols, Envoy returns 403.
                 upgrade_configs: if route.timeout.0 == 0 { vec![websocket()] } else { Vec::new() },
@@ -246,14 +267,11 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
     }
 }
 
-fn no_class(inputs: &ServiceRouteInputs<'_>) -> Route {
+fn no_class(inputs: &ServiceRouteInputs<'_>, select: &[HeaderMatcher]) -> Route {
     let service = &inputs.fleet.services[inputs.service.at()];
-    let body = format!(
-        "451: the request does not name exactly one residency class of service `{}`, and none stands in.\n",
-        service.name
-    );
+    let body = format!("451: the request does not name exactly one residency class of service `{}`.\n", service.name);
     let name = format!("{}/none", service.name);
-    refusal(inputs, None, &[], &name, 451, Refusal::NoClass, body)
+    refusal(inputs, None, select, &name, 451, Refusal::NoClass, body)
 }
 
 fn wrong_jurisdiction(fleet: &Fleet, class: ClassIx, group: GroupIx) -> String {
@@ -294,22 +312,4 @@ fn stat_prefix(fleet: &Fleet, class: ClassIx, kind: &str) -> String {
 fn matching(prefix: &str, headers: Vec<HeaderMatcher>) -> Option<RouteMatch> {
     let path_specifier = Some(PathSpecifier::Prefix(prefix.to_owned()));
     Some(RouteMatch { path_specifier, headers, ..RouteMatch::default() })
-}
-
-fn exactly(name: &str, value: &str) -> HeaderMatcher {
-    string_match(&name.to_ascii_lowercase(), MatchPattern::Exact(value.to_owned()))
-}
-
-fn safe_methods() -> HeaderMatcher {
-    let regex = RegexMatcher { regex: "GET|HEAD|OPTIONS".to_owned(), ..RegexMatcher::default() };
-    string_match(":method", MatchPattern::SafeRegex(regex))
-}
-
-fn string_match(name: &str, pattern: MatchPattern) -> HeaderMatcher {
-    let matcher = StringMatcher { match_pattern: Some(pattern), ..StringMatcher::default() };
-    HeaderMatcher {
-        name: name.to_owned(),
-        header_match_specifier: Some(HeaderMatchSpecifier::StringMatch(matcher)),
-        ..HeaderMatcher::default()
-    }
 }

@@ -1,6 +1,7 @@
 //! Publishes plans as xDS snapshots: one variant per client group, plus an optional canary for one edge. A canary that
 //! cannot be published never blocks the other edges' configuration.
 
+use crate::addresses::without_misplaced;
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
 use tidegate_domain::{Discovered, Fleet, Plan};
@@ -50,6 +51,12 @@ impl Publisher {
         std::mem::replace(&mut self.routes, routes) != self.routes
     }
 
+    /// The addresses of discovered pools.
+    #[must_use]
+    pub fn discovered(&self) -> &Discovered {
+        &self.all.discovered
+    }
+
     /// Sets the addresses of discovered pools for every later plan. Returns true if they changed and the caller should
     /// publish again.
     pub fn discover(&mut self, discovered: &Discovered) -> bool {
@@ -87,14 +94,14 @@ impl Publisher {
         resolved: &ResolvedHosts,
     ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
-        for group in self.all.encode(fleet, plan, resolved)? {
+        for group in self.all.encode(fleet, plan, &without_misplaced(fleet, resolved).0)? {
             self.add_variant(&mut builder, fleet.groups[group.group.at()].name.as_str(), fleet, group)?;
         }
         if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
-            let groups = self.canary.encode(fleet, plan, resolved)?;
+            let groups = self.canary.encode(fleet, plan, &without_misplaced(fleet, resolved).0)?;
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
                 self.add_variant(&mut builder, variant, fleet, own)?;
-                builder.override_node(edge, &Variant::new(variant));
+                builder.override_node(edge, &Variant::new(group), &Variant::new(variant));
             }
         }
         engine.publish(builder.build(), generation)?;

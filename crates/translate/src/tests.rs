@@ -86,10 +86,14 @@ fn read_assignment(assignment: &ClusterLoadAssignment) -> Vec<String> {
 }
 
 fn read_header(header: &HeaderMatcher) -> String {
+    if let Some(HeaderMatchSpecifier::PresentMatch(present)) = header.header_match_specifier {
+        return format!("{}:{}", if present { "has" } else { "no" }, header.name);
+    }
     let Some(HeaderMatchSpecifier::StringMatch(m)) = &header.header_match_specifier else { return "?".to_owned() };
     match &m.match_pattern {
         Some(MatchPattern::Exact(text)) if header.invert_match => format!("{}!={text}", header.name),
         Some(MatchPattern::Exact(text)) => format!("{}={text}", header.name),
+        Some(MatchPattern::Contains(text)) if header.invert_match => format!("{}!*={text}", header.name),
         Some(MatchPattern::SafeRegex(r)) => format!("{}~{}", header.name, r.regex),
         _ => "?".to_owned(),
     }
@@ -145,11 +149,12 @@ fn routes_match_expected_summary() {
     assert_eq!(shared.name, "payroll");
     assert_eq!(shared.domains, ["payroll.example"]);
     let expected = [
-        format!("payroll/eu#0.safe: /stream x-residency=eu x-residency!=us-ca {safe} -> cluster 0s idle-free"),
-        "payroll/eu#0.other: /stream x-residency=eu x-residency!=us-ca -> cluster 0s idle-free".to_owned(),
-        format!("payroll/eu#1.safe: / x-residency=eu x-residency!=us-ca {safe} -> cluster 2s {any}"),
-        format!("payroll/eu#1.other: / x-residency=eu x-residency!=us-ca -> cluster 2s {unsent}"),
-        "payroll/us-ca!jurisdiction: / x-residency!=eu x-residency=us-ca -> 451".to_owned(),
+        "payroll/none!no-class: / has:x_residency -> 451".to_owned(),
+        format!("payroll/eu#0.safe: /stream x-residency=eu x-residency!*=us-ca {safe} -> cluster 0s idle-free"),
+        "payroll/eu#0.other: /stream x-residency=eu x-residency!*=us-ca -> cluster 0s idle-free".to_owned(),
+        format!("payroll/eu#1.safe: / x-residency=eu x-residency!*=us-ca {safe} -> cluster 2s {any}"),
+        format!("payroll/eu#1.other: / x-residency=eu x-residency!*=us-ca -> cluster 2s {unsent}"),
+        "payroll/us-ca!jurisdiction: / x-residency=us-ca x-residency!*=eu -> 451".to_owned(),
         "payroll/none!no-class: / -> 451".to_owned(),
     ];
     assert_eq!(shared.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
@@ -246,7 +251,7 @@ fn fallback_class_is_configured_or_a_subset_of_every_class() {
     let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
     let fallback = &routes[routes.len() - 2];
-    let expected = "unmatched:payroll/open#1.other: / x-residency!=eu x-residency!=us-ca -> cluster";
+    let expected = "unmatched:payroll/open#1.other: / no:x-residency -> cluster";
     assert!(fallback.starts_with(expected), "{fallback}");
     assert_eq!(routes[routes.len() - 1], "payroll/none!no-class: / -> 451", "a request that claims two classes");
 }
@@ -257,7 +262,7 @@ fn a_service_without_a_root_route_answers_404_inside_a_class() {
     fleet.services[0].routes.truncate(1);
     let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
-    assert_eq!(routes[2], "payroll/eu#none!no-route: / x-residency=eu x-residency!=us-ca -> 404");
+    assert_eq!(routes[3], "payroll/eu#none!no-route: / x-residency=eu x-residency!*=us-ca -> 404");
 }
 
 #[test]
@@ -283,7 +288,7 @@ fn cluster_settings_match_the_benchmarked_values() {
     assert_eq!(eu.connect_timeout.map(|d| d.nanos), Some(250_000_000));
     let out = eu.outlier_detection.as_ref().expect("ejection");
     assert!(!out.split_external_local_origin_errors);
-    assert_eq!(out.max_ejection_percent.map(|v| v.value), Some(100));
+    assert_eq!(out.max_ejection_percent.map(|v| v.value), Some(99));
     assert_eq!(out.consecutive_gateway_failure.map(|v| v.value), Some(3));
     assert!(eu.health_checks.is_empty());
 }
@@ -299,7 +304,8 @@ fn circuit_breakers_follow_fleet_capacity() {
     let breakers = got.clusters[0].1.circuit_breakers.as_ref().expect("breakers");
     let all = &breakers.thresholds[0];
     assert_eq!(all.max_requests.map(|v| v.value), Some(8000), "DE and NL, 2,000 req/s each, two seconds");
-    assert_eq!(breakers.per_host_thresholds[0].max_connections.map(|v| v.value), Some(2000));
+    assert_eq!(breakers.thresholds[1].max_requests.map(|v| v.value), Some(10_000), "streams");
+    assert_eq!(breakers.per_host_thresholds[0].max_connections.map(|v| v.value), Some(2000 + 10_000));
     let budget = all.retry_budget.as_ref().expect("a budget");
     assert_eq!(budget.min_retry_concurrency.map(|v| v.value), Some(150), "half a second of 300 req/s");
 }
@@ -499,4 +505,13 @@ proptest! {
             prop_assert_eq!(&resources.listeners, &resources_of(resources.group).listeners);
         }
     }
+}
+
+#[test]
+fn class_whose_value_contains_another_rules_out_only_whole_values_and_lists() {
+    let all = [("x-class", "eu"), ("x-class", "eu-de"), ("x-class", "EU")];
+    let read =
+        |own: usize| crate::matchers::only_class(all[own], &all).iter().map(read_header).collect::<Vec<_>>().join(" ");
+    assert_eq!(read(0), "x-class=eu x-class!*=eu-de x-class!=EU x-class!*=,");
+    assert_eq!(read(1), "x-class=eu-de x-class!=eu x-class!*=, x-class!=EU");
 }

@@ -5,6 +5,7 @@ use envoy_types::pb::envoy::config::core::v3::{
     SocketAddress, address, config_source, data_source, header_value_option::HeaderAppendAction, socket_address,
 };
 use envoy_types::pb::envoy::config::endpoint::v3::{Endpoint, LbEndpoint, lb_endpoint::HostIdentifier};
+use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
 use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32Value, Value, value::Kind};
 use prost::{Message, Name};
 use std::collections::{BTreeMap, HashMap};
@@ -66,6 +67,10 @@ pub(crate) fn header(key: &str, value: &str) -> HeaderValueOption {
         append_action: HeaderAppendAction::OverwriteIfExistsOrAdd as i32,
         ..HeaderValueOption::default()
     }
+}
+
+pub(crate) fn string_matcher(pattern: MatchPattern, ignore_case: bool) -> StringMatcher {
+    StringMatcher { match_pattern: Some(pattern), ignore_case }
 }
 
 pub(crate) fn text(value: impl Into<String>) -> Value {

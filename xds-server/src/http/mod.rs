@@ -189,7 +189,16 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         (model.as_deref(), &app.engine, &app.peers.lines(""), &app.peers.components());
     let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
     app.metrics
-        .page(&ScrapeInputs { model, engine, store: &store, unresolved, gossip, servers, components })
+        .page(&ScrapeInputs {
+            model,
+            engine,
+            store: &store,
+            unresolved,
+            misplaced: app.misplaced.load().len(),
+            gossip,
+            servers,
+            components,
+        })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }

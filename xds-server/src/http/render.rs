@@ -26,6 +26,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
+    alarms.extend(app.misplaced.load().iter().cloned());
     alarms.extend(app.databases.alarms(model));
     let leader_status = leader(app, model);
     let can_decide =

@@ -92,3 +92,14 @@ fn pod_change_encodes_only_the_assignments_of_its_class() {
     assert_eq!(encode(14), 0);
     assert!((1..=fleet.groups.len()).contains(&encode(20)));
 }
+
+#[test]
+fn discovered_address_outside_the_ranges_is_left_out_with_an_alarm() {
+    let mut fleet = with_clusters();
+    assert!(crate::addresses::misplaced_pools(&fleet, &discovered(&fleet, 14)).is_empty());
+    fleet.regions[AWS_DE.at()].address_ranges = vec!["10.0.0.1/32".parse().unwrap()];
+    let listed: Vec<String> = hosts(&fleet, &plan(&fleet), 0).into_iter().map(|(address, _)| address).collect();
+    assert_eq!(listed, ["10.0.0.1:80", "10.0.1.1:80", "10.0.1.2:80"]);
+    let [alarm] = crate::addresses::misplaced_pools(&fleet, &discovered(&fleet, 14)).try_into().unwrap();
+    assert!(alarm.contains("10.0.0.2, which is outside the address ranges of aws/eu-central-1"), "{alarm}");
+}

@@ -77,3 +77,32 @@ fn endpoint_is_found_by_address() {
     assert_eq!((find(&resolved(2), &cluster, 3), find(&resolved(2), "other/any", 1)), (None, None));
     assert_eq!(find(&resolved(1), &cluster, 1), None, "an address shared by two endpoints is ambiguous");
 }
+
+#[test]
+fn address_that_may_be_in_another_country_is_removed() {
+    // Endpoints 0 and 1 are in Germany, and 6 and 7 in Belgium.
+    let mut fleet = fleet();
+    for (at, host) in [(0, "de.example"), (1, "192.0.2.1"), (6, "be.example"), (7, "192.0.2.7")] {
+        fleet.endpoints[at].host = host.to_owned();
+    }
+    fleet.endpoints[7].port += 1;
+    let kept = |fleet: &tidegate_domain::Fleet, de: &str, be: &str| {
+        let resolved: ResolvedHosts = [("de.example", de), ("be.example", be)]
+            .map(|(host, ip)| (host.to_owned(), vec![ip.parse().unwrap()]))
+            .into();
+        let (resolved, alarms) = crate::addresses::without_misplaced(fleet, &resolved);
+        let kept = ["de.example", "be.example"].map(|host| !resolved[host].is_empty());
+        assert_eq!(alarms.len(), kept.iter().filter(|kept| !**kept).count(), "{alarms:?}");
+        kept
+    };
+    assert_eq!(kept(&fleet, "192.0.2.1", "192.0.2.7"), [true, true], "shared within one country");
+    assert_eq!(kept(&fleet, "192.0.2.7", "192.0.2.6"), [false, true], "a Belgian machine, on another port");
+    assert_eq!(kept(&fleet, "::ffff:192.0.2.7", "192.0.2.6"), [false, true]);
+    assert_eq!(kept(&fleet, "192.0.2.6", "192.0.2.6"), [false, false], "either name may be the wrong one");
+    let mut unrestricted = fleet.clone();
+    unrestricted.classes.iter_mut().for_each(|class| class.permitted = tidegate_domain::Permitted::Anywhere);
+    assert_eq!(kept(&unrestricted, "192.0.2.6", "192.0.2.6"), [true, true]);
+    fleet.regions[fixture::GCP_BE.at()].address_ranges = vec!["192.0.2.4/30".parse().unwrap()];
+    assert_eq!(kept(&fleet, "192.0.2.6", "192.0.2.6"), [false, true], "the ranges decide");
+    assert_eq!(kept(&fleet, "192.0.2.2", "198.51.100.1"), [true, false]);
+}

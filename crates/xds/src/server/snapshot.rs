@@ -120,8 +120,8 @@ pub(crate) type Tables = [Arc<Table>; 4];
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     pub(crate) variants: BTreeMap<Variant, Tables>,
-    /// Nodes that are served a variant other than the one they were admitted to.
-    overrides: BTreeMap<Arc<str>, Variant>,
+    /// Nodes that are served a variant other than the one they were admitted to: the admitted and the served variant.
+    overrides: BTreeMap<Arc<str>, (Variant, Variant)>,
 }
 
 impl Snapshot {
@@ -133,7 +133,7 @@ impl Snapshot {
     /// The variant served to `node`: its override, or else `admitted`.
     #[must_use]
     pub fn served<'a>(&'a self, node: &str, admitted: &'a Variant) -> &'a Variant {
-        self.overrides.get(node).unwrap_or(admitted)
+        self.overrides.get(node).filter(|(from, _)| from == admitted).map_or(admitted, |(_, served)| served)
     }
 
     /// The resources of a variant and type, by name.
@@ -180,7 +180,7 @@ type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 #[derive(Debug, Default)]
 pub struct SnapshotBuilder {
     variants: BTreeMap<Variant, [ByName; 4]>,
-    override_node: BTreeMap<Arc<str>, Variant>,
+    override_node: BTreeMap<Arc<str>, (Variant, Variant)>,
     interned: BTreeMap<(TypeUrl, Arc<str>, Arc<str>), Arc<Resource>>,
 }
 
@@ -191,9 +191,10 @@ impl SnapshotBuilder {
         self
     }
 
-    /// Serves `node` this variant instead of the one it was admitted to, while this snapshot is active.
-    pub fn override_node(&mut self, node: &str, variant: &Variant) -> &mut Self {
-        self.override_node.insert(node.into(), variant.clone());
+    /// Serves `node` this `variant` instead of `admitted`, while this snapshot is active. A client chooses its own node
+    /// id, so one that was admitted to another variant is unaffected.
+    pub fn override_node(&mut self, node: &str, admitted: &Variant, variant: &Variant) -> &mut Self {
+        self.override_node.insert(node.into(), (admitted.clone(), variant.clone()));
         self.variant(variant)
     }
 

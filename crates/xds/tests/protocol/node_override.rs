@@ -41,7 +41,7 @@ fn with_canary(items: &[Item<'_>], b: &str) -> Snapshot {
         builder.insert(&all, resource(content));
         builder.insert(&canary, resource(if *name == "b" { b } else { content }));
     }
-    builder.override_node("two", &canary);
+    builder.override_node("two", &all, &canary);
     builder.build()
 }
 
@@ -128,4 +128,11 @@ async fn rebalance_closes_listed_streams_except_canaries() {
     // The client has reconnected on a new stream, which is not listed.
     until("all clients have reconnected", || server.engine.connected() == 3).await;
     assert_eq!(end(&mut named.1, QUIET).await, None);
+}
+
+#[test]
+fn node_of_another_variant_cannot_claim_an_override_by_its_id() {
+    let (snapshot, other) = (with_canary(&[(Cds, "b", "cb")], "canary"), Variant::new("other"));
+    assert_eq!(snapshot.served("two", &variant()), &Variant::new("all/canary"));
+    assert_eq!(snapshot.served("two", &other), &other);
 }

@@ -119,7 +119,7 @@ async fn rejected_canary_is_rolled_back() {
             builder.insert(variant, Resource::from_any_bytes(type_url, name, content.as_bytes()).unwrap());
         }
     }
-    builder.override_node("n", &canary);
+    builder.override_node("n", &variant(), &canary);
     server.engine.publish(builder.build(), 1).unwrap();
     let clusters = stream.expect(Cds, &["X1", "Y1"]).await;
     stream.nack(&clusters, "cluster Y: invalid").await;
