@@ -4,6 +4,7 @@ mod backup;
 mod clocks;
 mod cost;
 mod databases;
+mod dataplane;
 mod demo;
 mod detection;
 mod disk;

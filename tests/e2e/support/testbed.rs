@@ -371,6 +371,7 @@ impl Testbed {
         let args =
             ["-c", &path.to_string_lossy(), "--concurrency", "1", "--log-level", "warning", "--disable-hot-restart"]
                 .map(str::to_owned);
+        let args = [&args[..], &flat(&[("--drain-time-s", "2".to_owned())])].concat();
         let process = Process::start(&envoy, &args, &self.dir.path().join("envoy.log"))?;
         let ready = until_value("Envoy answers for the class", || self.request(), |(status, _)| status == 200);
         ready.await.with_context(|| process.printed())?;

@@ -1,0 +1,207 @@
+//! Sends the same traffic through a real Envoy and through `edge-proxy`, and checks what clients and backends see.
+//!
+//! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
+
+mod echo;
+mod load;
+mod protocols;
+mod requests;
+mod residency;
+
+use anyhow::{Context, Result, ensure};
+use echo::Echo;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use tidegate_e2e::extras::Edge;
+use tidegate_e2e::fleet::Addresses;
+use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::{Process, Testbed, until_value};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Three services on one listener. `shop` selects its class by header, `site` by host, and `rpc` has HTTP/2 backends.
+const SERVICES: &str = r#"
+apiVersion: tidegate/v1
+kind: Service
+name: shop
+spec:
+  listener: LISTENER
+  domains: ["*"]
+  routes:
+    - { prefix: /stream, timeout: none, perTryTimeout: none, retries: 0 }
+    - { prefix: /once, timeout: 60s, perTryTimeout: 200ms, retries: 0 }
+    - { prefix: /slow, timeout: 2s, perTryTimeout: 250ms, retries: 7 }
+    - { prefix: /, timeout: 20s, perTryTimeout: 10s, retries: 7 }
+  healthCheck: { http: { path: /healthz }, CHECK }
+  unmatched: open
+  classes:
+    - { name: eu, permitted: [DE], match: { header: { name: x-class, value: eu } }, CLASS }
+    - { name: wide, permitted: [BE, DE], match: { header: { name: x-class, value: wide } }, CLASS }
+    - { name: open, permitted: [anywhere], match: { header: { name: x-class, value: open } }, CLASS }
+  endpoints: [ENDPOINTS]
+---
+apiVersion: tidegate/v1
+kind: Service
+name: site
+spec:
+  listener: LISTENER
+  domains: ["*.site.test"]
+  routes: [{ prefix: /, timeout: 20s, perTryTimeout: 10s, retries: 1 }]
+  healthCheck: { http: { path: /healthz }, CHECK }
+  unmatched: open
+  classes:
+    - { name: eu, permitted: [DE], match: { host: eu.site.test }, CLASS }
+    - { name: open, permitted: [anywhere], match: { host: open.site.test }, CLASS }
+  endpoints: [ENDPOINTS]
+---
+apiVersion: tidegate/v1
+kind: Service
+name: rpc
+spec:
+  listener: LISTENER
+  domains: [rpc.test]
+  routes: [{ prefix: /, timeout: none, perTryTimeout: none, retries: 1 }]
+  healthCheck: { grpc: {}, CHECK }
+  classes:
+    - { name: eu, permitted: [DE], match: { host: rpc.test }, CLASS }
+  endpoints: [ENDPOINTS]
+"#;
+
+/// The fleet with both proxies.
+struct Proxies {
+    testbed: Testbed,
+    germany: Echo,
+    belgium: Echo,
+    edge: Edge,
+    _envoy: Process,
+}
+
+impl Proxies {
+    /// Returns `None` if Envoy is missing and not required.
+    async fn start() -> Result<Option<Self>> {
+        // `localhost` resolves to the Belgian backend, like a wrong DNS record would.
+        let (germany, belgium) = (Echo::start("DE", "127.0.71.1").await?, Echo::start("BE", "127.0.0.1").await?);
+        let backends = [("one/a", germany.address), ("two/b", belgium.address)];
+        let testbed = Testbed::edited(false, None, |dir, at| write_fleet(dir, at, backends)).await?;
+        testbed.await_healthy().await?;
+        let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(None) };
+        let proxies = Self { edge: testbed.edge().await?, testbed, germany, belgium, _envoy };
+        for (_, proxy) in proxies.both() {
+            let country = || async { Ok(send(proxy, &get("/", "host: shop.test")).await?.field("country")) };
+            until_value("a request without a class goes to Belgium", country, |country| country == "BE").await?;
+        }
+        Ok(Some(proxies))
+    }
+
+    fn both(&self) -> [(&'static str, SocketAddr); 2] {
+        [("Envoy", self.testbed.at.listener), ("edge-proxy", self.edge.listener)]
+    }
+
+    /// Replaces a text in a configuration file, and applies the configuration with these extra `flags`.
+    fn apply(&self, file: &str, (from, to): (&str, &str), flags: &[&str]) -> Result<String> {
+        let (dir, path) = (self.testbed.file("fleet"), self.testbed.file("fleet").join(file));
+        let text = fs::read_to_string(&path)?;
+        ensure!(text.contains(from), "{file} has no `{from}`");
+        fs::write(&path, text.replace(from, to))?;
+        let apply = ["config", "apply", &dir.to_string_lossy(), "--reason", "a test", "--accept-gap", "--yes"];
+        let output = self.testbed.cli(&[&apply, flags].concat())?;
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(output.status.success(), printed);
+        Ok(printed)
+    }
+}
+
+fn write_fleet(dir: &Path, at: &Addresses, backends: [(&str, SocketAddr); 2]) -> Result<()> {
+    let places = fs::read_to_string(dir.join("places.yaml"))?;
+    fs::write(
+        dir.join("places.yaml"),
+        places.replace("jurisdiction: NL", "jurisdiction: BE").replace("$0.30", "$0.10"),
+    )?;
+    let endpoints =
+        backends.map(|(region, at)| format!("{{ region: {region}, host: {}, port: {} }}", at.ip(), at.port()));
+    let services = SERVICES
+        .replace(
+            "LISTENER",
+            &format!("{{ name: public, address: {}, port: {} }}", at.listener.ip(), at.listener.port()),
+        )
+        .replace("CHECK", "interval: 500ms, timeout: 1s, unhealthyAfter: 20, healthyAfter: 1")
+        .replace("CLASS", "clientCanSet: true, priority: 0, demand: { edge-de: 10 rps }, migrationCost: $0")
+        .replace("ENDPOINTS", &endpoints.join(", "));
+    Ok(fs::write(dir.join("service.yaml"), services)?)
+}
+
+/// An HTTP/1.1 GET. `headers` are separated by line feeds.
+fn get(target: &str, headers: &str) -> String {
+    format!("GET {target} HTTP/1.1\n{headers}\n\n")
+}
+
+/// The head of an HTTP/1 response.
+#[derive(Debug)]
+struct Reply {
+    status: u16,
+    headers: Vec<(String, String)>,
+}
+
+impl Reply {
+    /// The values of the header `x-NAME`, or `-` if there are none.
+    fn field(&self, name: &str) -> String {
+        let values = self.headers.iter().filter(|(key, _)| key.strip_prefix("x-") == Some(name));
+        values.map(|(_, value)| value.clone()).reduce(|all, next| format!("{all}|{next}")).unwrap_or("-".to_owned())
+    }
+}
+
+/// An HTTP/1 client that sends exactly the given text, except that line feeds become CRLF.
+struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    async fn open(to: SocketAddr) -> Result<Self> {
+        let socket = TcpStream::connect(to).await?;
+        socket.set_nodelay(true)?;
+        Ok(Self(BufReader::new(socket)))
+    }
+
+    async fn write(&mut self, text: &str) -> Result<()> {
+        Ok(self.0.write_all(text.replace('\n', "\r\n").as_bytes()).await?)
+    }
+
+    /// Reads the next response head, and discards a body of known length.
+    async fn reply(&mut self) -> Result<Reply> {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            ensure!(timeout(TIMEOUT, self.0.read_line(&mut head)).await?? > 0, "closed after {head:?}");
+        }
+        let status = head.split(' ').nth(1).context("no status")?.parse()?;
+        let fields = head.lines().skip(1).filter_map(|line| line.split_once(": "));
+        let headers: Vec<_> = fields.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())).collect();
+        let length = headers.iter().find(|(name, _)| name == "content-length").map_or(Ok(0), |(_, n)| n.parse())?;
+        timeout(TIMEOUT, self.0.read_exact(&mut vec![0; length])).await??;
+        Ok(Reply { status, headers })
+    }
+
+    /// Opens a WebSocket of `class`, and returns it with the country of its backend.
+    async fn websocket(to: SocketAddr, class: &str) -> Result<(Self, String)> {
+        let mut connection = Self::open(to).await?;
+        let headers = format!("host: shop.test\nx-class: {class}\nconnection: upgrade\nupgrade: websocket");
+        connection.write(&get("/stream", &headers)).await?;
+        let reply = connection.reply().await?;
+        ensure!(reply.status == 101, "{reply:?}");
+        connection.ping().await.context("the WebSocket closed right after its handshake")?;
+        Ok((connection, reply.field("country")))
+    }
+
+    /// Sends a byte through a WebSocket and waits for its echo.
+    async fn ping(&mut self) -> Result<()> {
+        self.0.write_u8(7).await?;
+        ensure!(timeout(TIMEOUT, self.0.read_u8()).await?? == 7);
+        Ok(())
+    }
+}
+
+/// Sends one request on a new connection.
+async fn send(to: SocketAddr, request: &str) -> Result<Reply> {
+    let mut connection = Connection::open(to).await?;
+    connection.write(request).await?;
+    connection.reply().await
+}
