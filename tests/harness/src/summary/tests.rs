@@ -485,7 +485,9 @@ fn bad_rollout_is_measured_by_reach_and_failed_requests() {
         all_have_ms: Some(10_650),
     };
     assert_eq!(row.measures.rollout.as_ref(), Some(&expected));
-    let reports = |row: &ScenarioRow| row.violations.iter().filter(|b| b.contains("bad configuration")).count();
+    let reports = |row: &ScenarioRow| {
+        row.violations.iter().filter(|b| b.contains("bad configuration") || b.contains("the canary on")).count()
+    };
     assert_eq!(reports(&row), 0, "{:?}", row.violations);
     let row = rollout(true);
     let leaked = crate::schema::RolloutMeasures { failed_elsewhere: 2, leaked_to: vec!["envoy".into()], ..expected };
