@@ -35,6 +35,9 @@ use crate::TypeUrl;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Maximum size of one request's compiled matchers, in bytes.
 const MATCHER_BYTES_MAX: usize = 1 << 20;
+/// Maximum length of one request's regular expressions, in bytes. Parsing expands a class such as `\w` to kilobytes
+/// before `MATCHER_BYTES_MAX` applies.
+const REGEX_BYTES_MAX: usize = 1 << 10;
 /// Maximum concurrent streams. They are counted apart from ADS streams, so that they never lock a proxy out.
 const STREAMS_MAX: usize = 64;
 
@@ -119,6 +122,13 @@ fn report(shared: &Shared, caller: &PeerInfo, request: &ClientStatusRequest) -> 
 
 /// Compiles the matchers into one set. A node is selected if any of them matches its id.
 fn node_ids(matchers: &[NodeMatcher]) -> Result<RegexSet, Status> {
+    let regex_bytes = |matcher: &NodeMatcher| match matcher.node_id.as_ref()?.match_pattern.as_ref()? {
+        MatchPattern::SafeRegex(pattern) => Some(pattern.regex.len()),
+        _ => None,
+    };
+    if matchers.iter().filter_map(regex_bytes).sum::<usize>() > REGEX_BYTES_MAX {
+        return Err(Status::invalid_argument(format!("node_matchers: shorten safe_regex to {REGEX_BYTES_MAX} bytes")));
+    }
     let patterns = matchers.iter().map(id_pattern).collect::<Result<Vec<_>, _>>()?;
     let compiled = RegexSetBuilder::new(patterns).size_limit(MATCHER_BYTES_MAX).build();
     compiled.map_err(|error| Status::invalid_argument(format!("node_matchers: {error}")))

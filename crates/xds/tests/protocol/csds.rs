@@ -124,6 +124,7 @@ async fn node_matchers_select_by_id_or_are_refused() {
     }
     for (matcher, code) in [
         (by(regex("("), false), Code::InvalidArgument),
+        (by(regex(&"a".repeat(1_025)), false), Code::InvalidArgument),
         (by(regex("(a{1000}){1000}"), false), Code::InvalidArgument),
         (NodeMatcher { node_id: Some(StringMatcher::default()), ..NodeMatcher::default() }, Code::InvalidArgument),
         (NodeMatcher { node_metadatas: vec![StructMatcher::default()], ..NodeMatcher::default() }, Code::Unimplemented),

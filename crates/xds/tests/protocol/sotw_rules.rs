@@ -161,10 +161,14 @@ async fn row_10_19_and_20_empty_list_after_names_unsubscribes() {
     stream.accept(Cds, &["a1"]).await;
     stream.list(Cds, &[]).await;
     stream.raw.assert_quiet().await;
-    publish(&server, [&["a1", "b2"], &[], &[], &[]]);
+    stream.list(Cds, &["a"]).await;
+    stream.accept(Cds, &["a1"]).await;
+    stream.list(Cds, &[]).await;
+    stream.raw.assert_quiet().await;
+    publish(&server, [&["a2", "b2"], &[], &[], &[]]);
     stream.raw.assert_quiet().await;
     stream.list(Cds, &["a"]).await;
-    stream.expect(Cds, &["a1"]).await;
+    stream.expect(Cds, &["a2"]).await;
 }
 
 #[tokio::test]
