@@ -170,12 +170,12 @@ async fn follow_cost_decisions(server: &ApiClient, event_log: &EventLog, timelin
                 continue;
             }
             if decision.outcome == "moves" && changed {
-                timeline.log(Icon::Moved, &format!("{label} moves: {}", decision.message));
+                timeline.log(Icon::Moved, &format!("{label}: {}", decision.message));
             } else if class == CLASS
                 && (changed
                     || (t_ns > narrated_ns + REPEAT_INTERVAL_NS && !["best", "moves"].contains(&&*decision.outcome)))
             {
-                timeline.log(Icon::Seen, &format!("{label} stays: {}", decision.message));
+                timeline.log(Icon::Seen, &format!("{label}: {}", decision.message));
                 narrated_ns = t_ns;
             }
             let serving = breakdown.regions.iter().filter(|region| region.share_bps > 0);
