@@ -5,8 +5,8 @@
 //!
 //! - A class is selected by its host or its header ([`crate::matchers`]). A request with a class header never gets the
 //!   fallback, so an unknown value or two classes get 451. On a host that selects a class, headers are ignored.
-//! - The class header is forwarded unchanged. If clients must not set it, a proxy in front of the edge has to set and
-//!   strip it; the edge cannot distinguish the two sources.
+//! - The class header is forwarded unless its name is reserved (`x-tidegate-*`). If clients must not set it, a proxy in
+//!   front of the edge has to set and strip it; the edge cannot distinguish the two sources.
 //! - GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
 //!   reached a backend: the connection failed or the stream was refused. Envoy's `reset-before-request` is not used,
 //!   because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try
