@@ -33,7 +33,7 @@ fn harness(args: &[&str]) -> Result<()> {
 /// Flags of the demo that name a file or folder.
 const DEMO_PATHS: &[&str] = &["--json", "--runs", "--links"];
 /// Flags of benchmarks that name a file or folder. Here `--runs` is a number.
-const BENCH_PATHS: &[&str] = &["--json", "--runs-dir", "--targets", "--plots", "--traces", "--html"];
+const BENCH_PATHS: &[&str] = &["--json", "--runs-dir", "--targets", "--plots", "--traces", "--html", "--baseline"];
 /// Flags of the simulator that may name a file. The value may also be a scenario's name.
 const SIMULATE_PATHS: &[&str] = &["--scenario"];
 
@@ -157,6 +157,9 @@ fn lint() -> Result<()> {
     idle("doc", &["--no-deps"])
 }
 
+/// The commit whose server `bench xds` compares with.
+const XDS_BASELINE: &str = "3ed9be9f818d31b0e032eebdeb02c2acebe928bb";
+
 pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     let args = absolute_paths(args, BENCH_PATHS, |_| true)?;
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -177,6 +180,15 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             release_bench(name, &rest)
         }
         "outlive" | "promotion" | "kubernetes" => release_bench(name, &rest),
+        "edge" => {
+            setup::proxy_baselines()?;
+            release_bench(name, &rest)
+        }
+        "xds" if rest.iter().any(|arg| arg.starts_with("--baseline")) => release_bench(name, &rest),
+        "xds" => {
+            let baseline = upgrade::older(XDS_BASELINE, "release", &["xds-server"])?.join("xds-server");
+            release_bench(name, &[&["--baseline", &*baseline.to_string_lossy()], &rest[..]].concat())
+        }
         "plan" => {
             let mut all = vec!["bench", "--package", "tidegate-benches", "--bench", "plan", "--"];
             all.extend(rest);
@@ -185,7 +197,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `economics`, `plan`, `prober` and `upgrade`";
+            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober` and `upgrade`";
             bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }
@@ -194,7 +206,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
 /// Runs a benchmark with optimized programs.
 fn release_bench(name: &str, args: &[&str]) -> Result<()> {
     cargo("build", &["--release", "--bins"]).context("the programs do not build")?;
-    run("target/release/tidegate-stage", &[&["bench", name], args].concat())
+    run(&format!("{}/release/tidegate-stage", target_dir()), &[&["bench", name], args].concat())
 }
 
 pub(crate) fn schemas() -> Result<()> {

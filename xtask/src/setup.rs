@@ -257,6 +257,30 @@ pub(crate) fn serf() -> Result<()> {
     Ok(())
 }
 
+/// Provides the load generator and the baselines of `bench edge`. nginx and haproxy are only unpacked, so no service
+/// starts.
+pub(crate) fn proxy_baselines() -> Result<()> {
+    if !succeeds("h2load", &["--version"]) {
+        eprintln!("missing: h2load (Debian package nghttp2-client): the load generator of `bench edge`");
+        apt(&["nghttp2-client"])?;
+    }
+    for name in ["nginx", "haproxy"].into_iter().filter(|name| !succeeds(name, &["-v"])) {
+        eprintln!("missing: {name} (Debian package {name}, with its libraries): a baseline for `bench edge`");
+        let depends = output("apt-cache", &["depends", "--important", name])?;
+        let depends = depends.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
+        // Installing a library that is already there would upgrade it.
+        let missing: Vec<_> = depends.filter(|lib| lib.starts_with("lib") && !succeeds("dpkg", &["-s", lib])).collect();
+        if !missing.is_empty() {
+            apt(&missing)?;
+        }
+        let dir = tools().join(format!("{name}-package"));
+        unpack_debian(&[name], &dir)?;
+        fs::rename(dir.join("usr/sbin").join(name), tools().join(name))?;
+        fs::remove_dir_all(&dir)?;
+    }
+    Ok(())
+}
+
 /// Unpacks Debian packages into `dir` without installing them, so that no service starts. Returns the package files.
 fn unpack_debian(packages: &[&str], dir: &Path) -> Result<Vec<String>> {
     fs::create_dir_all(dir)?;

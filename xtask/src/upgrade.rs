@@ -36,7 +36,7 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         "the version before: {} ({why})",
         output("git", &["log", "-1", "--format=%h %ad %s", "--date=short", commit])?.trim()
     );
-    let programs = older(commit)?.display().to_string();
+    let programs = older(commit, "debug", &PROGRAMS)?.display().to_string();
     run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
     let test_args = ["--test", "e2e", "two_versions", "--", "--nocapture"];
     let env = [("TIDEGATE_REAL_PARTS", "required"), ("TIDEGATE_BEFORE", programs.as_str())];
@@ -50,10 +50,10 @@ fn last_tag(describe: impl Fn(&[&str]) -> Option<String>) -> Option<String> {
     describe(&["--abbrev=0", since]).map(|tag| tag.trim().to_owned())
 }
 
-/// The directory with that commit's programs. Builds them if needed.
-fn older(commit: &str) -> Result<PathBuf> {
-    let home = root().join("target/upgrade").join(commit);
-    if PROGRAMS.iter().all(|name| home.join(name).is_file()) {
+/// The directory with that commit's programs, in the `debug` or `release` profile. Builds them if needed.
+pub(crate) fn older(commit: &str, profile: &str, programs: &[&str]) -> Result<PathBuf> {
+    let home = root().join("target/upgrade").join(commit).join(profile);
+    if programs.iter().all(|name| home.join(name).is_file()) {
         return Ok(home);
     }
     let source = root().join("target/upgrade/source");
@@ -61,24 +61,25 @@ fn older(commit: &str) -> Result<PathBuf> {
     // Remove the worktree that an interrupted run may have left.
     let _ = command("git", &["worktree", "remove", "--force", &shown]).output();
     run("git", &["worktree", "add", "--force", "--detach", &shown, commit])?;
-    let built = build(&source, &home);
+    let built = build(&source, &home, profile, programs);
     run("git", &["worktree", "remove", "--force", &shown])?;
     built.map(|()| home)
 }
 
 /// Builds in a separate target directory, because cargo uses file times and would confuse the two versions' crates.
-fn build(source: &Path, home: &Path) -> Result<()> {
+fn build(source: &Path, home: &Path, profile: &str, programs: &[&str]) -> Result<()> {
     let manifest = source.join("Cargo.toml").display().to_string();
     let target = root().join("target/upgrade/target");
     // Use only features that every version has.
     let mut all =
         vec!["build", "--locked", "--manifest-path", &manifest, "--workspace", "--features", "xds-server/etcd"];
-    all.extend(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    all.extend((profile == "release").then_some("--release"));
+    all.extend(programs.iter().flat_map(|name| ["--bin", name]));
     run_with("cargo", &all, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
     fs::create_dir_all(home)?;
-    for name in PROGRAMS {
+    for name in programs {
         let part = home.join(format!("{name}.part"));
-        fs::copy(target.join("debug").join(name), &part).with_context(|| format!("the older {name}"))?;
+        fs::copy(target.join(profile).join(name), &part).with_context(|| format!("the older {name}"))?;
         fs::rename(part, home.join(name))?;
     }
     Ok(())

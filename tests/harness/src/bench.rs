@@ -5,11 +5,16 @@
 //! - `outlive`: an outage of the provider that hosts the leader.
 //! - `detection`: time to detect a killed gossip member.
 //! - `promotion`: database faults, compared with Patroni.
+//! - `edge`: the proxy's CPU and memory, compared with Envoy, nginx and haproxy.
+//! - `xds`: the server's CPU and memory with many streams.
 
 mod detection;
+mod edge;
 mod kubernetes;
 mod outlive;
 mod promotion;
+mod testbed;
+mod xds;
 
 use crate::backend::BASELINE_PROXY;
 use crate::deployment::{DeploymentOptions, TestDeployment};
@@ -20,10 +25,13 @@ use crate::summary::RunRecords;
 use crate::timeline::{Icon, Timeline, plain_table};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 /// Number of synthetic subscribers in addition to the proxies.
 const SUBSCRIBERS: usize = 200;
+/// Set in the process that runs inside a benchmark's network namespace.
+const ISOLATED: &str = "TIDEGATE_BENCH_ISOLATED";
 
 /// Proxies that share the baseline's location and traffic classes, so that the comparison is fair.
 const COMPARABLE_PROXIES: [&str; 2] = ["envoy", "edge"];
@@ -34,11 +42,12 @@ const BENCH_SCENARIOS: [&str; 6] =
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
+    /// `failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `edge` or `xds`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
-    /// kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3).
+    /// kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3). `edge` and
+    /// `xds`: interleaved rounds (7 and 21).
     #[arg(long)]
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
@@ -56,6 +65,7 @@ pub(crate) struct BenchOptions {
     /// Run only this section; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
     /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
     /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row id.
+    /// For `edge` and `xds`: a row id up to its first dot.
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
@@ -64,13 +74,18 @@ pub(crate) struct BenchOptions {
     /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
     #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
     scale_down: u32,
+    /// The older `xds-server` that `xds` compares with.
+    #[arg(long, value_name = "PROGRAM")]
+    baseline: Option<PathBuf>,
 }
 
 impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
             "stories" | "kubernetes" => 3,
+            "edge" => 7,
             "detection" => 12,
+            "xds" => 21,
             _ => 20,
         })
     }
@@ -85,12 +100,15 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     let (outlive, kubernetes) = (options.name == "outlive", options.name == "kubernetes");
     ensure!(options.failure_mode.is_none() || outlive, "`--failure-mode` only applies to `bench outlive`");
     ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
+    ensure!(options.baseline.is_none() || options.name == "xds", "`--baseline` only applies to `bench xds`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
             "outlive" => &outlive::PARTS,
             "promotion" => &promotion::PARTS,
             "kubernetes" => &kubernetes::ROWS,
-            _ => bail!("`--only` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
+            "edge" => &edge::PARTS,
+            "xds" => &xds::PARTS,
+            other => bail!("`--only` does not apply to `bench {other}`"),
         };
         ensure!(known.contains(&part.as_str()), "unknown section `{part}`; expected one of: {}", known.join(", "));
     }
@@ -117,6 +135,8 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         "outlive" => outlive::run(&mut runner, &options).await?,
         "promotion" => promotion::run(&mut runner, &options).await?,
         "kubernetes" => kubernetes::run(&mut runner, &options).await?,
+        "edge" => edge::run(&mut runner, &options).await?,
+        "xds" => xds::run(&mut runner, &options).await?,
         other => bail!("unknown benchmark `{other}`; `tidegate-stage bench --help` lists the names"),
     };
     let machine = runner.machine.clone().context("no runs were requested")?;
@@ -156,6 +176,21 @@ impl BenchRunner {
             machine: None,
             invariants_held: true,
         }
+    }
+
+    /// Restarts this program in a network namespace of its own, after running the shell command `setup` there.
+    fn isolate(&mut self, options: &BenchOptions, setup: &str) -> Result<()> {
+        ensure!(options.runs() > 0, "--runs must be at least 1");
+        if std::env::var_os(ISOLATED).is_some() {
+            self.machine = Some(host_info(load_average(), "loopback, in a network namespace"));
+            return Ok(());
+        }
+        let name = &options.name;
+        ensure!(nix::unistd::geteuid().is_root(), "`bench {name}` needs root: it runs in its own network namespace");
+        let script = format!("ulimit -n $(ulimit -Hn) && ip link set lo up && {setup} && exec \"$@\"");
+        let mut command = std::process::Command::new("unshare");
+        command.args(["--net", "sh", "-c", &script, "-"]).arg(std::env::current_exe()?);
+        Err(command.args(std::env::args_os().skip(1)).env(ISOLATED, "1").exec()).context("cannot run unshare")
     }
 
     async fn repeat(

@@ -75,7 +75,11 @@ impl ApiClient {
         let response = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
         read(path, response).await
     }
-    async fn post<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B) -> anyhow::Result<T> {
+    pub(crate) async fn post<B: Serialize + Sync, T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &B,
+    ) -> anyhow::Result<T> {
         let request = self.http.post(format!("{}{path}", self.base())).bearer_auth(&self.token);
         // A reload plans every contingency before it responds.
         read(path, request.json(body).timeout(Duration::from_secs(30)).send().await?).await

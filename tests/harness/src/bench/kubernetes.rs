@@ -4,11 +4,10 @@ mod endpoints;
 mod outage;
 mod setup;
 
-use super::{BenchOptions, BenchRunner, host_info, load_average};
+use super::{BenchOptions, BenchRunner};
 use crate::schema::BenchRow;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use setup::Bench;
-use std::os::unix::process::CommandExt;
 
 const WARM: &str = "warm-12000";
 const SCALE_WRITES: &str = "scale-writes";
@@ -19,13 +18,9 @@ const ENDPOINTS: &str = "endpoints-100000";
 /// The rows that can be run alone.
 pub(super) const ROWS: [&str; 6] = [WARM, SCALE_WRITES, COLD, OVERHEAD, ENDPOINT_CHANGE, ENDPOINTS];
 
-/// Set in the process that runs inside the benchmark's network namespace.
-const ISOLATED: &str = "TIDEGATE_BENCH_ISOLATED";
-
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
-    isolate()?;
-    ensure!(options.runs() > 0, "--runs must be at least 1");
-    runner.machine = Some(host_info(load_average(), "loopback, in a network namespace"));
+    // Makes all 131,072 pod addresses local.
+    runner.isolate(options, &format!("ip route add local {}/15 dev lo", setup::POD_NETWORK))?;
     let bench = Bench::new(runner, options);
     bench.note("The control planes, the agent and the proxies are real. Nodes, pods and gateways are fakes, and a pod");
     bench.note("is ready once it is bound. Declared demand sets the number of pods; the real load is small.");
@@ -58,16 +53,4 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
         rows.iter_mut().for_each(|row| row.id = format!("{}.scaled-down-{}x", row.id, options.scale_down));
     }
     Ok(rows)
-}
-
-/// Restarts this program in a network namespace of its own, in which all 131,072 pod addresses are local.
-fn isolate() -> Result<()> {
-    if std::env::var_os(ISOLATED).is_some() {
-        return Ok(());
-    }
-    ensure!(nix::unistd::geteuid().is_root(), "`bench kubernetes` needs root: it runs in its own network namespace");
-    let script = format!("ip link set lo up && ip route add local {}/15 dev lo && exec \"$@\"", setup::POD_NETWORK);
-    let mut command = std::process::Command::new("unshare");
-    command.args(["--net", "sh", "-c", &script, "-"]).arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
-    Err(command.env(ISOLATED, "1").exec()).context("cannot run unshare")
 }
