@@ -6,6 +6,7 @@ use anyhow::Result;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tidegate_controller::{
     ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
 };
@@ -164,13 +165,12 @@ impl LoadObserver for LoadForwarder {
 
 /// Turns ACKs into one progress input per burst, and NACKs into inputs.
 pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>) {
-    let mut burst = Vec::with_capacity(256);
     loop {
-        burst.clear();
-        if events.recv_many(&mut burst, 256).await == 0 {
+        let mut burst = Vec::new();
+        if events.recv_many(&mut burst, usize::MAX).await == 0 {
             return;
         }
-        for event in burst.drain(..) {
+        for event in burst {
             match event {
                 Event::Acked(_) => {}
                 Event::Nacked(nack) => {
@@ -193,19 +193,31 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Disconnected(node, _) => tracing::info!(node = node.id, "edge disconnected"),
             }
         }
-        let Some(progress) = progress(&app) else { continue };
-        if app.inputs.send(progress).await.is_err() {
+        if let Some(progress) = progress(&app)
+            && app.inputs.send(progress).await.is_err()
+        {
             return;
+        }
+        let pause = progress_interval(&app);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
     }
 }
 
-/// Acknowledgement progress of the published generation across all servers' edges; `None` before the first publication.
+/// Minimum time between calls of [`progress`]: 1 ms for every 50 streams. Each call visits every stream, so calling it
+/// for each ACK would make a publication's cost quadratic.
+pub(crate) fn progress_interval(app: &App) -> Duration {
+    Duration::from_millis(app.engine.connected() as u64 / 50)
+}
+
+/// An input for the controller once all servers' edges have acknowledged the published generation. It acts on nothing
+/// less.
 pub(crate) fn progress(app: &App) -> Option<Input> {
     let generation = app.engine.tag()?;
     let progress = app.peers.progress(generation);
     let acked = u32::try_from(progress.acked).unwrap_or(u32::MAX);
-    Some(Input::Progress { generation, acked, outstanding: progress.outstanding })
+    progress.is_complete().then_some(Input::Progress { generation, acked, outstanding: progress.outstanding })
 }
 
 #[cfg(test)]

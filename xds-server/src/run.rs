@@ -213,6 +213,8 @@ struct Loop {
     canary_error: Option<String>,
     /// Whether some edge had not acknowledged the last decision in the latest snapshot.
     unacked: bool,
+    /// Earliest time to check the acknowledgements again.
+    progress_at: Instant,
     resolve_at: Instant,
     /// Earliest time to publish changed pod addresses.
     rediscover_at: Instant,
@@ -237,6 +239,7 @@ impl Loop {
             logged: None,
             canary_error: None,
             unacked: false,
+            progress_at: Instant::now(),
             resolve_at: Instant::now() + RESOLVE,
             rediscover_at: Instant::now(),
             writes: JoinSet::new(),
@@ -287,9 +290,7 @@ impl Loop {
     fn process(&mut self, batch: Vec<Input>) {
         let started = Instant::now();
         let mut effects = Vec::new();
-        // Check even without an event: the last lagging edge may have disconnected, or there may be no edges.
-        let progress = if self.unacked { observations::progress(&self.app) } else { None };
-        let batch = batch.into_iter().chain(progress).chain(self.canary_status());
+        let batch = batch.into_iter().chain(self.progress()).chain(self.canary_status());
         for input in batch {
             effects.extend(self.controller.handle(input, clock::now()));
         }
@@ -450,6 +451,16 @@ impl Loop {
                 self.app.databases.routes.published(&self.app.engine);
             }
         }
+    }
+
+    /// Checks the acknowledgements even without an event: the last lagging edge may have disconnected, or there may be
+    /// no edges.
+    fn progress(&mut self) -> Option<Input> {
+        if !self.unacked || Instant::now() < self.progress_at {
+            return None;
+        }
+        self.progress_at = Instant::now() + observations::progress_interval(&self.app);
+        observations::progress(&self.app)
     }
 
     /// Reports the canary edge's status when a check is due.
