@@ -55,7 +55,10 @@ async fn on_etcd(_: &str, _: &Serve) -> Result<Arc<dyn Store>> {
 
 pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
     std::fs::create_dir_all(dir).with_context(|| format!("store directory {}", dir.display()))?;
-    let store = Embedded::open(dir, Options::default(), Arc::new(clock::mono))
+    // The server keeps its state in memory and the kernel caches the file, so a larger cache would mostly hold old
+    // journal pages.
+    let options = Options { cache_bytes: 1 << 20, ..Options::default() };
+    let store = Embedded::open(dir, options, Arc::new(clock::mono))
         .with_context(|| format!("the store in {} cannot be used", dir.display()))?;
     Ok(Arc::new(store))
 }
