@@ -229,6 +229,7 @@ impl TestDeployment {
         self.start_proxies(timeline).await?;
         if self.options.control && self.options.subscribers > 0 {
             let spec = SubscriberSpec {
+                timeouts: None,
                 servers: self.topology.servers.iter().map(|s| s.ads).collect(),
                 together: self.options.same_first_server,
                 count: self.options.subscribers,

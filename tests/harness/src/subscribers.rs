@@ -46,6 +46,8 @@ pub(crate) struct SubscriberSpec {
     pub raw: PathBuf,
     /// Output file for byte counts.
     pub traffic: PathBuf,
+    /// Replaces the edge's ping interval, ping timeout and connection timeout.
+    pub timeouts: Option<Duration>,
 }
 
 /// Runs until standard input closes.
@@ -84,7 +86,10 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> Cl
         servers.rotate_left(number % spec.servers.len().max(1));
     }
     let bytes = Arc::clone(bytes);
+    let edge = ClientConfig::new(servers, node);
     ClientConfig {
+        keepalive: spec.timeouts.unwrap_or(edge.keepalive),
+        connect_timeout: spec.timeouts.unwrap_or(edge.connect_timeout),
         from_first: true,
         subscriptions: [TypeUrl::Cds, TypeUrl::Lds].map(|t| (t, vec!["*".to_owned()])).to_vec(),
         backoff_max: BACKOFF_MAX,
@@ -93,7 +98,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> Cl
             let open = tower::service_fn(move |to: Uri| CountedStream::open(to, Arc::clone(&bytes)));
             Box::pin(async move { endpoint.connect_with_connector(open).await.map_err(|e| format!("{e:?}").into()) })
         }),
-        ..ClientConfig::new(servers, node)
+        ..edge
     }
 }
 

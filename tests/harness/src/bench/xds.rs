@@ -7,6 +7,7 @@ use crate::raw::{ReceivedResponse, read_lines};
 use crate::schema::BenchRow;
 use crate::subscribers::SubscriberSpec;
 use anyhow::{Context, Result, ensure};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -26,13 +27,15 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
         let baseline =
             options.baseline.as_deref().context("--baseline is required; `cargo xtask bench xds` builds it")?;
         let [ours, theirs] =
-            compare(runner, options, [("current", 1_000, None), ("baseline", 1_000, Some(baseline))]).await?;
+            compare(runner, options, [("current", 1_000, None), ("baseline", 1_000, Some(baseline))], None).await?;
         rows.extend(ours.rows("streams-1000"));
         rows.push(ratio_row("streams-1000.cpu", &ours.cpu, "baseline", &theirs.cpu));
         rows.extend(theirs.rows("streams-1000.baseline"));
     }
     if options.includes(PARTS[1]) {
-        let [many, few] = compare(runner, options, [("many", 10_000, None), ("few", 1_000, None)]).await?;
+        // A small machine cannot answer the pings of 10,000 edges within their usual two seconds.
+        let timeouts = Some(Duration::from_secs(60));
+        let [many, few] = compare(runner, options, [("many", 10_000, None), ("few", 1_000, None)], timeouts).await?;
         rows.extend(many.rows("streams-10000"));
         rows.push(ratio_row("streams-10000.cpu", &many.cpu, "1000", &few.cpu));
         rows.push(ratio_row("streams-10000.memory", &many.memory, "1000", &few.memory));
@@ -66,8 +69,14 @@ impl Samples {
 type Side<'a> = (&'a str, usize, Option<&'a Path>);
 
 /// Runs two servers side by side, and drains them in turn.
-async fn compare(runner: &BenchRunner, options: &BenchOptions, sides: [Side<'_>; 2]) -> Result<[Samples; 2]> {
-    let mut servers = [Server::start(runner, sides[0]).await?, Server::start(runner, sides[1]).await?];
+async fn compare(
+    runner: &BenchRunner,
+    options: &BenchOptions,
+    sides: [Side<'_>; 2],
+    timeouts: Option<Duration>,
+) -> Result<[Samples; 2]> {
+    let mut servers =
+        [Server::start(runner, sides[0], timeouts).await?, Server::start(runner, sides[1], timeouts).await?];
     for round in 0..options.runs() as usize {
         for i in [round % 2, 1 - round % 2] {
             servers[i].drain(round).await.context(sides[i].0.to_owned())?;
@@ -87,15 +96,24 @@ struct Server {
 }
 
 impl Server {
-    async fn start(runner: &BenchRunner, (name, streams, program): Side<'_>) -> Result<Self> {
+    async fn start(
+        runner: &BenchRunner,
+        (name, streams, program): Side<'_>,
+        timeouts: Option<Duration>,
+    ) -> Result<Self> {
         runner.timeline.always(&format!("starting the server `{name}` with {streams} streams"));
         let mut testbed = Testbed::new(runner, name)?;
-        let services: Vec<_> = (0..CLUSTERS).map(|i| testbed.service(i, &format!("s{i}.test"), ENDPOINTS)).collect();
+        let mut services: Vec<_> =
+            (0..CLUSTERS).map(|i| testbed.service(i, &format!("s{i}.test"), ENDPOINTS)).collect();
+        // Frequent probes of 2,000 endpoints would overload a small machine, and their timeouts would change clusters.
+        let check = json!({"tcp": {}, "interval": "20s", "timeout": "40s", "unhealthyAfter": 3, "healthyAfter": 1});
+        services.iter_mut().for_each(|service| service["healthCheck"] = check.clone());
         let process = testbed.start_server(&services, program).await?;
         let samples = Samples { memory_without_streams: memory_mib(&process, "VmRSS")?, ..Samples::default() };
         let (raw, traffic) = (testbed.write("responses.jsonl", "")?, testbed.paths.file("traffic.jsonl"));
         let (servers, groups) = (vec![testbed.at.ads], vec![GROUP.to_owned()]);
-        let spec = SubscriberSpec { servers, together: true, count: streams, groups, raw: raw.clone(), traffic };
+        let spec =
+            SubscriberSpec { servers, together: true, count: streams, groups, raw: raw.clone(), traffic, timeouts };
         let spec = testbed.write("subscribers.json", serde_json::to_vec(&spec)?)?;
         let subscribers = testbed.start("subscribers", "tidegate-stage", "subscribers", &[("", &spec)])?;
         // Each stream gets one response of each type: CDS, EDS, LDS and RDS.
