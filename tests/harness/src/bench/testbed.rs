@@ -97,7 +97,8 @@ impl Testbed {
             "domains": [domain],
             "routes": [{"prefix": "/", "timeout": "20s", "perTryTimeout": "10s", "retries": 2}],
             "healthCheck": {
-                "http": {"path": "/healthz"}, "interval": "5s", "timeout": "10s", "unhealthyAfter": 3, "healthyAfter": 1,
+                "http": {"path": "/healthz"}, "interval": "5s", "timeout": "10s",
+                "unhealthyAfter": 3, "healthyAfter": 1,
             },
             "classes": [{
                 "name": "eu", "permitted": ["DE"], "match": {"header": {"name": "x-class", "value": "eu"}},
