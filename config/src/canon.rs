@@ -17,7 +17,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     fleet_into(fleet, &mut out);
     // These add nothing for a fleet that does not use them, so its revision is unchanged.
     facts_into(crate::facts::kubernetes::facts(fleet), &mut out);
-    facts_into(crate::facts::upstream::facts(fleet), &mut out);
+    facts_into(crate::facts::proxies::facts(fleet), &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -66,6 +66,7 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         apis,
         economics,
         kubernetes: _,
+        sidecars: _,
     } = fleet;
     out.list(providers, |out, Provider { name }| out.text(name.as_str()));
     out.list(areas, |out, Area { name, rings }| {
@@ -98,8 +99,17 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         out.text(jurisdiction.as_str());
     });
     rules_into(rules, out);
-    // Provider APIs, user paths and economics are appended last and only if present, so that fleets without them keep
-    // their revisions. The encoding stays unambiguous because everything before them is self-delimiting.
+    optional_parts_into(services, apis, economics.as_ref(), out);
+}
+
+/// Provider APIs, user paths and economics are appended last and only if present, so that fleets without them keep their
+/// revisions. The encoding stays unambiguous because everything before them is self-delimiting.
+fn optional_parts_into(
+    services: &[Service],
+    apis: &[ProviderApi],
+    economics: Option<&Economics>,
+    out: &mut CanonicalEncoder,
+) {
     let user_paths: Vec<(usize, &UserPath)> =
         services.iter().enumerate().filter_map(|(i, s)| Some((i, s.check.user_path.as_ref()?))).collect();
     if !apis.is_empty() || !user_paths.is_empty() || economics.is_some() {
@@ -252,14 +262,14 @@ fn region(out: &mut CanonicalEncoder, region: &Region) {
 }
 
 fn service(out: &mut CanonicalEncoder, service: &Service) {
-    let Service { name, listener, domains, routes, classes, unmatched, check, upstream: _ } = service;
-    let Listener { name: listener, address, port } = listener;
+    let Service { name, listener, domains, routes, classes, unmatched, check, upstream: _, jwt: _ } = service;
+    let Listener { name: listener, address, port, settings: _ } = listener;
     out.text(name.as_str());
     out.text(listener.as_str());
     out.text(address);
     out.number(*port);
     out.list(domains, |out, d| out.text(d));
-    out.list(routes, |out, Route { prefix, timeout, per_try_timeout, retries }| {
+    out.list(routes, |out, Route { prefix, timeout, per_try_timeout, retries, options: _ }| {
         out.text(prefix);
         out.number(timeout.0);
         out.number(per_try_timeout.0);
@@ -326,6 +336,20 @@ fn class(out: &mut CanonicalEncoder, class: &Class) {
             out.number(1_u64);
             out.text(host);
         }
+        ClassMatch::PathPrefix(prefix) => {
+            out.number(2_u64);
+            out.text(prefix);
+        }
+        ClassMatch::ClientCertificate(name) => {
+            out.number(3_u64);
+            out.text(name);
+        }
+        ClassMatch::Claim { name, value } => {
+            out.number(4_u64);
+            out.text(name);
+            out.text(value);
+        }
+        ClassMatch::All => out.number(5_u64),
     }
     out.number(u64::from(*client_can_set));
     out.number(*priority);

@@ -8,7 +8,7 @@ use crate::diagnostic::{Diagnostic, Severity};
 use crate::facts::{self, endpoint_fact, facts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Jurisdiction, Permitted, Service};
+use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, IpNet, Jurisdiction, Permitted, Service};
 
 /// Largest share of endpoints that a reload may remove without `--yes-remove`.
 const REMOVE_MAX_BPS: u64 = 2_500;
@@ -99,6 +99,7 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
             compare_requests((old, &old.services[known.at()]), (new, service), &mut change);
         }
     }
+    compare_sidecars(old, new, &mut change);
     change.abandoned_workers = abandoned_workers(old, new);
     compare_jurisdictions(old, new, &mut change);
     all_keys(old, new, &mut change);
@@ -126,6 +127,28 @@ fn compare_requests(old: (&Fleet, &Service), new: (&Fleet, &Service), change: &m
     }
     let requests = format!("{}: requests that match no class", new.1.name);
     compare_request_class(&requests, (old, old.1.unmatched), (new, new.1.unmatched), change);
+    let [was, is] = [old.1, new.1].map(|service| service.listener.settings.trusted_hops.as_ref());
+    if let Some(was) = was.filter(|_| after.keys().any(|by| matches!(by, ClassMatch::Header { .. }))) {
+        let added = |range: &&IpNet| !was.ranges.iter().any(|known| known.contains(*range));
+        let who = is.map_or(Some("any client".to_owned()), |is| is.ranges.iter().find(added).map(ToString::to_string));
+        change.widenings.extend(who.map(|who| format!("{}: {who} may now set the class header", new.1.name)));
+    }
+}
+
+/// Compares the class of the requests that a sidecar sends to each service.
+fn compare_sidecars(old: &Fleet, new: &Fleet, change: &mut Change) {
+    for (was, is) in
+        old.sidecars.iter().filter_map(|was| Some((was, new.sidecars.iter().find(|is| is.name == was.name)?)))
+    {
+        for (before, after) in
+            was.outbound.iter().filter_map(|o| Some((o, is.outbound.iter().find(|n| n.port == o.port)?)))
+        {
+            let (from, to) = (&old.services[before.service.at()], &new.services[after.service.at()]);
+            let requests = format!("sidecar {}: requests to port {}", is.name, after.port);
+            let classes = (before.class.or(from.unmatched), after.class.or(to.unmatched));
+            compare_request_class(&requests, ((old, from), classes.0), ((new, to), classes.1), change);
+        }
+    }
 }
 
 /// Compares the old and new class of one kind of request. If the class is the same, its own entry reports any widening.
@@ -146,9 +169,9 @@ fn compare_request_class(
         (None, _) => format!("served where every class may be ({})", facts::permitted(permitted)),
     };
     let line = format!("{requests} are now {} and were {}", served(new_name, &after), served(old_name, &before));
-    if !within(&after, &before) {
+    if !after.is_within(&before) {
         change.widenings.push(line);
-    } else if !within(&before, &after) {
+    } else if !before.is_within(&after) {
         change.narrowings.push(line);
     }
 }
@@ -162,14 +185,6 @@ fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<Cla
             (Permitted::Anywhere, other) | (other, Permitted::Anywhere) => other,
             (Permitted::Only(a), Permitted::Only(b)) => Permitted::Only(a.intersection(&b).copied().collect()),
         }),
-    }
-}
-
-fn within(inner: &Permitted, outer: &Permitted) -> bool {
-    match (inner, outer) {
-        (_, Permitted::Anywhere) => true,
-        (Permitted::Anywhere, Permitted::Only(_)) => false,
-        (Permitted::Only(inner), Permitted::Only(outer)) => inner.is_subset(outer),
     }
 }
 

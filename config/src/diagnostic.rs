@@ -67,6 +67,16 @@ fn labelled_line(diagnostic: &Diagnostic) -> String {
     }
 }
 
+/// A certificate or CA bundle that the configuration names. The files are on the proxies, so loading does not read them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsFile {
+    pub path: String,
+    /// The path of the certificate's key. `None` for a CA bundle.
+    pub key_path: Option<String>,
+    /// Where it is named, with no problem or hint filled in.
+    pub position: Diagnostic,
+}
+
 /// The position of a document in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Src {
@@ -79,9 +89,15 @@ pub(crate) struct Src {
 #[derive(Debug, Default)]
 pub(crate) struct Sink {
     diagnostics: Vec<Diagnostic>,
+    pub(crate) tls_files: Vec<TlsFile>,
 }
 
 impl Sink {
+    pub(crate) fn tls_file(&mut self, src: &Src, line: usize, key: &str, path: &str, key_path: Option<&str>) {
+        self.warn(src, line, key, "", "");
+        let file = |position| TlsFile { path: path.to_owned(), key_path: key_path.map(str::to_owned), position };
+        self.tls_files.extend(self.diagnostics.pop().map(file));
+    }
     pub(crate) fn error(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, hint: &str) {
         self.push(Severity::Error, src, line, key, what.into(), hint);
     }

@@ -3,7 +3,7 @@
 
 mod economics;
 pub(crate) mod kubernetes;
-pub(crate) mod upstream;
+pub(crate) mod proxies;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -21,6 +21,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
         economics,
         kubernetes: _,
+        sidecars: _,
         revision: _,
         providers,
         areas,
@@ -47,7 +48,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     }
     all.extend(regions.iter().map(|r| (format!("Region {}", r.name), region(r, fleet))));
     all.extend(services.iter().map(|s| (format!("Service {}", s.name), service(s, fleet))));
-    for (object, keys) in upstream::facts(fleet) {
+    for (object, keys) in proxies::facts(fleet) {
         all.entry(object).or_default().extend(keys);
     }
     let class_object = |i: usize| format!("class {}", fleet.class_name(i.into()));
@@ -95,6 +96,10 @@ pub(crate) fn matched(matched_by: &ClassMatch) -> String {
     match matched_by {
         ClassMatch::Header { name, value } => format!("header `{name}: {value}`"),
         ClassMatch::Host(host) => format!("host `{host}`"),
+        ClassMatch::PathPrefix(prefix) => format!("path prefix `{prefix}`"),
+        ClassMatch::ClientCertificate(name) => format!("client certificate `{name}`"),
+        ClassMatch::Claim { name, value } => format!("token claim `{name}: {value}`"),
+        ClassMatch::All => "any host and path".to_owned(),
     }
 }
 
@@ -156,8 +161,8 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
 }
 
 fn service(service: &Service, fleet: &Fleet) -> Keys {
-    let Service { name: _, listener, domains, routes, classes, unmatched, check, upstream: _ } = service;
-    let Listener { name, address, port } = listener;
+    let Service { name: _, listener, domains, routes, classes, unmatched, check, upstream: _, jwt: _ } = service;
+    let Listener { name, address, port, settings: _ } = listener;
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
     let for_host = |host: &Option<String>| host.as_ref().map_or(String::new(), |h| format!(" for host {h}"));
     let kind = match kind {
@@ -168,7 +173,7 @@ fn service(service: &Service, fleet: &Fleet) -> Keys {
             format!("grpc {target}{}{}", if *tls { " over TLS" } else { "" }, for_host(host))
         }
     };
-    let route = |Route { prefix, timeout, per_try_timeout, retries }: &Route| {
+    let route = |Route { prefix, timeout, per_try_timeout, retries, options: _ }: &Route| {
         format!("{prefix} (timeout {} ms, per try {} ms, {retries} retries)", timeout.0, per_try_timeout.0)
     };
     let class_name = |c: &tidegate_domain::ClassIx| fleet.classes[c.at()].name.to_string();

@@ -20,7 +20,7 @@ mod units;
 
 pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
-pub use diagnostic::{Diagnostic, Diagnostics, Severity};
+pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use facts::money as exact_dollars;
 pub use lower::{TariffRow, shipped_tariffs};
 pub use read::load_dir;
@@ -49,6 +49,10 @@ pub struct Loaded {
     pub fleet: Fleet,
     /// Warnings for the operator.
     pub warnings: Vec<Diagnostic>,
+    /// Warnings about plain text and unprotected class headers. A gateway or an encrypted network may already cover
+    /// them, so only `config check` shows them.
+    pub exposures: Vec<Diagnostic>,
+    pub tls_files: Vec<TlsFile>,
     /// Rego policy files as (path, text), sorted by path.
     pub policy: Vec<(String, String)>,
     /// Rego tests, as (path, text), sorted by path.
@@ -74,11 +78,22 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
             parse::file(path, text, &mut raw, &mut sink);
         }
     }
-    let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink);
-    let warnings = sink.finish()?;
+    let mut exposures = Sink::default();
+    let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink, &mut exposures);
+    let tls_files = std::mem::take(&mut sink.tls_files);
+    let (warnings, exposures) = (sink.finish()?, exposures.finish()?);
     fleet.revision = canon::revision(&fleet);
     let sources = documents.into_iter().map(|(path, text)| (path, text.into_bytes())).collect();
-    Ok(Loaded { fleet, warnings, policy: policy.files, policy_tests: policy.tests, tariffs, sources })
+    Ok(Loaded {
+        fleet,
+        warnings,
+        exposures,
+        tls_files,
+        policy: policy.files,
+        policy_tests: policy.tests,
+        tariffs,
+        sources,
+    })
 }
 
 /// `prices.yaml`, the only file that the example `payroll-priced` adds to [`example_payroll`].

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 17] = [
     "Provider",
     "Area",
     "Region",
@@ -24,6 +24,7 @@ const KINDS: [&str; 16] = [
     "Tariff",
     "Cluster",
     "Placement",
+    "Sidecar",
 ];
 
 /// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
@@ -135,6 +136,7 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
         "Workload" => take(src, text, &mut raw.workloads, sink),
         "Cluster" => take(src, text, &mut raw.clusters, sink),
         "Placement" => take(src, text, &mut raw.placements, sink),
+        "Sidecar" => take(src, text, &mut raw.sidecars, sink),
         "Budget" => take(src, text, &mut raw.budgets, sink),
         "Tariff" => take(src, text, &mut raw.tariffs, sink),
         _ => false,

@@ -3,9 +3,15 @@
 
 mod economics;
 mod kubernetes;
+mod proxies;
 
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
 pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
+pub(crate) use proxies::{
+    AffinitySpec, FilterSpec, HeaderModifierSpec, InboundSpec, JwtSpec, KeyPairSpec, ListenerProtocolSpec,
+    ListenerSpec, ListenerTlsSpec, OutboundSpec, PathModifierSpec, RedirectSpec, RouteSpec, SidecarSpec,
+    UpstreamProtocolSpec, UpstreamSpec, UpstreamTlsSpec,
+};
 
 use crate::diagnostic::Src;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -119,6 +125,7 @@ pub(crate) struct Raw {
     pub(crate) tariffs: Vec<Doc<TariffSpec>>,
     pub(crate) clusters: Vec<Doc<ClusterSpec>>,
     pub(crate) placements: Vec<Doc<PlacementSpec>>,
+    pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Rego texts by path.
@@ -196,69 +203,22 @@ pub(crate) struct RegionSpec {
 pub(crate) struct ServiceSpec {
     /// The address on which edges listen.
     pub(crate) listener: ListenerSpec,
-    /// Lower-case host names. As in Envoy, `*` and a leading `*.` are wildcards.
-    pub(crate) domains: At<Vec<At<String>>>,
-    /// Routes, with the most specific prefix first.
-    pub(crate) routes: At<Vec<RouteSpec>>,
+    /// Lower-case host names. As in Envoy, `*` and a leading `*.` are wildcards. Required for HTTP.
+    pub(crate) domains: Option<At<Vec<At<String>>>>,
+    /// Routes, with the most specific first. Required for HTTP.
+    pub(crate) routes: Option<At<Vec<At<RouteSpec>>>>,
     /// Health check for the endpoints.
     pub(crate) health_check: HealthCheckSpec,
     /// Residency classes.
     pub(crate) classes: At<Vec<ClassSpec>>,
-    /// Class for requests without a class header. If omitted, they are served only in countries that every class permits.
+    /// Class for requests that select none. If omitted, they are served only in countries that every class permits.
     pub(crate) unmatched: Option<At<String>>,
     /// Static addresses of the service. Optional if its classes have Placements.
     pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,
     /// How proxies connect to the endpoints.
     pub(crate) upstream: Option<UpstreamSpec>,
-}
-
-/// How proxies connect to a service's endpoints.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct UpstreamSpec {
-    /// Defaults to `http2` if the health check is `grpc`, and to `http1` otherwise.
-    pub(crate) protocol: Option<UpstreamProtocolSpec>,
-    /// How long an unused connection stays open. Keep it below the endpoints' own keep-alive time. Defaults to 1500 ms
-    /// for `http1` and 60 s for `http2`.
-    pub(crate) idle_timeout: Option<At<DurationText>>,
-}
-
-/// The HTTP version that proxies use towards endpoints. Clients may use either.
-#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum UpstreamProtocolSpec {
-    /// HTTP/1.1, which WebSockets need.
-    Http1,
-    /// HTTP/2 with prior knowledge, which gRPC needs.
-    #[serde(alias = "h2c", alias = "grpc")]
-    Http2,
-}
-
-/// The address on which edges listen. Services that name the same listener share it.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct ListenerSpec {
-    /// Name of the listener.
-    pub(crate) name: At<String>,
-    /// IP address.
-    pub(crate) address: At<String>,
-    /// TCP port.
-    pub(crate) port: At<u16>,
-}
-
-/// One route.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct RouteSpec {
-    /// Path prefix.
-    pub(crate) prefix: At<String>,
-    /// Timeout for the whole request; `none` for long-lived streams.
-    pub(crate) timeout: At<TimeoutText>,
-    /// How long one attempt of a GET, HEAD or OPTIONS request may wait for response headers; `none` for no limit. Other
-    /// methods cannot be repeated, so only `timeout` limits them.
-    pub(crate) per_try_timeout: At<TimeoutText>,
-    /// Retries after the first attempt, for requests that are safe to repeat.
-    pub(crate) retries: At<u8>,
+    /// Verifies bearer tokens, so that a claim can select the class.
+    pub(crate) jwt: Option<JwtSpec>,
 }
 
 /// Health check for endpoints. Set exactly one of `tcp`, `http` and `grpc`.
@@ -341,10 +301,11 @@ pub(crate) struct ClassSpec {
     pub(crate) name: At<String>,
     /// Countries in which the class may be served, or `[anywhere]`.
     pub(crate) permitted: At<Vec<At<String>>>,
-    /// Selects the requests of this class.
+    /// Selects the requests of this class. A service's only class needs none.
     #[serde(rename = "match")]
-    pub(crate) matched_by: At<MatchSpec>,
-    /// Whether a client can choose the class itself. Required for a header match.
+    pub(crate) matched_by: Option<At<MatchSpec>>,
+    /// Whether a client can choose the class itself. Required for a header match, unless the listener has
+    /// `trustedHops`.
     pub(crate) client_can_set: Option<At<bool>>,
     /// Priority under overload. 0 is the highest; the largest number is shed first.
     pub(crate) priority: At<u8>,
@@ -357,7 +318,7 @@ pub(crate) struct ClassSpec {
     pub(crate) migration_cost: Option<At<MoneyText>>,
 }
 
-/// Selects a class's requests. Set exactly one of `header` and `host`.
+/// Selects a class's requests. Set exactly one key. If a request selects several classes, the strictest wins.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct MatchSpec {
@@ -365,6 +326,23 @@ pub(crate) struct MatchSpec {
     pub(crate) header: Option<HeaderSpec>,
     /// Matches requests for this host.
     pub(crate) host: Option<At<String>>,
+    /// Matches this path and all below it, in any case.
+    pub(crate) path_prefix: Option<At<String>>,
+    /// Matches clients whose verified certificate has this DNS name (which may start with `*.`) or URI (which may end
+    /// with `/*`).
+    pub(crate) client_certificate: Option<At<String>>,
+    /// Matches requests whose verified token has this claim.
+    pub(crate) jwt_claim: Option<ClaimSpec>,
+}
+
+/// A top-level claim of a token, and its exact value.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct ClaimSpec {
+    /// Name of the claim.
+    pub(crate) name: At<String>,
+    /// Exact value. The claim must be a string.
+    pub(crate) value: At<String>,
 }
 
 /// A header and its exact value.

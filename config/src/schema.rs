@@ -2,7 +2,8 @@
 
 use crate::raw::{
     AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, EconomicsSpec, PlacementSpec, PolicySpec, PoolSpec,
-    ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, TariffSpec, VantageSpec, WorkloadSpec,
+    ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec, TariffSpec, VantageSpec,
+    WorkloadSpec,
 };
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -29,6 +30,7 @@ pub fn json_schema() -> Value {
         ("Tariff", generator.subschema_for::<TariffSpec>()),
         ("Cluster", generator.subschema_for::<ClusterSpec>()),
         ("Placement", generator.subschema_for::<PlacementSpec>()),
+        ("Sidecar", generator.subschema_for::<SidecarSpec>()),
     ];
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
     let mut definitions = Value::Object(generator.take_definitions(true));

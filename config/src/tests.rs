@@ -3,6 +3,7 @@
 mod aliases;
 mod economics;
 mod kubernetes;
+mod proxies;
 mod upstream;
 mod user_path;
 
@@ -193,7 +194,11 @@ fn each_semantic_error_is_detected() {
         ("path: /healthz", "path: /health z", "not allowed in an HTTP request line"),
         ("  endpoints:\n", many_endpoints.as_str(), "supports at most 4000 targets"),
         ("  routes:", "  unmatched: eux\n  routes:", "the service has no class `eux`; did you mean `eu`?"),
-        ("header: { name: x-residency-class, value: open }", "host: payroll.example", "can match the same request"),
+        (
+            "header: { name: x-residency-class, value: open }",
+            "header: { name: x-other, value: open }",
+            "can match the same request",
+        ),
     ] {
         assert_one_diagnostic(&[(SERVICE, from, to)], expected);
     }
@@ -226,7 +231,7 @@ fn block_style(class: &str, endpoint: &str) -> String {
 #[test]
 fn semantic_errors_point_at_the_key() {
     let first = example_text(SERVICE).lines().position(|line| line == "  classes:").unwrap() + 2;
-    let class = "    - name: eu\n      priority: 0\n      permitted:\n        - DE\n        - NL\n      match:\n        header:\n          name: x\n          value: eu\n      clientCanSet: false\n      demand:\n        edge-us: 1 rps\n      providerShareMax: 20 %\n    - name: open\n      permitted: [anywhere]\n      priority: 1\n      clientCanSet: true\n      match:\n        host: payroll.example\n";
+    let class = "    - name: eu\n      priority: 0\n      permitted:\n        - DE\n        - NL\n      match:\n        header:\n          name: x\n          value: eu\n      clientCanSet: false\n      demand:\n        edge-us: 1 rps\n      providerShareMax: 20 %\n    - name: open\n      permitted: [anywhere]\n      priority: 1\n      clientCanSet: true\n      match:\n        header: { name: y, value: b }\n";
     let endpoint = "    - name: other\n      host: 127.0.11.11\n      port: 8080\n      region: outside/frankfurt\n";
     let got = block_style(class, endpoint);
     for (offset, key) in [

@@ -4,10 +4,10 @@
 
 use crate::listen::{BoundSocket, Listeners};
 use crate::lkg::StateWriter;
-use crate::model::{self, InvalidResourceError, ListenerSpec};
+use crate::preflight::{self, Rejections};
 use crate::shared::Shared;
 use crate::state::State;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tidegate_identity::explain_tls_error;
@@ -145,6 +145,7 @@ impl Subscriber {
         all.extend(bound);
         let (warm, cold) = all.into_iter().partition(|b| state.is_warm(b.name()));
         self.listeners.reconcile(&state.listeners, warm);
+        self.listeners.update_settings(state.listeners.values().filter(|spec| state.has_routes(spec)));
         self.waiting = cold;
     }
 
@@ -161,7 +162,8 @@ impl Subscriber {
             return client.leave(&update.token, &why).await;
         }
         let before = [TypeUrl::Eds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
-        let refused = self.apply(&update);
+        let refused = self.preflight(&update).await;
+        let refused = self.apply(&update, refused);
         self.shared.relays.cuts_done().await;
         if refused.is_empty() {
             count("ack");
@@ -206,24 +208,18 @@ impl Subscriber {
         ))
     }
 
-    /// The HTTP listeners of a configuration change whose address cannot be bound. Rejecting them rolls the change back.
-    /// In a server's first response they are accepted and retried, because this edge's predecessor may hold the address.
-    fn unavailable_listeners(&self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
-        if update.token.type_url != TypeUrl::Lds || !self.answered.contains(&TypeUrl::Lds) {
-            return BTreeMap::new();
+    async fn preflight(&self, update: &Update) -> Rejections {
+        match update.token.type_url {
+            type_url if !self.answered.contains(&type_url) => Rejections::new(),
+            TypeUrl::Lds => preflight::listeners(&update.added, &self.state, &self.listeners),
+            TypeUrl::Cds => preflight::clusters(&update.added, &self.shared).await,
+            TypeUrl::Eds | TypeUrl::Rds | TypeUrl::Sds => Rejections::new(),
         }
-        let specs = update.added.iter().filter_map(|resource| model::listener(&resource.name, &resource.value).ok());
-        let rejection = |spec: ListenerSpec| {
-            let why = self.listeners.unavailable(&spec, &self.state.listeners)?;
-            Some((spec.name, InvalidResourceError(why)))
-        };
-        specs.filter(|spec| spec.routes().is_some()).filter_map(rejection).collect()
     }
 
-    /// Applies the valid resources of a response and returns the rejected ones by name.
-    fn apply(&mut self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
+    /// Applies the valid resources of a response, except those already `refused`. Returns all that are rejected.
+    fn apply(&mut self, update: &Update, mut refused: Rejections) -> Rejections {
         let added = &update.added;
-        let mut refused = self.unavailable_listeners(update);
         let others: Vec<_> = added.iter().filter(|resource| !refused.contains_key(&resource.name)).cloned().collect();
         let mut change = self.state.validate(update.token.type_url, &others, &update.removed);
         refused.append(&mut change.refused);

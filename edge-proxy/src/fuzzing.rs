@@ -58,6 +58,8 @@ fn assignment(name: &str, data: &[u8]) -> bool {
 /// Checks that no request goes to a forbidden jurisdiction or a draining endpoint.
 fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignment: &Assignment) {
     let spec = ClusterSpec {
+        tls: None,
+        tls_endpoints: Default::default(),
         forbidden_regions: Default::default(),
         http2: false,
         idle_timeout: None,

@@ -5,6 +5,8 @@
 //! all servers are unreachable. It makes no routing decisions of its own. [`Edge`] is the whole program except the
 //! command line.
 
+mod accept;
+mod access_log;
 mod admin;
 mod ads;
 mod balance;
@@ -15,18 +17,23 @@ mod corpus;
 pub mod fuzzing;
 #[cfg(test)]
 mod golden;
+mod jwt;
 mod listen;
 mod lkg;
 mod load;
 mod metrics;
 mod model;
+mod pool;
+mod preflight;
 mod proxy;
 mod relay;
 mod retry;
 mod shared;
 mod state;
+mod tcp;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod upstream;
 
 pub use cli::Args;
@@ -76,7 +83,7 @@ impl Edge {
         let metrics = Arc::new(Metrics::new().context("metrics")?);
         let shared = Arc::new(Shared::new(Arc::clone(&metrics)));
         shared.stall.tick(shared.now_ms());
-        let listeners = Arc::new(Listeners::new(Arc::clone(&shared), overrides, args.reuse_port, args.threads()));
+        let listeners = Arc::new(Listeners::new(Arc::clone(&shared), overrides, args.reuse_port));
         std::fs::create_dir_all(&args.state_dir)
             .with_context(|| format!("--state-dir {}", args.state_dir.display()))?;
         let state = boot(&args.state_dir, &args.group, &shared).unwrap_or_else(|error| {
@@ -157,6 +164,8 @@ impl Edge {
         let finished = tokio::time::timeout(grace, self.listeners.tasks.wait()).await.is_ok();
         // Close database sessions: this edge no longer follows route changes, so it could not cut them later.
         self.shared.relays.apply_routes(std::iter::empty());
+        let shared = Arc::clone(&self.shared);
+        let _ = tokio::task::spawn_blocking(move || shared.access_logs.flush()).await;
         self.reporter.abort();
         self.background_tasks.iter().for_each(JoinHandle::abort);
         finished
@@ -221,7 +230,7 @@ fn reject_saved_state(directory: &Path, why: &str) {
     }
 }
 
-/// Periodically readmits hosts whose ejection has expired, and detects stalls of this process.
+/// Periodically readmits hosts whose ejection has expired, closes idle connections, and detects stalls of this process.
 async fn tick(shared: Arc<Shared>) {
     let mut ticks = ads::ticks(Duration::from_millis(TICK_MS));
     loop {

@@ -3,10 +3,12 @@
 //! Each listener has its own proxy and shutdown signal, so one can be removed without affecting the others. Connections
 //! over a fixed limit are refused, to avoid running out of file descriptors.
 
-use crate::model::{ListenerKind, ListenerSpec};
-use crate::proxy::{ListenerProxy, connection};
+use crate::model::{ListenerSpec, Protocol, ServiceListener};
+use crate::proxy::Client;
+use crate::proxy::connection::{self, Drain};
 use crate::shared::Shared;
-use crate::upstream::Pool;
+use crate::{accept, tcp};
+use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -15,26 +17,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Maximum concurrent client connections across all listeners.
 const CONNECTIONS_MAX: usize = 20_000;
 const BACKLOG: u32 = 4_096;
-/// Delay between the last accept and closing idle connections. A newly opened connection has this long to send its
-/// first request, and a keep-alive connection in use gets `Connection: close` first.
-const LINGER: Duration = Duration::from_millis(200);
 
 struct RunningListener {
     wanted: SocketAddr,
     bound: SocketAddr,
+    /// `true` stops the listener. `false` ends its current connections after their requests, but keeps it listening.
     stop: watch::Sender<bool>,
     proxy: Proxy,
 }
 
 pub(crate) struct Listeners {
     shared: Arc<Shared>,
-    pool: Arc<Pool>,
     overrides: BTreeMap<String, SocketAddr>,
     /// Use `SO_REUSEPORT`, so a predecessor or replacement process can listen on the same addresses.
     reuse_port: bool,
@@ -53,15 +51,9 @@ impl BoundSocket {
 }
 
 impl Listeners {
-    pub(crate) fn new(
-        shared: Arc<Shared>,
-        overrides: BTreeMap<String, SocketAddr>,
-        reuse_port: bool,
-        threads: usize,
-    ) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, overrides: BTreeMap<String, SocketAddr>, reuse_port: bool) -> Self {
         Self {
             shared,
-            pool: Arc::new(Pool::new(threads)),
             overrides,
             reuse_port,
             running: Mutex::default(),
@@ -129,11 +121,16 @@ impl Listeners {
             }
             keep
         });
-        for (name, listener) in running.iter() {
-            if let (Proxy::Http(proxy), Some(ListenerKind::Http(settings))) =
-                (&listener.proxy, wanted.get(name).map(|spec| &spec.kind))
+    }
+
+    /// Applies changed settings to the running listeners among `specs`.
+    pub(crate) fn update_settings<'a>(&self, specs: impl Iterator<Item = &'a ListenerSpec>) {
+        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        for (spec, listener) in specs.filter_map(|spec| Some((spec.service()?, running.get(&spec.name)?))) {
+            if let Proxy::Service(settings) = &listener.proxy
+                && !settings.swap(Arc::clone(spec)).accepts_like(spec)
             {
-                proxy.settings.store(Arc::new(settings.clone()));
+                listener.stop.send_replace(false);
             }
         }
     }
@@ -153,19 +150,15 @@ impl Listeners {
 
     fn start(&self, spec: &ListenerSpec, wanted: SocketAddr, listener: TcpListener) -> io::Result<RunningListener> {
         let bound = listener.local_addr()?;
-        let proxy = match &spec.kind {
-            ListenerKind::Http(settings) => Proxy::Http(Arc::new(ListenerProxy::new(
-                Arc::clone(&self.shared),
-                Arc::clone(&self.pool),
-                settings.clone(),
-            ))),
-            ListenerKind::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
+        let proxy = match spec.service() {
+            Some(service) => Proxy::Service(Arc::new(ArcSwap::new(Arc::clone(service)))),
+            None => Proxy::Database(spec.name.as_str().into()),
         };
         let (stop, stopping) = watch::channel(false);
         let accept = AcceptLoop {
             proxy: proxy.clone(),
             stopping,
-            close_idle: CancellationToken::new(),
+            drain: Drain::default(),
             shared: Arc::clone(&self.shared),
             connections: Arc::clone(&self.connections),
             tasks: self.tasks.clone(),
@@ -196,16 +189,16 @@ fn bind_error(spec: &ListenerSpec, address: SocketAddr, error: &std::io::Error) 
 /// Handler for a listener's connections.
 #[derive(Clone)]
 enum Proxy {
-    Http(Arc<ListenerProxy>),
-    /// The TCP route of this name.
-    Tcp(Arc<str>),
+    Service(Arc<ArcSwap<ServiceListener>>),
+    /// The database route of this name.
+    Database(Arc<str>),
 }
 
 /// The accept loop of one listener.
 struct AcceptLoop {
     proxy: Proxy,
     stopping: watch::Receiver<bool>,
-    close_idle: CancellationToken,
+    drain: Drain,
     shared: Arc<Shared>,
     connections: Arc<AtomicUsize>,
     tasks: TaskTracker,
@@ -220,6 +213,7 @@ impl AcceptLoop {
                     if changed.is_err() || *self.stopping.borrow() {
                         break;
                     }
+                    self.tasks.spawn(std::mem::take(&mut self.drain).start());
                     continue;
                 }
             };
@@ -233,9 +227,8 @@ impl AcceptLoop {
             }
         }
         self.drain_accept_queue(listener);
-        if let Proxy::Http(_) = &self.proxy {
-            tokio::time::sleep(LINGER).await;
-            self.close_idle.cancel();
+        if let Proxy::Service(_) = &self.proxy {
+            self.drain.start().await;
         }
     }
 
@@ -265,14 +258,33 @@ impl AcceptLoop {
         }
         metrics.connections.inc();
         let counted = ConnectionGuard(Arc::clone(&self.shared), Arc::clone(&self.connections));
-        let (proxy, stopping, close_idle) = (self.proxy.clone(), self.stopping.clone(), self.close_idle.child_token());
+        let (proxy, drain) = (self.proxy.clone(), self.drain.signals());
         self.tasks.spawn(async move {
             match proxy {
-                Proxy::Http(proxy) => connection::serve(proxy, socket, stopping, close_idle).await,
-                Proxy::Tcp(route) => counted.0.relays.serve(&route, socket).await,
+                Proxy::Service(listener) => serve_client(&counted.0, listener, socket, drain).await,
+                Proxy::Database(route) => Box::pin(counted.0.relays.serve(&route, socket)).await,
             }
             drop(counted);
         });
+    }
+}
+
+/// Futures that are not needed between two requests are boxed, which keeps an idle connection small.
+async fn serve_client(
+    shared: &Arc<Shared>,
+    listener: Arc<ArcSwap<ServiceListener>>,
+    socket: TcpStream,
+    drain: connection::DrainSignals,
+) {
+    let settings = listener.load_full();
+    let accepting = Box::pin(tokio::time::timeout(settings.handshake_timeout, accept::accept(socket, &settings)));
+    let Ok(Some((transport, peer))) = accepting.await else { return };
+    match &settings.protocol {
+        Protocol::Tcp(own) => Box::pin(tcp::serve(shared, &settings, own, transport, &peer)).await,
+        Protocol::Http(own) => {
+            let client = Client::new(Arc::clone(shared), listener, Arc::clone(own), peer);
+            connection::serve(client, Box::new(transport), drain).await;
+        }
     }
 }
 

@@ -8,6 +8,9 @@ use tidegate_process::shutdown_signal;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> anyhow::Result<()> {
+    // mimalloc asks for huge pages, which makes unused parts of buffers resident.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_thp_disable(true);
     let args = Args::parse();
     args.check()?;
     tidegate_process::log::init(args.log_format, "info,pingora=error");

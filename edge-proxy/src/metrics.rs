@@ -82,6 +82,7 @@ pub(crate) struct Metrics {
     pub(crate) older_refused: IntCounter,
     pub(crate) unbound: IntGauge,
     pub(crate) stalls: IntCounter,
+    pub(crate) access_log_dropped: IntCounter,
     pub(crate) connections: IntGauge,
     pub(crate) connections_refused: IntCounter,
 }
@@ -150,6 +151,8 @@ impl Metrics {
             unbound: make
                 .gauge("listeners_unbound", "Listeners whose address could not be bound; binding is retried.")?,
             stalls: make.counter("stalls_total", "Stalls of the whole process.")?,
+            access_log_dropped: make
+                .counter("access_log_dropped_total", "Access log lines that could not be written.")?,
             connections: make.gauge("downstream_connections", "Open client connections.")?,
             connections_refused: make.counter("downstream_connections_refused_total", "Connections over the limit.")?,
             registry,

@@ -3,6 +3,7 @@
 //! The table is never edited in place. It is swapped whole or one cluster at a time, and old values are freed on a
 //! background thread.
 
+use crate::access_log::AccessLogs;
 use crate::balance::{Cluster, SharedHealth};
 use crate::metrics::Metrics;
 use crate::model::RouteTable;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     /// Endpoint and locality health, shared by all clusters.
     pub(crate) health: SharedHealth,
     pub(crate) relays: Relays,
+    pub(crate) access_logs: AccessLogs,
     pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
     origin: Mutex<StateOrigin>,
@@ -58,6 +60,7 @@ impl Shared {
     pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             table: ArcSwap::default(),
+            access_logs: AccessLogs::start(metrics.access_log_dropped.clone()),
             metrics,
             health: SharedHealth::default(),
             relays: Relays::default(),

@@ -7,7 +7,7 @@
 use crate::balance::Cluster;
 use crate::lkg::{SavedResource, SavedState};
 use crate::model::{
-    self, Assignment, ClusterSpec, InvalidResourceError, ListenerKind, ListenerSpec, RouteTable, TcpCluster,
+    self, Assignment, ClusterSpec, InvalidResourceError, ListenerKind, ListenerSpec, Protocol, RouteTable, TcpCluster,
 };
 use crate::shared::{Shared, Slot, Table};
 use arc_swap::ArcSwap;
@@ -58,6 +58,7 @@ impl State {
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
                 TypeUrl::Eds => !next.wanted(TypeUrl::Eds).contains(name) && next.assignments.remove(name).is_some(),
                 TypeUrl::Rds => !next.wanted(TypeUrl::Rds).contains(name) && next.routes.remove(name).is_some(),
+                TypeUrl::Sds => false,
             };
             if was_removed {
                 next.held.entry(type_url).or_default().remove(name);
@@ -91,16 +92,17 @@ impl State {
                 self.listeners.insert(name.to_owned(), listener);
             }
             TypeUrl::Rds => drop(self.routes.insert(name.to_owned(), Arc::new(model::route_table(name, value)?))),
+            TypeUrl::Sds => return model::refused(format!("secret `{name}`: the edge reads its keys only from files")),
         }
         Ok(())
     }
 
-    /// A listener cannot change protocol, and a lagging server cannot route writers back to an old primary.
+    /// A service's listener cannot become a database's, and a lagging server cannot route writers back to an old primary.
     fn may_replace(&self, new: &ListenerSpec) -> Result<(), InvalidResourceError> {
         let name = &new.name;
         let Some(old) = self.listeners.get(name) else { return Ok(()) };
-        if old.routes().is_some() != new.routes().is_some() {
-            return model::refused(format!("listener `{name}` cannot change between HTTP and TCP"));
+        if old.service().is_some() != new.service().is_some() {
+            return model::refused(format!("listener `{name}` cannot change between a service and a database"));
         }
         match (new.epoch().unwrap_or(0), old.epoch()) {
             (offered, Some(held)) if offered < held => model::refused(format!(
@@ -114,7 +116,7 @@ impl State {
     /// Listener, epoch and cluster of every TCP route.
     fn tcp_routes(&self) -> impl Iterator<Item = (&str, Option<u64>, &TcpCluster)> {
         self.listeners.iter().filter_map(|(name, listener)| {
-            let ListenerKind::Tcp { cluster, epoch } = &listener.kind else { return None };
+            let ListenerKind::Database { cluster, epoch } = &listener.kind else { return None };
             Some((name.as_str(), *epoch, &**self.tcp_clusters.get(cluster)?))
         })
     }
@@ -142,7 +144,8 @@ impl State {
     pub(crate) fn wanted(&self, type_url: TypeUrl) -> BTreeSet<String> {
         match type_url {
             TypeUrl::Eds => self.clusters.values().map(|c| c.assignment.clone()).collect(),
-            TypeUrl::Rds => self.listeners.values().filter_map(|l| l.routes().cloned()).collect(),
+            TypeUrl::Rds => self.listeners.values().flat_map(ListenerSpec::routes).cloned().collect(),
+            TypeUrl::Sds => BTreeSet::new(),
             TypeUrl::Cds | TypeUrl::Lds => BTreeSet::from(["*".to_owned()]),
         }
     }
@@ -159,12 +162,19 @@ impl State {
     /// Whether the listener has its routes, and every cluster that they lead to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
-        self.listeners.get(listener).is_some_and(|listener| match &listener.kind {
-            ListenerKind::Http(http) => self.routes.get(&http.routes).is_some_and(|r| r.clusters().all(routed)),
-            // Without its cluster it closes incoming connections. A database never delays readiness or saving the
-            // state.
-            ListenerKind::Tcp { .. } => true,
-        })
+        let has_routes = |name: &String| self.routes.get(name).is_some_and(|routes| routes.clusters().all(routed));
+        // Without its cluster, a TCP listener closes incoming connections. A database never delays readiness or saving
+        // the state.
+        let has_endpoints = |listener: &ListenerSpec| match listener.service().map(|service| &service.protocol) {
+            Some(Protocol::Tcp(tcp)) => !self.clusters.contains_key(&tcp.cluster) || routed(&tcp.cluster),
+            Some(Protocol::Http(_)) | None => true,
+        };
+        self.listeners.get(listener).is_some_and(|own| own.routes().into_iter().all(has_routes) && has_endpoints(own))
+    }
+
+    /// Whether the listener's route configurations have arrived.
+    pub(crate) fn has_routes(&self, listener: &ListenerSpec) -> bool {
+        listener.routes().into_iter().all(|name| self.routes.contains_key(name))
     }
 
     /// Whether there is a listener, and every listener can serve.
@@ -230,7 +240,7 @@ impl State {
         let touched = |spec: &ClusterSpec| match change.type_url {
             TypeUrl::Cds => change.names.contains(&spec.name),
             TypeUrl::Eds => change.names.contains(&spec.assignment),
-            TypeUrl::Lds | TypeUrl::Rds => false,
+            TypeUrl::Lds | TypeUrl::Rds | TypeUrl::Sds => false,
         };
         let mut clusters: BTreeMap<String, Slot> = BTreeMap::new();
         for (name, spec) in &self.clusters {
@@ -244,7 +254,10 @@ impl State {
         }
         // A reweight alone leaves the table as it is.
         if change.type_url != TypeUrl::Eds || !clusters.keys().eq(table.clusters.keys()) {
-            shared.swap_table(Table { routes: self.routes.clone(), clusters });
+            // A listener keeps its previous settings, and so its previous routes, until the new ones have arrived.
+            let mut routes = if self.is_complete() { BTreeMap::new() } else { table.routes.clone() };
+            routes.extend(self.routes.clone());
+            shared.swap_table(Table { routes, clusters });
         }
     }
 

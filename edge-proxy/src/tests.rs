@@ -77,9 +77,9 @@ fn routes() -> RouteTable {
 /// The class, timeout and `retry_on.reset` of the matching route, or the status and reason of a direct response.
 fn route_summary(host: &str, path: &str, headers: &[(&'static str, &'static str)]) -> String {
     match routes().find(host, path, &TestRequest(headers.to_vec())) {
-        None => "none".into(),
+        None | Some(Action::Redirect(_)) => "none".into(),
         Some(Action::Forward(f)) => format!("{} {:?} {}", f.class, f.timeout.map(|t| t.as_millis()), f.retry_on.reset),
-        Some(Action::Direct(d)) => format!("{} {}", d.status, d.headers[0].1),
+        Some(Action::Direct(d)) => format!("{} {}", d.status, d.headers[0].1.to_str().unwrap()),
     }
 }
 
@@ -94,8 +94,8 @@ fn an_inverted_match_needs_the_header_unless_missing_counts_as_empty() {
         let table = model::route_table("public", &config.encode_to_vec()).unwrap();
         let got = match table.find("payroll.example", "/x", &TestRequest(vec![(":method", "POST")])) {
             Some(Action::Forward(f)) => f.class.clone(),
-            Some(Action::Direct(d)) => format!("{} {}", d.status, d.headers[0].1),
-            None => "none".into(),
+            Some(Action::Direct(d)) => format!("{} {}", d.status, d.headers[0].1.to_str().unwrap()),
+            None | Some(Action::Redirect(_)) => "none".into(),
         };
         assert_eq!(got, expected);
     }

@@ -1,89 +1,29 @@
-//! Pooled connections to backends, and one request on such a connection, over HTTP/1.1 or HTTP/2.
+//! One request to a backend, over HTTP/1.1 or HTTP/2.
 
-use crate::model::ClusterSpec;
+use crate::pool::Multiplexed;
+use crate::proxy::attempt::Attempt;
 use bytes::Bytes;
-use http::{Uri, Version, header};
-use pingora::connectors::{ConnectorOptions, http::Connector};
+use http::{Request, Uri, Version, header};
 use pingora::http::RequestHeader;
+use pingora::protocols::Stream;
 use pingora::protocols::http::HttpTask;
-use pingora::protocols::http::client::HttpSession;
-use pingora::protocols::http::v2::client::Http2Session;
-use pingora::protocols::{Stream, TcpKeepalive};
-use pingora::upstreams::peer::HttpPeer;
-use pingora::{Error, ErrorType, OrErr, Result, RetryType};
+use pingora::protocols::http::v1::client::HttpSession;
+use pingora::{Error, ErrorType, OrErr, Result};
 use std::future::poll_fn;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-/// Idle connections kept per worker thread, across all backends.
-const POOL_SIZE: usize = 1_024;
-/// Requests that share one HTTP/2 connection.
-const STREAMS_PER_CONNECTION: usize = 100;
-/// Unsent bytes that the OS may queue. With its default of megabytes, a slow backend would look like a stalled one.
-const UNSENT_MAX: u32 = 128 * 1024;
-/// Ends connections to a backend that vanished, which a stream without a timeout would otherwise never notice.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive {
-    idle: Duration::from_secs(15),
-    interval: Duration::from_secs(5),
-    count: 3,
-    user_timeout: Duration::ZERO,
-};
-
-type SocketHook = Arc<dyn Fn(&TcpSocket) -> Result<()> + Send + Sync>;
-
-/// The connection pool of all listeners.
-pub(crate) struct Pool {
-    connector: Connector,
-    prepare_socket: SocketHook,
-}
-
-impl Pool {
-    pub(crate) fn new(threads: usize) -> Self {
-        let prepare_socket = Arc::new(|socket: &TcpSocket| {
-            let limited = socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_MAX);
-            limited.or_err(ErrorType::SocketError, "cannot limit the send queue")
-        });
-        Self { connector: Connector::new(Some(ConnectorOptions::new(POOL_SIZE * threads))), prepare_socket }
-    }
-
-    /// Takes a pooled connection or opens one. Returns `None` if that fails or times out.
-    pub(crate) async fn connect(&self, address: SocketAddr, cluster: &ClusterSpec) -> Option<Upstream> {
-        let mut peer = Box::new(HttpPeer::new(address, false, String::new()));
-        peer.options.connection_timeout = Some(cluster.connect_timeout);
-        peer.options.idle_timeout = cluster.idle_timeout;
-        peer.options.tcp_keepalive = Some(KEEPALIVE);
-        peer.options.upstream_tcp_sock_tweak_hook = Some(Arc::clone(&self.prepare_socket));
-        if cluster.http2 {
-            peer.options.set_http_version(2, 2);
-            peer.options.max_h2_streams = STREAMS_PER_CONNECTION;
-            // The connection's window exceeds those of all its streams, so a slow client cannot stall the others.
-            peer.options.h2_stream_window_size = Some(1 << 20);
-            peer.options.h2_connection_window_size = Some(256 << 20);
-        }
-        let (session, reused) = self.connector.get_http_session(&*peer).await.ok()?;
-        Some(Upstream { peer, session, reused, body: None })
-    }
-
-    /// Returns the connection to the pool. An HTTP/1.1 connection is closed unless the exchange was `complete`.
-    pub(crate) async fn release(&self, upstream: Upstream, complete: bool) {
-        let Upstream { peer, session, body, .. } = upstream;
-        drop(body);
-        if complete || session.as_http2().is_some() {
-            self.connector.release_http_session(session, &*peer, peer.options.idle_timeout).await;
-        }
-    }
-}
-
-/// One request to a backend.
 pub(crate) struct Upstream {
-    peer: Box<HttpPeer>,
-    session: HttpSession,
+    session: Session,
     /// The connection came from the pool, so the backend may have closed it meanwhile.
     pub(crate) reused: bool,
-    body: Option<Http2Body>,
+}
+
+enum Session {
+    Http1(Box<HttpSession>),
+    /// The stream exists once the head is sent.
+    Http2(Multiplexed, Option<(Http2Body, Http2Response)>),
 }
 
 /// What [`Upstream::next`] waited for.
@@ -95,69 +35,116 @@ pub(crate) enum Progress {
 }
 
 impl Upstream {
+    /// Takes a pooled connection to the attempt's endpoint or opens one. Returns `None` if that fails or times out.
+    pub(crate) async fn connect(attempt: &Attempt, now_ms: u64) -> Option<Self> {
+        let (pool, spec) = (&attempt.host.pool, &attempt.cluster.spec);
+        let http1 =
+            |stream: Stream, reused| Self { session: Session::Http1(Box::new(HttpSession::new(stream))), reused };
+        let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
+        let pooled = || match spec.http2 {
+            true => pool.take_http2(spec, now_ms).map(|connection| http2(connection, true)),
+            false => pool.take_http1(spec).map(|stream| http1(stream, true)),
+        };
+        if let Some(upstream) = pooled() {
+            return Some(upstream);
+        }
+        let open = async {
+            if !spec.http2 {
+                return Some(http1(Box::new(attempt.connect().await?), false));
+            }
+            let _alone = pool.opening.lock().await;
+            if let Some(upstream) = pooled() {
+                return Some(upstream);
+            }
+            let connection = Multiplexed::start(attempt.connect().await?).await.ok()?;
+            pool.put_http2(spec, connection.clone(), now_ms);
+            Some(http2(connection, false))
+        };
+        Box::pin(timeout(spec.connect_timeout, open)).await.ok()?
+    }
+
+    /// Returns an HTTP/1.1 connection to the pool. The exchange must be complete.
+    pub(crate) async fn release(self, attempt: &Attempt, now_ms: u64) {
+        let Session::Http1(mut session) = self.session else { return };
+        session.respect_keepalive();
+        if let Some(stream) = session.reuse().await {
+            attempt.host.pool.put_http1(&attempt.cluster.spec, stream, now_ms);
+        }
+    }
+
     /// Sends the request line and headers. `head` must have an origin-form target and a `Host` header.
-    pub(crate) async fn send_head(&mut self, mut head: Box<RequestHeader>, has_body: bool) -> Result<()> {
-        if let HttpSession::H2(session) = &mut self.session {
-            let host = head.remove_header(&header::HOST);
-            let uri = Uri::builder().scheme("http").authority(host.as_ref().map_or(&[][..], |host| host.as_bytes()));
-            let uri = uri.path_and_query(head.uri.path_and_query().map_or("/", |target| target.as_str())).build();
-            head.set_uri(uri.or_err(ErrorType::InvalidHTTPHeader, "the request has no HTTP/2 form")?);
-            session.write_request_header(head, !has_body)?;
-            self.body = session.take_request_body_writer().map(|writer| Http2Body { writer, queued: None });
-            return Ok(());
+    pub(crate) async fn send_head(&mut self, head: &RequestHeader, has_body: bool, uses_tls: bool) -> Result<()> {
+        match &mut self.session {
+            Session::Http1(session) => {
+                let mut head = Box::new(head.clone());
+                head.set_version(Version::HTTP_11);
+                if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
+                    head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
+                }
+                session.write_request_header(head).await.map(drop)
+            }
+            Session::Http2(connection, stream) => {
+                let request = http2_request(head, uses_tls)
+                    .or_err(ErrorType::InvalidHTTPHeader, "the request has no HTTP/2 form")?;
+                let sent = connection.sender.send_request(request, !has_body);
+                let (response, writer) = sent.or_err(REFUSED, "the connection is closing")?;
+                *stream = Some((Http2Body { writer, queued: None }, Http2Response::Awaited(response)));
+                Ok(())
+            }
         }
-        head.set_version(Version::HTTP_11);
-        if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
-            head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
-        }
-        self.session.write_request_header(head).await
     }
 
     /// Sends a part of the body. HTTP/2 only queues it, and [`Upstream::next`] reports when it is sent: a backend may
     /// withhold its flow-control window until we read its response.
     pub(crate) async fn send_body(&mut self, data: Bytes, end: bool, limit: Duration) -> Result<()> {
-        if let Some(body) = &mut self.body {
-            body.queued = Some((data, end));
-            return Ok(());
-        }
+        let session = match &mut self.session {
+            Session::Http1(session) => session,
+            Session::Http2(_, stream) => {
+                stream.iter_mut().for_each(|(body, _)| body.queued = Some((data.clone(), end)));
+                return Ok(());
+            }
+        };
         let write = async {
             // An empty chunk would end the body.
             if !data.is_empty() {
-                self.session.write_request_body(data, end).await?;
+                session.write_body(&data).await?;
             }
-            if end { self.session.finish_request_body().await } else { Ok(()) }
+            if end { session.finish_body().await.map(drop) } else { Ok(()) }
         };
         timeout(limit, write).await.or_err(ErrorType::WriteTimedout, "the backend stopped reading")?
     }
 
     /// Whether a part of the body is still queued.
     pub(crate) fn is_sending(&self) -> bool {
-        self.body.as_ref().is_some_and(|body| body.queued.is_some())
+        matches!(&self.session, Session::Http2(_, Some((body, _))) if body.queued.is_some())
     }
 
     /// Waits for the next part of the response, and sends the queued body meanwhile. This is cancel-safe.
     pub(crate) async fn next(&mut self) -> Progress {
-        match (&mut self.session, &mut self.body) {
-            (HttpSession::H1(session), _) => Progress::Response(session.read_response_task().await),
-            (HttpSession::H2(session), Some(body)) => tokio::select! {
-                task = read_http2(session) => Progress::Response(task),
+        match &mut self.session {
+            Session::Http1(session) => Progress::Response(session.read_response_task().await),
+            Session::Http2(_, Some((body, response))) => tokio::select! {
+                biased;
                 sent = body.flush(), if body.queued.is_some() => {
                     body.queued = None;
                     Progress::Sent(sent.or_err(ErrorType::WriteError, "cannot send the request body"))
                 }
+                task = response.next() => Progress::Response(task.map_err(http2_error)),
             },
-            _ => Progress::Response(Error::e_explain(ErrorType::InternalError, "no request was sent")),
+            Session::Http2(_, None) => {
+                Progress::Response(Error::e_explain(ErrorType::InternalError, "no request was sent"))
+            }
         }
     }
 
     /// Whether the backend has accepted a protocol upgrade.
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.session.as_http1().is_some_and(|session| session.was_upgraded())
+        matches!(&self.session, Session::Http1(session) if session.was_upgraded())
     }
 
     /// The connection after an upgrade, and the bytes that arrived together with the backend's 101.
     pub(crate) async fn into_tunnel(self) -> Option<(Stream, Bytes)> {
-        let HttpSession::H1(mut session) = self.session else { return None };
+        let Session::Http1(mut session) = self.session else { return None };
         let early = buffered(session.read_body_bytes()).await?;
         Some((session.into_inner(), early))
     }
@@ -172,21 +159,54 @@ pub(crate) async fn buffered(read: impl Future<Output = Result<Option<Bytes>>>) 
     }
 }
 
-/// Whether an HTTP/2 backend has promised, by GOAWAY or REFUSED_STREAM, that it did not process the request.
-pub(crate) fn was_refused(error: &Error) -> bool {
-    *error.etype() == ErrorType::H2Error && error.retry == RetryType::Decided(true)
+/// The error of a request that an HTTP/2 backend has certainly not processed.
+pub(crate) const REFUSED: ErrorType = ErrorType::ConnectRefused;
+
+fn http2_error(error: h2::Error) -> Box<Error> {
+    let reason = error.reason().filter(|_| error.is_remote());
+    let is_refused = reason == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM });
+    Error::because(if is_refused { REFUSED } else { ErrorType::H2Error }, "cannot read the response", error)
 }
 
-async fn read_http2(session: &mut Http2Session) -> Result<HttpTask> {
-    if session.response_header().is_none() {
-        session.read_response_header().await?;
-        let end = session.check_response_end_or_error()?;
-        let head = session.response_header().cloned();
-        return Ok(head.map_or(HttpTask::Done, |head| HttpTask::Header(Box::new(head), end)));
-    }
-    match session.read_response_body().await? {
-        Some(data) => Ok(HttpTask::Body(Some(data), session.check_response_end_or_error()?)),
-        None => Ok(HttpTask::Trailer(session.read_trailers().await?.map(Box::new))),
+fn http2_request(head: &RequestHeader, uses_tls: bool) -> http::Result<Request<()>> {
+    let mut headers = head.headers.clone();
+    let host = headers.remove(header::HOST);
+    let uri = Uri::builder().scheme(if uses_tls { "https" } else { "http" });
+    let uri = uri.authority(host.as_ref().map_or(&[][..], |host| host.as_bytes()));
+    let uri = uri.path_and_query(head.uri.path_and_query().map_or("/", |target| target.as_str())).build()?;
+    let mut request = Request::builder().method(head.method.clone()).uri(uri).body(())?;
+    *request.headers_mut() = headers;
+    Ok(request)
+}
+
+/// The receiving half of an HTTP/2 stream.
+enum Http2Response {
+    Awaited(h2::client::ResponseFuture),
+    Open(h2::RecvStream),
+}
+
+impl Http2Response {
+    /// This is cancel-safe.
+    async fn next(&mut self) -> std::result::Result<HttpTask, h2::Error> {
+        match self {
+            Self::Awaited(response) => {
+                let (head, mut body) = response.await?.into_parts();
+                // A stream that was reset has also ended, and that must not look like a complete response.
+                let no_data = |body: &mut h2::RecvStream| {
+                    matches!(body.poll_data(&mut Context::from_waker(Waker::noop())), Poll::Ready(None))
+                };
+                let end = body.is_end_stream() && no_data(&mut body);
+                *self = Self::Open(body);
+                Ok(HttpTask::Header(Box::new(head.into()), end))
+            }
+            Self::Open(body) => match body.data().await.transpose()? {
+                Some(data) => {
+                    body.flow_control().release_capacity(data.len())?;
+                    Ok(HttpTask::Body(Some(data), false))
+                }
+                None => Ok(HttpTask::Trailer(body.trailers().await?.map(Box::new))),
+            },
+        }
     }
 }
 

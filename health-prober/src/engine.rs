@@ -3,13 +3,15 @@
 
 use crate::local_errors::AddressFamilies;
 use crate::metrics::Metrics;
-use crate::probe::{Connectors, ProbeRequest, TimedResult, probe};
+use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, probe};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
 use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{Effect, Event, ProbeKind, ProbeList, Prober, SkipReason, Target, Tuning};
 use tidegate_domain::{Millis, Mono, TargetState};
+use tidegate_identity::traffic::{BackendSettings, BackendTls};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -32,6 +34,8 @@ pub(crate) struct Engine {
     metrics: Arc<Metrics>,
     sinks: EngineSinks,
     tls: Connectors,
+    /// Created on first use, and shared by the targets of the current list.
+    verified: BTreeMap<BackendSettings, Option<BackendTls>>,
     prober: Prober,
     /// Health check requests by target index. `None` if the target's name cannot be used in a request.
     requests: Vec<Option<ProbeRequest>>,
@@ -53,7 +57,18 @@ impl Engine {
     ) -> Self {
         let (requests, user_paths) = (Vec::new(), Vec::new());
         let (prober, running) = (Prober::new(tuning), JoinSet::new());
-        Self { clock, metrics, sinks, tls, prober, requests, user_paths, last_report: None, running }
+        Self {
+            clock,
+            metrics,
+            sinks,
+            tls,
+            verified: BTreeMap::new(),
+            prober,
+            requests,
+            user_paths,
+            last_report: None,
+            running,
+        }
     }
 
     #[cfg(test)]
@@ -94,6 +109,7 @@ impl Engine {
         let request = |t: &Target| ProbeRequest::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
         self.user_paths = list.targets.iter().map(request).collect();
         if !self.prober.list().is_resampled(&list) {
+            self.verified.clear();
             tracing::info!(revision = %list.revision, targets = list.targets.len(), "probing a new list");
         }
         self.feed(Event::List(list));
@@ -115,10 +131,16 @@ impl Engine {
                     self.running.spawn(std::future::ready(not_sent(SkipReason::BadName)));
                     return;
                 };
+                let settings =
+                    backend_settings(&self.prober.list().targets[target], matches!(request, ProbeRequest::Grpc { .. }));
+                let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
+                let verified = settings.filter(|_| !matches!(request, ProbeRequest::Tcp));
+                let verified =
+                    verified.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);
-                let (limit, tls, clock) = (Duration::from_millis(timeout.0), self.tls.clone(), self.clock);
+                let (limit, tls, clock) = (Duration::from_millis(timeout.0), self.tls.with(verified), self.clock);
                 self.running.spawn(async move {
                     let started = clock.now();
                     let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {

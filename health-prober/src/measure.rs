@@ -87,7 +87,7 @@ fn cpu() -> nix::Result<Duration> {
 }
 
 pub(crate) fn loopback_target(endpoint: String, port: u16, check: HealthCheck) -> Target {
-    Target { endpoint, host: "127.0.0.1".to_owned(), port, check, assigned: true, sample: Vec::new() }
+    Target { endpoint, host: "127.0.0.1".to_owned(), port, check, assigned: true, sample: Vec::new(), tls: None }
 }
 
 /// Probes `count` targets every 500 ms for `seconds`, then prints lateness and CPU use.

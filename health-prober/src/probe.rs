@@ -1,8 +1,8 @@
 //! Runs one probe on a fresh connection, so a black hole is noticed at once. The result comes from the HTTP status line
 //! or the gRPC health status.
 //!
-//! Probes do not follow redirects, inspect bodies or verify certificates: they send no secrets and only check that the
-//! endpoint answers.
+//! Probes do not follow redirects or inspect bodies. They verify certificates only for a service that configures TLS for its
+//! proxies; otherwise they send no secrets and only check that the endpoint answers.
 
 mod grpc;
 
@@ -15,15 +15,19 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::ProbeResult;
+use tidegate_detector::probe::Target;
 use tidegate_domain::{CheckKind, Mono, UserPath};
+use tidegate_identity::traffic::{BackendSettings, BackendTls, KeyPairPaths};
+use tidegate_proto::v1::VerifiedTls;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 const USER_AGENT: &str = "tidegate-health-prober";
 /// Maximum size of a response head.
@@ -121,6 +125,9 @@ pub(crate) async fn probe(
     limit: Duration,
     clock: Clock,
 ) -> Option<TimedResult> {
+    if tls.verified.as_ref().is_some_and(|verified| !verified.is_loaded()) {
+        return None;
+    }
     let mut opened = None;
     let probing = async {
         let stream = match TcpStream::connect(to).await {
@@ -161,7 +168,7 @@ async fn answer(
     match probe_request {
         ProbeRequest::Tcp => (ProbeResult::Ok, None),
         ProbeRequest::Http { request, tls: None } => exchange(stream, &request).await,
-        ProbeRequest::Http { request, tls: Some(name) } => match tls.http.connect(name, stream).await {
+        ProbeRequest::Http { request, tls: Some(name) } => match tls.connect(&tls.http, name, stream).await {
             Ok(stream) => exchange(stream, &request).await,
             Err(_) => (ProbeResult::Tls, None),
         },
@@ -169,7 +176,7 @@ async fn answer(
             // HTTP/2 opens with several small writes, which Nagle's algorithm would delay.
             let _ = stream.set_nodelay(true);
             let Some(name) = name else { return grpc::check(stream, &health_check, limit).await };
-            match tls.grpc.connect(name, stream).await {
+            match tls.connect(&tls.grpc, name, stream).await {
                 Ok(stream) => grpc::check(stream, &health_check, limit).await,
                 Err(_) => (ProbeResult::Tls, None),
             }
@@ -226,12 +233,52 @@ fn code(line: &[u8]) -> Option<u16> {
     (digits && ends && code >= 100).then_some(code)
 }
 
-/// TLS connectors that accept any certificate with a valid handshake signature.
+/// TLS connectors. Unless `verified` is set, they accept any certificate with a valid handshake signature.
 #[derive(Clone)]
 pub(crate) struct Connectors {
     http: TlsConnector,
     /// Offers HTTP/2 alone: gRPC servers refuse a session without it.
     grpc: TlsConnector,
+    verified: Option<BackendTls>,
+}
+
+impl Connectors {
+    pub(crate) fn with(&self, verified: Option<BackendTls>) -> Self {
+        Self { verified, ..self.clone() }
+    }
+
+    async fn connect(
+        &self,
+        unverified: &TlsConnector,
+        name: ServerName<'static>,
+        stream: TcpStream,
+    ) -> std::io::Result<TlsStream<TcpStream>> {
+        let Some(verified) = &self.verified else { return unverified.connect(name, stream).await };
+        let peer = stream.peer_addr()?;
+        verified.connect(stream, &name.to_str()).await.inspect_err(|error| log_rejection(peer, error))
+    }
+}
+
+/// Logs why an endpoint's certificate was rejected, at most once a minute across all endpoints.
+fn log_rejection(endpoint: SocketAddr, error: &std::io::Error) {
+    static LAST_MINUTE: AtomicU64 = AtomicU64::new(0);
+    let (Some(why), minute) = (BackendTls::rejection(error), UnixTime::now().as_secs() / 60) else { return };
+    if LAST_MINUTE.swap(minute, Ordering::Relaxed) != minute {
+        tracing::warn!(%endpoint, "the probe failed: {why}");
+    }
+}
+
+/// The TLS settings of a target's probes, if it is to be verified.
+pub(crate) fn backend_settings(target: &Target, is_grpc: bool) -> Option<BackendSettings> {
+    let VerifiedTls { ca_file, sni, names, certificate_file, key_file: key } = target.tls.clone()?;
+    let client_certificate = certificate_file.map(|certificate| KeyPairPaths { certificate, key });
+    Some(BackendSettings {
+        ca_file,
+        sni,
+        names,
+        client_certificate,
+        alpn: Vec::from_iter(is_grpc.then(|| "h2".to_owned())),
+    })
 }
 
 pub(crate) fn connectors() -> anyhow::Result<Connectors> {
@@ -241,7 +288,11 @@ pub(crate) fn connectors() -> anyhow::Result<Connectors> {
     let http = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
     let mut grpc = http.clone();
     grpc.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Connectors { http: TlsConnector::from(Arc::new(http)), grpc: TlsConnector::from(Arc::new(grpc)) })
+    Ok(Connectors {
+        http: TlsConnector::from(Arc::new(http)),
+        grpc: TlsConnector::from(Arc::new(grpc)),
+        verified: None,
+    })
 }
 
 #[derive(Debug)]

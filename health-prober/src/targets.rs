@@ -207,6 +207,7 @@ pub(crate) fn from_json(bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
         port: u32::from(t.port),
         assigned: t.assigned,
         sample: Vec::new(),
+        tls: None,
         check: Some(v1::Check {
             kind: Some(match t.check.kind {
                 JsonKind::Tcp {} => v1::check::Kind::Tcp(v1::TcpCheck {}),

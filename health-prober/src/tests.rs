@@ -66,7 +66,7 @@ fn wire_target(endpoint: &str, host: &str, port: u32, kind: Kind, interval_ms: u
     let (kind, (unhealthy_after, healthy_after)) = (Some(kind), streaks);
     let check = v1::Check { kind, interval_ms, timeout_ms: 1_000, unhealthy_after, healthy_after, user_path: None };
     let (endpoint, host) = (endpoint.to_owned(), host.to_owned());
-    v1::Target { endpoint, host, port, check: Some(check), assigned: true, sample: Vec::new() }
+    v1::Target { endpoint, host, port, check: Some(check), assigned: true, sample: Vec::new(), tls: None }
 }
 
 fn wire(revision: u8, ports: &[u32]) -> v1::TargetList {

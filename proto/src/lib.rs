@@ -54,7 +54,9 @@ pub mod metadata {
     /// On clusters: the regions that have endpoints of the service but are not permitted for the class. Open streams to
     /// them must end. Absent if there are none.
     pub const FORBIDDEN: &str = "forbidden";
-    /// On HTTP filter chains: the residency rules of the listener's classes. Envoy drains a chain that changes, which
+    /// On clusters with TLS: the listed endpoints as `host:port`. The edge tries new TLS settings only on these.
+    pub const TLS_ENDPOINTS: &str = "tls_endpoints";
+    /// On the filter chains of services: the residency rules of the listener's classes. Envoy drains a chain that changes, which
     /// is its only way to end open streams.
     pub const RESIDENCY: &str = "residency";
     /// On clusters: [`TCP`] for databases; absent for HTTP.
@@ -69,6 +71,50 @@ pub mod metadata {
 pub mod request {
     /// Headers with these prefixes never reach a backend, so a backend cannot mistake a client's for a proxy's.
     pub const RESERVED_HEADER_PREFIXES: [&str; 2] = ["x-tidegate-", "x-envoy-"];
+    /// Holds the URIs and DNS names of the client's certificate for routing, with a comma before and after each.
+    pub const CLIENT_NAMES_HEADER: &str = "x-tidegate-client-names";
+    /// The pattern of a route that replaces the whole path.
+    pub const WHOLE_PATH: &str = "^.+$";
+}
+
+/// The Envoy extensions that the edge implements too.
+pub mod extensions {
+    pub const ROUTER: &str = "envoy.filters.http.router";
+    pub const BUFFER: &str = "envoy.filters.http.buffer";
+    pub const JWT: &str = "envoy.filters.http.jwt_authn";
+    pub const JWT_TYPE: &str = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication";
+    /// The key under which the [`JWT`] filter's metadata holds a verified token's claims.
+    pub const CLAIMS: &str = "claims";
+    pub const PROXY_PROTOCOL: &str = "envoy.filters.listener.proxy_protocol";
+    pub const ACCESS_LOG_TYPE: &str = "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog";
+    /// Name of the early header mutation that sets [`crate::request::CLIENT_NAMES_HEADER`].
+    pub const CLIENT_NAMES: &str = "tidegate.client_names";
+}
+
+/// Names of SDS secrets. A name holds the paths of the secret's files on the proxy's own host.
+pub mod secrets {
+    /// Name of the filter chain or transport socket that exists only so that Envoy checks the files.
+    pub const FILE_CHECK: &str = "check-tls-files";
+
+    #[must_use]
+    pub fn key_pair(certificate: &str, key: &str) -> String {
+        format!("file-cert:{certificate}|{key}")
+    }
+
+    #[must_use]
+    pub fn key_pair_paths(name: &str) -> Option<(&str, &str)> {
+        name.strip_prefix("file-cert:")?.split_once('|')
+    }
+
+    #[must_use]
+    pub fn ca(path: &str) -> String {
+        format!("file-ca:{path}")
+    }
+
+    #[must_use]
+    pub fn ca_path(name: &str) -> Option<&str> {
+        name.strip_prefix("file-ca:")
+    }
 }
 
 /// TCP keepalive on both sides of a database session, the same for Envoy and the edge.

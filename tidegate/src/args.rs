@@ -462,6 +462,30 @@ pub(crate) enum PolicyVerb {
 pub(crate) enum BootstrapVerb {
     /// Generate an Envoy bootstrap that uses delta ADS from all servers.
     Envoy(BootstrapEnvoy),
+    /// Generate the file that `GRPC_XDS_BOOTSTRAP` names, for gRPC clients that dial `xds:///SERVICE`.
+    Grpc(BootstrapGrpc),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BootstrapGrpc {
+    /// Unique node ID.
+    #[arg(long)]
+    pub(crate) node: String,
+    /// The client's group.
+    #[arg(long)]
+    pub(crate) group: String,
+    /// `host:port` of an xDS server. Repeat for each server. With --tls-cert and --tls-ca, the client uses TLS.
+    #[arg(long = "xds", required = true)]
+    pub(crate) xds: Vec<String>,
+    /// CA bundle for services with `upstream.tls`.
+    #[arg(long)]
+    pub(crate) backend_ca: Option<PathBuf>,
+    /// The client's certificate, for services with `upstream.tls.clientCertificate`.
+    #[arg(long, requires = "backend_ca")]
+    pub(crate) backend_cert: Option<PathBuf>,
+    /// The key of --backend-cert, if it is in another file.
+    #[arg(long, requires = "backend_cert")]
+    pub(crate) backend_key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -484,6 +508,9 @@ pub(crate) struct BootstrapEnvoy {
     /// that must start without a server. Its routing stays fixed until the files are rewritten.
     #[arg(long = "static")]
     pub(crate) static_dir: Option<PathBuf>,
+    /// Run as the sidecar of this name: Envoy gets the ports and services of that Sidecar document, and nothing else.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) sidecar: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,6 +1,6 @@
-//! Prints an Envoy bootstrap. With `--static`, also writes the current resources as files.
+//! Prints a bootstrap for Envoy or for a gRPC client. With `--static`, also writes the current resources as files.
 
-use crate::args::{BootstrapEnvoy, Global};
+use crate::args::{BootstrapEnvoy, BootstrapGrpc, Global};
 use crate::failure::{Failure, TIMED_OUT};
 use crate::ui::print_json;
 use prost::Message;
@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::GroupIx;
 use tidegate_identity::{ComponentRole, Identity, TlsArgs, connect, explain_tls_error, is_local_address};
-use tidegate_translate::GroupResources;
-use tidegate_translate::bootstrap::{BootstrapParams, HostPort, Source, Tls, envoy as document, files, secrets};
+use tidegate_translate::bootstrap::{
+    self, BootstrapParams, GrpcFiles, HostPort, Source, Tls, envoy as document, files, references, secrets,
+};
+use tidegate_translate::{GroupResources, names};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientEvent, Connect, NodeIdentity};
 
@@ -21,18 +23,51 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Encoded xDS resources, by type and name.
 type Received = BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>;
 
+/// Opens the certificate with which the subscriber connects to `servers`. Refuses plain text to another host.
+fn identity(servers: &[String], group: &str, global: &Global) -> Result<Option<Arc<Identity>>, Failure> {
+    // An explicit request for plaintext overrides the command's own certificate.
+    if global.insecure_plaintext {
+        return Ok(None);
+    }
+    let identity = Identity::open(&global.tls, ComponentRole::Edge, Some(group))?;
+    match servers.iter().find(|s| !is_local_address(s)).filter(|_| identity.is_none()) {
+        None => Ok(identity),
+        Some(remote) => Err(Failure::usage(
+            format!("--xds {remote}: the subscriber would use plaintext to another host"),
+            "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
+        )),
+    }
+}
+
+fn absolute(file: &Path) -> Result<String, Failure> {
+    let file = std::path::absolute(file)
+        .map_err(|e| Failure::usage(format!("invalid certificate path: {e}"), "use an absolute path"))?;
+    Ok(file.display().to_string())
+}
+
+pub(crate) fn grpc(args: &BootstrapGrpc, global: &Global) -> Result<u8, Failure> {
+    args.xds.iter().try_for_each(|server| host_port("--xds", server).map(drop))?;
+    let files = |ca: &Option<PathBuf>, certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
+        let Some(ca) = ca else { return Ok::<_, Failure>(None) };
+        let key_pair = match certificate {
+            Some(certificate) => Some((absolute(certificate)?, absolute(key.as_ref().unwrap_or(certificate))?)),
+            None => None,
+        };
+        Ok(Some(GrpcFiles { ca: absolute(ca)?, key_pair }))
+    };
+    let (access, has_identity) = (&global.tls, identity(&args.xds, &args.group, global)?.is_some());
+    let control = files(&access.tls_ca, &access.tls_cert, &access.tls_key)?.filter(|_| has_identity);
+    let backends = files(&args.backend_ca, &args.backend_cert, &args.backend_key)?;
+    print_json(&bootstrap::grpc(&args.node, &args.group, &args.xds, control.as_ref(), backends.as_ref()))
+}
+
+fn node_cluster(args: &BootstrapEnvoy) -> String {
+    args.sidecar.as_deref().map_or_else(|| args.group.clone(), names::sidecar)
+}
+
 pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, Failure> {
     let servers = args.xds.iter().map(|s| host_port("--xds", s)).collect::<Result<Vec<_>, _>>()?;
-    // An explicit request for plaintext overrides the command's own certificate.
-    let access = if global.insecure_plaintext { &TlsArgs::default() } else { &global.tls };
-    let identity = Identity::open(access, ComponentRole::Edge, Some(&args.group))?;
-    let remote = args.xds.iter().find(|s| !is_local_address(s));
-    if let Some(remote) = remote.filter(|_| identity.is_none() && !global.insecure_plaintext) {
-        return Err(Failure::usage(
-            format!("--xds {remote}: Envoy would use plaintext to another host"),
-            "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
-        ));
-    }
+    let identity = identity(&args.xds, &args.group, global)?;
     if servers.len() == 1 && args.static_dir.is_none() {
         eprintln!(
             "tidegate: only one server given: an Envoy that restarts while it is down serves nothing; pass --xds at least twice"
@@ -46,13 +81,13 @@ pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, 
             Source::Files(absolute.display().to_string())
         }
         None => {
-            let tls = identity.map(|identity| tls(access, &identity)).transpose()?;
+            let tls = identity.map(|identity| tls(&global.tls, &identity)).transpose()?;
             Source::Servers { servers, tls }
         }
     };
     let params = BootstrapParams {
         node_id: args.node.clone(),
-        node_cluster: args.group.clone(),
+        node_cluster: node_cluster(args),
         group: args.group.clone(),
         admin: host_port("--admin", &args.admin)?,
         source,
@@ -70,17 +105,11 @@ fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
 
 /// Builds Envoy's TLS settings, and writes the secret files that point to the certificates next to them.
 fn tls(access: &TlsArgs, identity: &Identity) -> Result<Tls, Failure> {
-    let absolute = |file: Option<&PathBuf>| {
-        let file = std::path::absolute(file.map_or(Path::new(""), PathBuf::as_path));
-        file.map_err(|e| Failure::usage(format!("invalid certificate path: {e}"), "use an absolute path"))
-    };
-    let (certificate, ca) = (absolute(access.tls_cert.as_ref())?, absolute(access.tls_ca.as_ref())?);
-    let key = absolute(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
-    let directory = certificate.parent().unwrap_or(Path::new("/"));
-    let text = |path: &Path| path.display().to_string();
-    let servers = identity.servers();
-    let tls =
-        Tls { ca: text(&ca), certificate: text(&certificate), key: text(&key), servers, directory: text(directory) };
+    let path = |file: Option<&PathBuf>| absolute(file.map_or(Path::new(""), PathBuf::as_path));
+    let (certificate, ca) = (path(access.tls_cert.as_ref())?, path(access.tls_ca.as_ref())?);
+    let key = path(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
+    let directory = &Path::new(&certificate).parent().unwrap_or(Path::new("/")).to_owned();
+    let tls = Tls { ca, certificate, key, servers: identity.servers(), directory: directory.display().to_string() };
     write(directory, &secrets(&tls).map(|(name, content)| (name, content.to_string().into_bytes())))?;
     Ok(tls)
 }
@@ -91,7 +120,7 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
     let failed = |e: &dyn std::fmt::Display| Failure::new(format!("cannot fetch the resources: {e}"), next);
     let node = NodeIdentity {
         id: format!("{}-files", args.node),
-        cluster: args.group.clone(),
+        cluster: node_cluster(args),
         region: args.group.clone(),
         user_agent: "tidegate".to_owned(),
         user_agent_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -120,16 +149,21 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
                 ClientEvent::Connected { .. } => continue,
             };
             let kind = update.token.type_url;
-            let names: Vec<String> = update.added.iter().map(|a| a.name.clone()).collect();
             received.entry(kind).or_default().extend(update.added.into_iter().map(|a| (a.name, a.value.to_vec())));
             client.ack(&update.token).await.map_err(|e| failed(&e))?;
-            match kind {
-                TypeUrl::Cds => client.subscribe(TypeUrl::Eds, names).await.map_err(|e| failed(&e))?,
-                TypeUrl::Lds => client.subscribe(TypeUrl::Rds, names).await.map_err(|e| failed(&e))?,
-                TypeUrl::Eds | TypeUrl::Rds => {}
+            let resources = decode(&received).map_err(|e| failed(&e))?;
+            let (assignments, routes) = references(&resources);
+            let mut is_complete = [TypeUrl::Cds, TypeUrl::Lds].iter().all(|kind| received.contains_key(kind));
+            for (parent, child, names) in
+                [(TypeUrl::Cds, TypeUrl::Eds, assignments), (TypeUrl::Lds, TypeUrl::Rds, routes)]
+            {
+                is_complete &= names.iter().all(|name| received.get(&child).is_some_and(|all| all.contains_key(name)));
+                if kind == parent && !names.is_empty() {
+                    client.subscribe(child, names).await.map_err(|e| failed(&e))?;
+                }
             }
-            if is_complete(&received) {
-                return Ok(());
+            if is_complete {
+                return Ok(resources);
             }
         }
         Err(failed(&"the stream ended"))
@@ -137,17 +171,7 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
     let outcome = pulled.await;
     drop(client);
     task.abort();
-    outcome.map_err(|_| failed(&last).with_code(TIMED_OUT))??;
-    decode(&received).map_err(|e| failed(&e))
-}
-
-/// Whether every cluster has its endpoints and every listener its routes.
-fn is_complete(received: &Received) -> bool {
-    let covered = |parents: TypeUrl, children: TypeUrl| {
-        let both = received.get(&parents).zip(received.get(&children));
-        both.is_some_and(|(parents, children)| parents.keys().all(|name| children.contains_key(name)))
-    };
-    covered(TypeUrl::Cds, TypeUrl::Eds) && covered(TypeUrl::Lds, TypeUrl::Rds)
+    outcome.map_err(|_| failed(&last).with_code(TIMED_OUT))?
 }
 
 fn decode(received: &Received) -> Result<GroupResources, prost::DecodeError> {

@@ -21,6 +21,19 @@ pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
     load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
 }
 
+/// Like [`load`], but also refuses certificates that are unusable.
+pub(crate) fn load_to_apply(dir: &Path) -> Result<Loaded, Failure> {
+    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
+}
+
+/// Also checks the certificates, and adds the warnings that only `config check` shows.
+fn load_for_proxies(dir: &Path) -> Result<Loaded, Diagnostics> {
+    let mut loaded = load_dir(dir)?;
+    let unchecked = crate::tls_files::check(&loaded)?;
+    loaded.warnings.extend(loaded.exposures.iter().cloned().chain(unchecked));
+    Ok(loaded)
+}
+
 fn invalid_config(dir: &Path, diagnostics: &Diagnostics) -> Failure {
     let what = format!("TG-2003 {} in {}:\n{diagnostics}", counted(diagnostics.errors(), "error"), dir.display());
     Failure::new(what, "fix the errors and check again; nothing was changed")
@@ -126,7 +139,7 @@ struct LossLine {
 
 /// Validates the files, then checks failure detectability, the policy mask and the plan for each loss.
 fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
-    let loaded = match (load_dir(dir), out) {
+    let loaded = match (load_for_proxies(dir), out) {
         (Ok(loaded), _) => loaded,
         (Err(diagnostics), Output::Json) => {
             let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();

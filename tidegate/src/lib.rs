@@ -27,6 +27,7 @@ mod replicas;
 mod rollout;
 mod runbooks;
 mod store;
+mod tls_files;
 mod ui;
 
 use crate::ui::out_raw;
@@ -163,6 +164,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Backtest(args) => backtest::command::backtest(out, args),
         Verb::Policy(verb) => policy::policy(out, verb),
         Verb::Bootstrap(args::BootstrapVerb::Envoy(args)) => bootstrap::envoy(args, &cli.global).await,
+        Verb::Bootstrap(args::BootstrapVerb::Grpc(args)) => bootstrap::grpc(args, &cli.global),
         Verb::Patroni(verb) => patroni::command::patroni(&cli.global, verb).await,
         Verb::Pki(verb) => pki::pki(out, verb),
         Verb::Check { wait } => reads::check(&client()?, out, *wait).await,

@@ -51,7 +51,7 @@ struct Applied<'a> {
 }
 
 pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &RolloutArgs) -> Result<u8, Failure> {
-    let new = load(dir)?;
+    let new = crate::config::load_to_apply(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
     send(client, out, (new, documents), options).await

@@ -1,19 +1,24 @@
-//! Admits xDS clients. A node's `locality.region` names its client group.
+//! Admits xDS clients. A node's `locality.region` names its client group, and a sidecar's `cluster` its
+//! configuration.
 
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::Fleet;
 use tidegate_identity::{ComponentRole, expect};
+use tidegate_translate::names;
 use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, PeerInfo, Variant};
 
-/// Client groups of the published fleet.
+const NO_GRPC_SERVICE: &str = "no service supports gRPC clients without a proxy; one needs `upstream.protocol: http2`, \
+    no `jwt`, and classes that are selected only by host or header";
+
+/// The snapshot variants of the published fleet. Those without a slash are its client groups.
 #[derive(Debug, Default)]
 pub(crate) struct Groups(ArcSwap<BTreeSet<String>>);
 
 impl Groups {
     pub(crate) fn set(&self, fleet: &Fleet) {
-        self.0.store(Arc::new(fleet.groups.iter().map(|g| g.name.to_string()).collect()));
+        self.0.store(Arc::new(names::variants(fleet).into_iter().collect()));
     }
 }
 
@@ -25,10 +30,22 @@ impl Admission for Groups {
         }
         expect(node.peer.identity.as_deref(), ComponentRole::Edge, Some(&node.region))
             .map_err(|error| AdmissionError::Permission(error.to_string()))?;
-        if groups.contains(&node.region) {
-            return Ok(Variant::new(&node.region));
+        let known: Vec<&str> = groups.iter().map(String::as_str).filter(|name| !name.contains('/')).collect();
+        if known.contains(&node.region.as_str()) {
+            let (profile, if_missing) = match node.cluster.strip_prefix(&names::sidecar("")) {
+                Some(name) => (
+                    node.cluster.as_str(),
+                    format!("the fleet has no Sidecar `{name}`; declare it, or correct --sidecar"),
+                ),
+                None if node.user_agent.starts_with("gRPC") => (names::GRPC, NO_GRPC_SERVICE.to_owned()),
+                None => return Ok(Variant::new(&node.region)),
+            };
+            let variant = format!("{}/{profile}", node.region);
+            return groups
+                .contains(&variant)
+                .then(|| Variant::new(&variant))
+                .ok_or(AdmissionError::Permission(if_missing));
         }
-        let known: Vec<&str> = groups.iter().map(String::as_str).collect();
         Err(AdmissionError::Permission(format!(
             "node `{}` has the locality region `{}`, which is not a client group of the fleet; set node.locality.region to one of: {}",
             node.id,

@@ -5,7 +5,9 @@ use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, Listener, ProviderIx, Service, ServiceIx};
+use tidegate_domain::{
+    Backends, Class, ClassIx, ClassMatch, ClientGroup, Fleet, Listener, ProviderIx, Service, ServiceIx,
+};
 
 /// Minimum number of references, so that two remain after losing one.
 const REFERENCES_MIN: usize = 3;
@@ -14,7 +16,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     listeners(built, sink);
     let backends = Backends::of(&built.fleet);
     for (i, service) in built.fleet.services.iter().enumerate() {
-        matches(service, built, sink);
+        super::selectors::check(service, built, sink);
         if !built.incomplete {
             residency(ServiceIx::from(i), service, &backends, built, sink);
         }
@@ -26,61 +28,104 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         super::api::check_detectable(raw, built, sink);
         super::user_path::check_class_residency(raw, built, sink);
         super::upstream::check_address_ranges(raw, built, sink);
+        super::upstream::check_tls_names(raw, built, sink);
+        super::routes::check_residency(raw, built, sink);
         demand(built, sink);
     }
 }
 
-fn error(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+pub(super) fn error(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
     sink.error(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
 }
-fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+pub(super) fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
     sink.warn(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
 }
 
-fn listeners(built: &PartialFleet, sink: &mut Sink) {
-    let services = &built.fleet.services;
-    for (i, later) in services.iter().enumerate() {
-        for earlier in &services[..i] {
-            let (first, second) = (&earlier.listener, &later.listener);
-            let position = &built.listener_at[i];
-            let is_wildcard = |t: &str| matches!(t, "0.0.0.0" | "::");
-            let same_socket = first.port == second.port
-                && (first.address == second.address || is_wildcard(&first.address) || is_wildcard(&second.address));
-            if first.name == second.name && first != second {
-                let Listener { name, address, port } = first;
-                let what = format!("listener `{name}` is at {address}:{port} in service `{}`", earlier.name);
-                error(position, ".name", what, "use the same address and port, or another name", sink);
-            } else if first.name != second.name && same_socket {
-                let (port, name) = (second.port, &first.name);
-                let what = format!("port {port} is already used by listener `{name}` of service `{}`", earlier.name);
-                error(position, ".port", what, "use the same listener name to share it, or another port", sink);
-            } else if let Some(domain) =
-                earlier.domains.iter().find(|d| first.name == second.name && later.domains.contains(*d))
-            {
-                let what = format!("service `{}` has domain `{domain}` on the same listener", earlier.name);
-                error(position, "", what, "keep the domain in only one of the two services", sink);
-            }
+/// Warns about plain text that leaves a region, and about class selectors that a client can evade.
+pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
+    let fleet = &built.fleet;
+    for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
+        let regions: BTreeSet<_> = fleet.endpoints.iter().filter(|e| e.service.at() == i).map(|e| e.region).collect();
+        let is_abroad =
+            |group: &ClientGroup| regions.iter().any(|r| fleet.regions[r.at()].jurisdiction != group.jurisdiction);
+        let is_served = |group: &&ClientGroup| {
+            service.classes.iter().any(|c| fleet.classes[c.at()].permitted.contains(group.jurisdiction))
+        };
+        if (regions.len() > 1 || fleet.groups.iter().filter(is_served).any(is_abroad)) && !service.uses_upstream_tls() {
+            let what = format!("traffic of `{}` crosses between regions in plain text", service.name);
+            sink.warn(
+                &doc.src,
+                doc.name.line,
+                "spec.upstream.tls",
+                what,
+                "set it, unless the network encrypts that traffic",
+            );
+        }
+        let is_optional = service.listener.settings.tls.as_ref().is_some_and(|tls| tls.client_certificate_optional);
+        let fallback = service.unmatched.filter(|_| is_optional).map(|class| &fleet.classes[class.at()]);
+        let mut by_certificate = service
+            .classes
+            .iter()
+            .map(|class| &fleet.classes[class.at()])
+            .filter(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
+        if let Some(wider) =
+            fallback.filter(|wider| by_certificate.any(|class| !wider.permitted.is_within(&class.permitted)))
+        {
+            let what =
+                format!("a client that cannot present its certificate is served as the wider class `{}`", wider.name);
+            warn(&built.listener_at[i], ".tls.clientValidation", what, "remove `optional` or `unmatched`", sink);
+        }
+        let header = service.classes.iter().find_map(|class| match &fleet.classes[class.at()].matched_by {
+            ClassMatch::Header { name, .. } => Some(name),
+            _ => None,
+        });
+        if let (Some(header), None) = (header, &service.listener.settings.trusted_hops) {
+            let what = format!("anyone who can reach the listener can choose a class with the header `{header}`");
+            warn(&built.listener_at[i], ".trustedHops", what, "list the gateways that set the header", sink);
         }
     }
 }
 
-/// Checks that no request can match two classes of one service.
-fn matches(service: &Service, built: &PartialFleet, sink: &mut Sink) {
-    for (i, b) in service.classes.iter().enumerate() {
-        for a in &service.classes[..i] {
-            let (earlier, later) = (&built.fleet.classes[a.at()], &built.fleet.classes[b.at()]);
-            let position = &built.class_at[b.at()];
-            let conflict = match (&earlier.matched_by, &later.matched_by) {
-                (p, q) if p == q => Some("has the same match: this class is unreachable"),
-                (ClassMatch::Header { name: p, .. }, ClassMatch::Header { name: q, .. }) if p == q => None,
-                (ClassMatch::Host(_), ClassMatch::Host(_)) => None,
-                _ => Some("can match the same request"),
-            };
-            if let Some(conflict) = conflict {
-                let hint = "distinguish all classes of a service by different values of one header, or all by host";
-                error(position, ".match", format!("class `{}` {conflict}", earlier.name), hint, sink);
-                // One conflicting class is enough to report.
-                break;
+fn listeners(built: &PartialFleet, sink: &mut Sink) {
+    let services = &built.fleet.services;
+    let ports =
+        |listener: &Listener| [Some(listener.port), listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)];
+    for (i, later) in services.iter().enumerate() {
+        let (second, position) = (&later.listener, &built.listener_at[i]);
+        if ports(second)[1] == Some(second.port) {
+            error(position, ".tls.redirectPort", "it is the listener's own port".to_owned(), "choose another", sink);
+        }
+        for earlier in &services[..i] {
+            let (first, other) = (&earlier.listener, &earlier.name);
+            let Listener { name, address, port, .. } = first;
+            let is_wildcard = |t: &str| matches!(t, "0.0.0.0" | "::");
+            let same_address = *address == second.address || is_wildcard(address) || is_wildcard(&second.address);
+            if *name != second.name {
+                if let Some(port) =
+                    ports(first).into_iter().flatten().find(|port| same_address && ports(second).contains(&Some(*port)))
+                {
+                    let what = format!("port {port} is already used by listener `{name}` of service `{other}`");
+                    error(position, ".port", what, "use the same listener name to share it, or another port", sink);
+                }
+            } else if (address, *port) != (&second.address, second.port) {
+                let what = format!("listener `{name}` is at {address}:{port} in service `{other}`");
+                error(position, ".name", what, "use the same address and port, or another name", sink);
+            } else if first.settings.tcp || second.settings.tcp {
+                let what =
+                    format!("service `{other}` also uses listener `{name}`, but a TCP listener cannot be shared");
+                error(position, ".name", what, "use another name and port", sink);
+            } else if !super::listener::agree(first, second) {
+                let what = format!("listener `{name}` has other settings in service `{other}`");
+                error(
+                    position,
+                    "",
+                    what,
+                    "give it the same settings in both; only `tls.certificates` may differ",
+                    sink,
+                );
+            } else if let Some(domain) = earlier.domains.iter().find(|domain| later.domains.contains(*domain)) {
+                let what = format!("service `{other}` has domain `{domain}` on the same listener");
+                error(position, "", what, "keep the domain in only one of the two services", sink);
             }
         }
     }

@@ -6,10 +6,14 @@ mod check;
 mod countries;
 mod economics;
 mod kubernetes;
+mod listener;
 mod location;
 mod policy;
+mod routes;
 mod rules;
+mod selectors;
 mod service;
+mod sidecars;
 mod tariffs;
 mod text;
 mod upstream;
@@ -132,7 +136,7 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
 }
 
 /// Builds the fleet from `raw` and runs all semantic checks.
-pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<TariffRow>) {
+pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fleet, Policy, Vec<TariffRow>) {
     sort(&mut raw.providers, "Provider", sink);
     sort(&mut raw.areas, "Area", sink);
     sort(&mut raw.regions, "Region", sink);
@@ -149,6 +153,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
     sort(&mut raw.tariffs, "Tariff", sink);
     sort(&mut raw.clusters, "Cluster", sink);
     sort(&mut raw.placements, "Placement", sink);
+    sort(&mut raw.sidecars, "Sidecar", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -160,8 +165,12 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
     location::lower(&raw, &tables, &mut built, sink);
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
+    sidecars::lower(&raw, &mut built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
     check::check_fleet(&raw, &built, sink);
+    if !built.incomplete {
+        check::exposures(&raw, &built, exposures);
+    }
     let policy = policy::lower(&raw, sink);
     let (economics, tariffs) = economics::lower(&raw, &tables, &built, sink).unzip();
     (Fleet { economics, ..built.fleet }, policy, tariffs.unwrap_or_default())

@@ -1,45 +1,25 @@
-//! Services: listener, domains, routes, health check, classes, endpoints.
+//! Services: domains, health check, classes, endpoints.
 
-use super::text::{country, covers, is_domain, is_host, unit};
-use super::{PartialFleet, SourcePosition, Tables, name, upstream, user_path};
+use super::text::{country, is_domain, is_host, port, unit};
+use super::{PartialFleet, SourcePosition, Tables, listener, name, routes, selectors, upstream, user_path};
 use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
-    At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, MatchSpec, Raw, RouteSpec,
-    ServiceSpec,
+    At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, Raw, ServiceSpec,
 };
 use crate::units;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, CheckKind, Class, ClassIx, ClassMatch, Demand, Endpoint, GroupIx, HealthCheck, Listener, Millis, Permitted,
-    PicoDollars, RegionIx, Route, Service, ServiceIx,
+    Bps, CheckKind, Class, ClassIx, ClassMatch, Demand, Endpoint, GroupIx, HealthCheck, Millis, Permitted, PicoDollars,
+    RegionIx, Route, Service, ServiceIx,
 };
-
-/// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
-const RETRIES_MAX: u8 = 8;
-
-/// Headers that Envoy removes or rewrites before it routes a request, besides `x-envoy-*`.
-const PROXY_HEADERS: [&str; 11] = [
-    "connection",
-    "expect",
-    "http2-settings",
-    "keep-alive",
-    "proxy-connection",
-    "te",
-    "transfer-encoding",
-    "upgrade",
-    "x-forwarded-client-cert",
-    "x-forwarded-for",
-    "x-forwarded-proto",
-];
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     for (i, doc) in raw.services.iter().enumerate() {
         let at = ServiceIx::from(i);
         let (src, spec) = (&doc.src, &doc.spec);
-        let listener = listener(doc, built, sink);
-        domains(&spec.domains, src, sink);
-        let routes = routes(&spec.routes, src, sink);
+        let listener = listener::lower(doc, built, sink);
+        let (domains, routes) = if listener.settings.tcp { tcp(doc, sink) } else { http_routing(doc, sink) };
         let check = check(&spec.health_check, src, sink);
         let classes = classes(doc, at, tables, built, sink);
         let unmatched = unmatched(spec, &classes, src, built, sink);
@@ -56,7 +36,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         built.fleet.services.push(Service {
             name: name(&doc.name, src, "name", sink),
             listener,
-            domains: spec.domains.value.iter().map(|d| d.value.clone()).collect(),
+            domains,
+            jwt: spec.jwt.as_ref().map(|spec| selectors::jwt(spec, src, sink)),
             routes,
             classes,
             unmatched,
@@ -66,26 +47,37 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     }
 }
 
-fn listener(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut Sink) -> Listener {
-    let (src, spec) = (&doc.src, &doc.spec.listener);
-    if spec.address.value.parse::<std::net::IpAddr>().is_err() {
-        let what = format!("`{}` is not an IP address", spec.address.value);
-        let hint = "write an IP address, or `0.0.0.0` for all interfaces";
-        sink.error(src, spec.address.line, "spec.listener.address", what, hint);
-    }
-    port(&spec.port, src, "spec.listener.port", sink);
-    let key = "spec.listener".to_owned();
-    let subs = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
-    let subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
-    built.listener_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key, subs });
-    let name = name(&spec.name, src, "spec.listener.name", sink);
-    Listener { name, address: spec.address.value.clone(), port: spec.port.value }
+/// The domains and routes of an HTTP service.
+fn http_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
+    let (src, line) = (&doc.src, doc.name.line);
+    let (no_domains, no_routes) = (At { value: Vec::new(), line }, At { value: Vec::new(), line });
+    let hosts = doc.spec.domains.as_ref().unwrap_or(&no_domains);
+    domains(hosts, src, sink);
+    let routes = routes::lower(doc.spec.routes.as_ref().unwrap_or(&no_routes), src, sink);
+    (hosts.value.iter().map(|domain| domain.value.clone()).collect(), routes)
 }
 
-fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) {
-    if port.value == 0 {
-        sink.error(src, port.line, key, "0 is not a valid port", "write a port from 1 to 65535");
+/// A TCP service takes every connection to its listener, and its sessions have no timeout.
+fn tcp(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
+    let (spec, listener, upstream) = (&doc.spec, &doc.spec.listener, doc.spec.upstream.as_ref());
+    let http_keys = [
+        ("domains", spec.domains.is_some()),
+        ("routes", spec.routes.is_some()),
+        ("jwt", spec.jwt.is_some()),
+        ("classes[0].match", spec.classes.value.iter().any(|class| class.matched_by.is_some())),
+        ("listener.trustedHops", listener.trusted_hops.is_some()),
+        ("listener.maxHeaderSize", listener.max_header_size.is_some()),
+        ("listener.headersTimeout", listener.headers_timeout.is_some()),
+        ("listener.tls.redirectPort", listener.tls.as_ref().is_some_and(|tls| tls.value.redirect_port.is_some())),
+        ("upstream.protocol", upstream.is_some_and(|upstream| upstream.protocol.is_some())),
+        ("upstream.idleTimeout", upstream.is_some_and(|upstream| upstream.idle_timeout.is_some())),
+        ("upstream.sessionAffinity", upstream.is_some_and(|upstream| upstream.session_affinity.is_some())),
+    ];
+    for (key, _) in http_keys.into_iter().filter(|(_, is_set)| *is_set) {
+        let hint = "remove it; a TCP service has one class, and each further class needs its own service and port";
+        sink.error(&doc.src, listener.name.line, &format!("spec.{key}"), "this key applies only to HTTP", hint);
     }
+    (vec!["*".to_owned()], vec![Route { prefix: "/".to_owned(), retries: 2, ..Route::default() }])
 }
 
 fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
@@ -103,37 +95,6 @@ fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
             sink.error(src, domain.line, &key, format!("`{}` is listed twice", domain.value), "remove one of them");
         }
     }
-}
-
-fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> {
-    if specs.value.is_empty() {
-        sink.error(src, specs.line, "spec.routes", "a service needs a route", "add one with `prefix: /`");
-    }
-    let mut routes: Vec<Route> = Vec::new();
-    for (i, spec) in specs.value.iter().enumerate() {
-        let key = |k: &str| format!("spec.routes[{i}].{k}");
-        let (prefix, line) = (&spec.prefix.value, spec.prefix.line);
-        if !prefix.starts_with('/') || prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            let what = format!("`{prefix}` is not a valid path prefix");
-            sink.error(src, line, &key("prefix"), what, "start with `/` and use no whitespace");
-        } else if let Some(before) = routes.iter().find(|r| prefix.starts_with(&r.prefix)) {
-            let what = format!("unreachable: the earlier prefix `{}` matches all such requests", before.prefix);
-            sink.error(src, line, &key("prefix"), what, "put the more specific prefix first");
-        }
-        let timeout = unit(&spec.timeout, units::duration_or_none, src, &key("timeout"), sink);
-        let per_try = unit(&spec.per_try_timeout, units::duration_or_none, src, &key("perTryTimeout"), sink);
-        if timeout.0 > 0 && per_try > timeout {
-            let what = format!("the per-try timeout ({per_try}) exceeds the request timeout ({timeout})");
-            sink.error(src, spec.per_try_timeout.line, &key("perTryTimeout"), what, "lower it to `timeout` or less");
-        }
-        if spec.retries.value > RETRIES_MAX {
-            let hint = format!("write at most {RETRIES_MAX}");
-            sink.error(src, spec.retries.line, &key("retries"), "this many retries can cause a retry storm", &hint);
-        }
-        let prefix = prefix.clone();
-        routes.push(Route { prefix, timeout, per_try_timeout: per_try, retries: spec.retries.value });
-    }
-    routes
 }
 
 /// Enforces the probers' timing limits. If one check breaks them, probers reject their whole target list.
@@ -268,8 +229,11 @@ fn classes(
 
 /// Lines of the keys that later checks may report.
 fn class_lines(spec: &ClassSpec) -> Vec<(String, usize)> {
-    let mut lines = vec![(".permitted".to_owned(), spec.permitted.line), (".match".to_owned(), spec.matched_by.line)];
-    lines.extend(spec.matched_by.value.host.as_ref().map(|h| (".match.host".to_owned(), h.line)));
+    let mut lines = vec![(".permitted".to_owned(), spec.permitted.line)];
+    if let Some(selector) = &spec.matched_by {
+        lines.push((".match".to_owned(), selector.line));
+        lines.extend(selector.value.host.as_ref().map(|h| (".match.host".to_owned(), h.line)));
+    }
     lines.extend(spec.provider_share_max.as_ref().map(|s| (".providerShareMax".to_owned(), s.line)));
     lines.extend(spec.demand.iter().map(|(group, load)| (format!(".demand.{group}"), load.line)));
     lines
@@ -286,17 +250,19 @@ fn class(
 ) -> Class {
     let src = &doc.src;
     let permitted = permitted(&spec.permitted, src, &format!("{key}.permitted"), built, sink);
-    let matched_by = matched_by(&spec.matched_by, doc, key, sink);
-    let client_can_set = match (&spec.client_can_set, &spec.matched_by.value.header) {
+    let matched_by = selectors::lower(spec, doc, key, sink);
+    let header = spec.matched_by.as_ref().and_then(|selector| selector.value.header.as_ref());
+    let client_can_set = match (&spec.client_can_set, header) {
         (Some(stated), _) => stated.value,
+        (None, Some(_)) if doc.spec.listener.trusted_hops.is_some() => false,
         (None, Some(header)) => {
             let hint = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
             let what = "required for a class selected by a header";
             sink.error(src, header.name.line, &format!("{key}.clientCanSet"), what, hint);
             true
         }
-        // A client can always choose the host.
-        (None, None) => true,
+        // A client can always choose the host and the path.
+        (None, None) => matches!(matched_by, ClassMatch::Host(_) | ClassMatch::PathPrefix(_)),
     };
     let mut demand = Vec::new();
     for (group, load) in &spec.demand {
@@ -347,46 +313,6 @@ fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut Parti
         set.extend(code);
     }
     Permitted::Only(set)
-}
-
-fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
-    let (src, key) = (&doc.src, format!("{key}.match"));
-    match (&spec.value.header, &spec.value.host) {
-        (Some(header), None) => {
-            if !HealthCheck::is_header(&header.name.value) {
-                let what = format!("`{}` is not a valid header name", header.name.value);
-                let hint = "write an HTTP token in lower case";
-                sink.error(src, header.name.line, &format!("{key}.header.name"), what, hint);
-            } else if header.name.value.starts_with("x-envoy-") || PROXY_HEADERS.contains(&header.name.value.as_str()) {
-                let what =
-                    format!("proxies remove or rewrite `{}`, so requests would lose their class", header.name.value);
-                let hint = "choose a header of your own, such as `x-residency-class`";
-                sink.error(src, header.name.line, &format!("{key}.header.name"), what, hint);
-            }
-            let At { value, line } = &header.value;
-            if value.is_empty() || value.trim() != value || value.chars().any(char::is_control) {
-                let what = "the value is empty, or has surrounding whitespace or control characters";
-                sink.error(src, *line, &format!("{key}.header.value"), what, "write the exact value");
-            }
-            ClassMatch::Header { name: header.name.value.clone(), value: value.clone() }
-        }
-        (None, Some(host)) => {
-            let covered = doc.spec.domains.value.iter().any(|d| covers(&d.value, &host.value));
-            if !is_host(&host.value) {
-                let what = format!("`{}` is not a single host", host.value);
-                sink.error(src, host.line, &format!("{key}.host"), what, "write one host name, without `*`");
-            } else if !covered {
-                let what = format!("unreachable: `{}` is outside the service's domains", host.value);
-                sink.error(src, host.line, &format!("{key}.host"), what, "add it to `spec.domains` or correct it");
-            }
-            ClassMatch::Host(host.value.clone())
-        }
-        (header, _) => {
-            let what = if header.is_some() { "both `header` and `host` are set" } else { "the match is empty" };
-            sink.error(src, spec.line, &key, what, "set exactly one of `header` and `host`");
-            ClassMatch::Host(String::new())
-        }
-    }
 }
 
 fn unmatched(

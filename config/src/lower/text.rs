@@ -2,9 +2,9 @@
 
 use super::countries::{hint_for, is_country};
 use crate::diagnostic::{Sink, Src};
-use crate::raw::At;
-use crate::units::Expected;
-use tidegate_domain::Jurisdiction;
+use crate::raw::{At, DurationText};
+use crate::units::{self, Expected};
+use tidegate_domain::{Jurisdiction, Millis};
 
 /// Parses `value` with `parse`. An invalid value is reported and replaced by `T::default()`.
 pub(crate) fn unit<T: Default, R: AsRef<str>>(
@@ -19,6 +19,32 @@ pub(crate) fn unit<T: Default, R: AsRef<str>>(
         sink.error(src, value.line, key, format!("cannot parse `{text}`"), &format!("write {expected}"));
         T::default()
     })
+}
+
+pub(crate) fn positive_duration(
+    text: Option<&At<DurationText>>,
+    src: &Src,
+    key: &str,
+    sink: &mut Sink,
+) -> Option<Millis> {
+    let text = text?;
+    if units::duration(&text.value.0) == Ok(Millis(0)) {
+        sink.error(
+            src,
+            text.line,
+            key,
+            "the duration must not be 0",
+            "write a longer one, or remove it for the default",
+        );
+    }
+    Some(unit(text, units::duration, src, key, sink))
+}
+
+pub(crate) fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) -> u16 {
+    if port.value == 0 {
+        sink.error(src, port.line, key, "0 is not a valid port", "write a port from 1 to 65535");
+    }
+    port.value
 }
 
 /// Parses a country code, reporting an invalid one.

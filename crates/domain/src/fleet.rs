@@ -5,6 +5,9 @@ use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
 use crate::kubernetes::Kubernetes;
+use crate::listener::Listener;
+use crate::route::{JwtProvider, Route};
+use crate::sidecar::Sidecar;
 use crate::time::{Millis, Wall};
 use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::upstream::UpstreamSettings;
@@ -40,6 +43,8 @@ pub struct Fleet {
     /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
     pub kubernetes: Kubernetes,
+    /// Sorted by name.
+    pub sidecars: Vec<Sidecar>,
 }
 
 impl Fleet {
@@ -89,6 +94,10 @@ impl Fleet {
     #[must_use]
     pub fn service(&self, name: &Name) -> Option<ServiceIx> {
         self.services.iter().position(|s| &s.name == name).map(ServiceIx::from)
+    }
+    #[must_use]
+    pub fn class_of(&self, service: ServiceIx, name: &str) -> Option<ClassIx> {
+        self.services[service.at()].classes.iter().copied().find(|c| self.classes[c.at()].name.as_str() == name)
     }
     #[must_use]
     pub fn group(&self, name: &Name) -> Option<GroupIx> {
@@ -195,30 +204,7 @@ pub struct Service {
     pub unmatched: Option<ClassIx>,
     pub check: HealthCheck,
     pub upstream: UpstreamSettings,
-}
-
-/// The address on which edges listen for a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Listener {
-    /// Name of the listener; services that share it share the port.
-    pub name: Name,
-    /// IP address or `0.0.0.0`.
-    pub address: String,
-    /// TCP port, not 0.
-    pub port: u16,
-}
-
-/// One route of a service: a path prefix and its time-outs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
-    /// Path prefix; starts with `/`.
-    pub prefix: String,
-    /// Timeout for the whole request. 0 disables it, for long streams.
-    pub timeout: Millis,
-    /// Timeout for one attempt.
-    pub per_try_timeout: Millis,
-    /// Retries after the first attempt, for requests that are safe to repeat.
-    pub retries: u8,
+    pub jwt: Option<JwtProvider>,
 }
 
 /// The rule that assigns a request to a class.
@@ -228,6 +214,14 @@ pub enum ClassMatch {
     Header { name: String, value: String },
     /// The request's host is this domain.
     Host(String),
+    /// The path is this one or below it, in any case. It does not end with `/`.
+    PathPrefix(String),
+    /// The client's verified certificate has this URI or DNS name, which may start or end with `*`.
+    ClientCertificate(String),
+    /// The request's verified token has a top-level claim with exactly this value.
+    Claim { name: String, value: String },
+    /// Every request, because the service has no other class.
+    All,
 }
 
 /// The countries in which a class may be served.
@@ -244,6 +238,15 @@ impl Permitted {
         match self {
             Self::Anywhere => true,
             Self::Only(set) => set.contains(&jurisdiction),
+        }
+    }
+    /// Whether `outer` permits every country that this does.
+    #[must_use]
+    pub fn is_within(&self, outer: &Self) -> bool {
+        match (self, outer) {
+            (_, Self::Anywhere) => true,
+            (Self::Anywhere, Self::Only(_)) => false,
+            (Self::Only(inner), Self::Only(outer)) => inner.is_subset(outer),
         }
     }
 }

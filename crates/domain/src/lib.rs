@@ -14,6 +14,7 @@ pub mod fleet;
 pub mod ids;
 pub mod intent;
 pub mod kubernetes;
+pub mod listener;
 pub mod market;
 pub mod mask;
 pub mod observation;
@@ -22,6 +23,8 @@ pub mod pods;
 pub mod promotion;
 pub mod report;
 pub mod rollout;
+pub mod route;
+pub mod sidecar;
 pub mod state;
 pub mod time;
 pub mod units;
@@ -41,8 +44,8 @@ pub use database::{
 };
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
 pub use fleet::{
-    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Listener,
-    Permitted, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service, UserPath, Vantage,
+    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Permitted,
+    Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 pub use ids::{
     AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx, PoolIx, ProviderIx,
@@ -54,6 +57,7 @@ pub use kubernetes::{
     Backends, Cluster, DeploymentName, Kubernetes, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
     WorkloadRole,
 };
+pub use listener::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
 pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
 pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
 pub use observation::{
@@ -68,12 +72,14 @@ pub use pods::{
 pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use report::{Alarm, CycleReport, Disposition, Move, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
+pub use route::{Header, HeaderEdits, JwtProvider, Redirect, Route, RouteOptions, UrlChange};
+pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
     CycleInput, CycleOutput, DisplacedShare, EndpointHealth, PidState, PlannerState, Ramp, RampPhase, WeightSnapshot,
 };
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
-pub use upstream::{UpstreamProtocol, UpstreamSettings};
+pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{
     ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, Finding, FollowedFailure, Health, LowVisibility,
     Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,

@@ -1,6 +1,7 @@
 //! How proxies connect to a service's endpoints, and which addresses they may connect to.
 
-use crate::{CheckKind, Fleet, Millis, Region, RegionIx, Service};
+use crate::{CheckKind, ClassIx, Fleet, KeyPairFiles, Millis, Region, RegionIx, Service};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The HTTP version that proxies use towards endpoints.
@@ -12,10 +13,57 @@ pub enum UpstreamProtocol {
 }
 
 /// A service's connection settings, as written. [`Service`] supplies the defaults.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UpstreamSettings {
     pub protocol: Option<UpstreamProtocol>,
     pub idle_timeout: Option<Millis>,
+    pub tls: Option<UpstreamTls>,
+    pub affinity: Option<Affinity>,
+    pub connect_timeout: Option<Millis>,
+    /// Requests in flight per class and proxy, apart from streams.
+    pub max_requests: Option<u32>,
+    /// Open requests on routes without a timeout, or TCP sessions, per class and proxy.
+    pub max_streams: Option<u32>,
+    /// Consecutive failures that eject an endpoint. 0 turns ejection off.
+    pub eject_after: Option<u32>,
+    pub ejection_time: Option<Millis>,
+}
+
+/// TLS to a service's endpoints, as written.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UpstreamTls {
+    /// Use plain text, even if the health check uses TLS.
+    pub disabled: bool,
+    pub ca_file: Option<String>,
+    /// The SNI to send, and the name to verify unless there are `subject_alt_names`.
+    pub hostname: Option<String>,
+    pub subject_alt_names: Vec<String>,
+    pub client_certificate: Option<KeyPairFiles>,
+}
+
+/// TLS to the endpoints of one class, with the defaults filled in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VerifiedTls {
+    pub ca_file: String,
+    /// If `None`, the endpoint's host name is sent, if it has one.
+    pub sni: Option<String>,
+    /// The endpoint's certificate must have one of these DNS names, URIs or IP addresses. A URI may end with `*`.
+    pub names: Vec<String>,
+    pub client_certificate: Option<KeyPairFiles>,
+}
+
+impl VerifiedTls {
+    /// Where Debian, Ubuntu, Alpine and Envoy's own images keep the public CAs.
+    pub const SYSTEM_CA_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
+}
+
+/// Sends requests with the same cookie or header value to the same endpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Affinity {
+    /// Name of the cookie or header.
+    pub name: String,
+    /// The lifetime of the cookie, which proxies set if it is missing; 0 for a session cookie. `None` for a header.
+    pub cookie_lifetime: Option<Millis>,
 }
 
 impl Service {
@@ -26,6 +74,13 @@ impl Service {
             CheckKind::Grpc { .. } => UpstreamProtocol::Http2,
             CheckKind::Tcp | CheckKind::Http { .. } => UpstreamProtocol::Http1,
         })
+    }
+
+    /// Whether proxies use TLS towards the endpoints. Without a setting, a health check with TLS implies it.
+    #[must_use]
+    pub fn uses_upstream_tls(&self) -> bool {
+        let implied = matches!(self.check.kind, CheckKind::Http { tls: true, .. } | CheckKind::Grpc { tls: true, .. });
+        self.upstream.tls.as_ref().map_or(implied, |tls| !tls.disabled)
     }
 
     /// How long a proxy keeps an unused connection to an endpoint.
@@ -50,6 +105,36 @@ impl Region {
 }
 
 impl Fleet {
+    /// The TLS settings towards the endpoints of `class`, or `None` for plain text.
+    ///
+    /// Without a configured name, an endpoint may present one of the service's domains, or the host of any endpoint that
+    /// the class permits.
+    #[must_use]
+    pub fn upstream_tls(&self, class: ClassIx) -> Option<VerifiedTls> {
+        let index = self.classes[class.at()].service;
+        let service = Some(&self.services[index.at()]).filter(|service| service.uses_upstream_tls())?;
+        let stated = service.upstream.tls.clone().unwrap_or_default();
+        let probed = match &service.check.kind {
+            CheckKind::Http { host, .. } | CheckKind::Grpc { host, .. } => host.as_ref(),
+            CheckKind::Tcp => None,
+        };
+        let hostname = stated.hostname.or_else(|| probed.map(|host| host.to_ascii_lowercase()));
+        let mut names = stated.subject_alt_names;
+        names.extend(hostname.clone().filter(|_| names.is_empty()));
+        if names.is_empty() {
+            let listed = self.endpoints.iter().filter(|e| e.service == index && !e.is_discovered());
+            let hosts = listed.filter(|e| self.permits(class, e.region)).map(|e| e.host.to_ascii_lowercase());
+            let domains = service.domains.iter().filter(|domain| !domain.contains('*')).cloned();
+            names.extend(hosts.chain(domains).collect::<BTreeSet<_>>());
+        }
+        Some(VerifiedTls {
+            ca_file: stated.ca_file.unwrap_or_else(|| VerifiedTls::SYSTEM_CA_FILE.to_owned()),
+            sni: hostname.filter(|name| name.parse::<IpAddr>().is_err()),
+            names,
+            client_certificate: stated.client_certificate,
+        })
+    }
+
     /// Explains why the declared address ranges rule out `address` for an endpoint of `region`. The text continues a
     /// sentence that starts with the address.
     #[must_use]

@@ -17,6 +17,7 @@ mod loaded;
 mod role;
 #[cfg(test)]
 mod tests;
+pub mod traffic;
 mod verify;
 
 pub use access::TlsArgs;

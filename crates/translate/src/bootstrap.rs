@@ -8,12 +8,14 @@
 //! configuration). If that is unacceptable, start it with [`Source::Files`]. It then serves the last known good
 //! resources, with their residency rules, and reloads the files when they are replaced by rename.
 
-use crate::GroupResources;
-use crate::listeners::HTTP_CONNECTION_MANAGER;
+use crate::listeners::{HTTP_CONNECTION_MANAGER, http_filter};
 use crate::values::any;
-use envoy_types::pb::envoy::config::cluster::v3::cluster::{ClusterDiscoveryType, DiscoveryType};
-use envoy_types::pb::envoy::config::listener::v3::{Listener, filter};
-use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
+use crate::{GroupResources, tls};
+use envoy_types::pb::envoy::config::cluster::v3::{
+    Cluster,
+    cluster::{ClusterDiscoveryType, DiscoveryType},
+};
+use envoy_types::pb::envoy::config::listener::v3::{Filter, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, http_connection_manager::RouteSpecifier,
 };
@@ -76,7 +78,7 @@ pub enum Source {
 pub struct BootstrapParams {
     /// Unique among all subscribers.
     pub node_id: String,
-    /// `node.cluster`, used for display and statistics.
+    /// `node.cluster`, which names a sidecar's configuration ([`crate::names::sidecar`]) and is otherwise only displayed.
     pub node_cluster: String,
     /// Name of its client group.
     pub group: String,
@@ -127,6 +129,45 @@ pub fn envoy(params: &BootstrapParams) -> Value {
             bootstrap["dynamic_resources"] =
                 json!({ "cds_config": file(CLUSTERS_FILE), "lds_config": file(LISTENERS_FILE) });
         }
+    }
+    bootstrap
+}
+
+/// PEM files on a gRPC client's host. All paths are absolute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GrpcFiles {
+    pub ca: String,
+    /// The certificate and its key.
+    pub key_pair: Option<(String, String)>,
+}
+
+/// The file that `GRPC_XDS_BOOTSTRAP` names. `control` is for the connection to the `servers`, and `backends` for
+/// services with TLS. gRPC tries the servers in order.
+#[must_use]
+pub fn grpc(
+    node: &str,
+    group: &str,
+    servers: &[String],
+    control: Option<&GrpcFiles>,
+    backends: Option<&GrpcFiles>,
+) -> Value {
+    let files = |GrpcFiles { ca, key_pair }: &GrpcFiles| {
+        let mut config = json!({ "ca_certificate_file": ca, "refresh_interval": "5s" });
+        if let Some((certificate, key)) = key_pair {
+            (config["certificate_file"], config["private_key_file"]) = (json!(certificate), json!(key));
+        }
+        config
+    };
+    let credentials =
+        control.map_or(json!({ "type": "insecure" }), |tls| json!({ "type": "tls", "config": files(tls) }));
+    let server = |uri| json!({ "server_uri": uri, "channel_creds": [credentials], "server_features": ["xds_v3"] });
+    let mut bootstrap = json!({
+        "xds_servers": servers.iter().map(server).collect::<Vec<_>>(),
+        "node": { "id": node, "cluster": group, "locality": { "region": group } },
+    });
+    if let Some(backends) = backends {
+        bootstrap["certificate_providers"][tls::GRPC_PROVIDER] =
+            json!({ "plugin_name": "file_watcher", "config": files(backends) });
     }
     bootstrap
 }
@@ -227,39 +268,55 @@ pub fn files(resources: &GroupResources) -> Vec<(&'static str, Vec<u8>)> {
     vec![(CLUSTERS_FILE, clusters(resources).encode_to_vec()), (LISTENERS_FILE, listeners(resources).encode_to_vec())]
 }
 
-fn clusters(resources: &GroupResources) -> DiscoveryResponse {
-    let static_clusters = resources.clusters.iter().map(|(name, cluster)| {
-        let mut cluster = cluster.clone();
-        cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(DiscoveryType::Static as i32));
-        cluster.eds_cluster_config = None;
-        cluster.load_assignment = resources.endpoints.iter().find(|(n, _)| n == name).map(|(_, a)| a.clone());
-        cluster
-    });
-    response(static_clusters)
+/// The names of the assignments and of the route configurations that the clusters and listeners of `resources` use.
+#[must_use]
+pub fn references(resources: &GroupResources) -> (Vec<String>, Vec<String>) {
+    let by_eds = resources.clusters.iter().filter(|(_, cluster)| cluster.eds_cluster_config.is_some());
+    let filters =
+        resources.listeners.iter().flat_map(|(_, listener)| &listener.filter_chains).flat_map(|chain| &chain.filters);
+    (by_eds.map(|(name, _)| name.clone()).collect(), filters.filter_map(|filter| Some(with_rds(filter)?.1)).collect())
 }
 
-fn listeners(resources: &GroupResources) -> DiscoveryResponse {
-    response(resources.listeners.iter().map(|(name, listener)| {
-        let routes = resources.routes.iter().find(|(n, _)| n == name).map(|(_, r)| r);
-        routes.map_or_else(|| listener.clone(), |routes| with_routes(listener, routes))
+/// The connection manager in `filter` and the name of its routes, if it takes them from RDS.
+fn with_rds(filter: &Filter) -> Option<(HttpConnectionManager, String)> {
+    let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else { return None };
+    let manager = HttpConnectionManager::decode(config.value.as_slice())
+        .ok()
+        .filter(|_| filter.name == HTTP_CONNECTION_MANAGER)?;
+    let Some(RouteSpecifier::Rds(rds)) = manager.route_specifier.clone() else { return None };
+    Some((manager, rds.route_config_name))
+}
+
+fn clusters(resources: &GroupResources) -> DiscoveryResponse {
+    response(resources.clusters.iter().map(|(name, cluster)| {
+        let mut cluster = cluster.clone();
+        if cluster.eds_cluster_config.take().is_some() {
+            cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(DiscoveryType::Static as i32));
+            cluster.load_assignment = resources.endpoints.iter().find(|(n, _)| n == name).map(|(_, a)| a.clone());
+        }
+        Cluster { transport_socket: cluster.transport_socket.as_ref().map(tls::without_sds), ..cluster }
     }))
 }
 
-/// A copy of the listener with its routes inline instead of from RDS.
-fn with_routes(listener: &Listener, routes: &RouteConfiguration) -> Listener {
-    let mut listener = listener.clone();
-    for filter in listener.filter_chains.iter_mut().flat_map(|chain| &mut chain.filters) {
-        let Some(filter::ConfigType::TypedConfig(config)) = &mut filter.config_type else { continue };
-        if filter.name != HTTP_CONNECTION_MANAGER {
-            continue;
+/// The listeners with their routes and TLS files inline. A database's writer route is left out, because the primary may
+/// have changed by the time the file is read.
+fn listeners(resources: &GroupResources) -> DiscoveryResponse {
+    let is_writer = |name: &str| name.starts_with("database/") && name.ends_with("/writer");
+    response(resources.listeners.iter().filter(|(name, _)| !is_writer(name)).map(|(_, listener)| {
+        let mut listener = listener.clone();
+        for chain in &mut listener.filter_chains {
+            chain.transport_socket = chain.transport_socket.as_ref().map(tls::without_sds);
+            for filter in &mut chain.filters {
+                let Some((manager, name)) = with_rds(filter) else { continue };
+                let routes = resources.routes.iter().find(|(n, _)| *n == name).map(|(_, routes)| routes.clone());
+                *filter = http_filter(&HttpConnectionManager {
+                    route_specifier: routes.map(RouteSpecifier::RouteConfig),
+                    ..manager
+                });
+            }
         }
-        // `listeners` encoded this, so decoding cannot fail.
-        if let Ok(mut manager) = HttpConnectionManager::decode(config.value.as_slice()) {
-            manager.route_specifier = Some(RouteSpecifier::RouteConfig(routes.clone()));
-            *config = any(&manager);
-        }
-    }
-    listener
+        listener
+    }))
 }
 
 fn response<M: Message + Name>(messages: impl Iterator<Item = M>) -> DiscoveryResponse {

@@ -4,29 +4,33 @@
 //! There are no active health checks: the servers' verdicts move weights, outlier detection covers the seconds before
 //! that, and a wrong check path would empty every cluster.
 
+use crate::frontends::Profile;
 use crate::names;
+use crate::tls::{self, SecretNames};
 use crate::values::{ads, any, list, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
     circuit_breakers::{Thresholds, thresholds::RetryBudget},
     cluster::{
-        ClusterDiscoveryType, CommonLbConfig, DiscoveryType, EdsClusterConfig, LbPolicy,
+        ClusterDiscoveryType, CommonLbConfig, DiscoveryType, EdsClusterConfig, LbConfig, LbPolicy, RingHashLbConfig,
+        TransportSocketMatch,
         common_lb_config::{LocalityConfigSpecifier, LocalityWeightedLbConfig},
     },
 };
 use envoy_types::pb::envoy::config::core::v3::{
-    Http1ProtocolOptions, Http2ProtocolOptions, HttpProtocolOptions as CommonOptions, Metadata, RoutingPriority,
+    ConfigSource, Http1ProtocolOptions, Http2ProtocolOptions, HttpProtocolOptions as CommonOptions, Metadata,
+    RoutingPriority, SelfConfigSource, config_source::ConfigSourceSpecifier,
 };
 use envoy_types::pb::envoy::extensions::upstreams::http::v3::{
     HttpProtocolOptions,
     http_protocol_options::{ExplicitHttpConfig, UpstreamProtocolOptions, explicit_http_config::ProtocolConfig},
 };
 use envoy_types::pb::envoy::r#type::v3::Percent;
-use envoy_types::pb::google::protobuf::{Any, BoolValue, Value};
+use envoy_types::pb::google::protobuf::{Any, BoolValue, Struct, UInt64Value, Value};
 use prost::Name;
 use std::collections::{BTreeMap, HashMap};
-use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, Service, ServiceIx, UpstreamProtocol};
-use tidegate_proto::metadata;
+use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, Service, ServiceIx, UpstreamProtocol, UpstreamSettings};
+use tidegate_proto::{metadata, secrets};
 
 /// Upper bound on the connect timeout, in milliseconds.
 const CONNECT_MS_MAX: u64 = 500;
@@ -35,11 +39,8 @@ const CONNECT_MS_MIN: u64 = 100;
 /// Lower bound on the number of streams of one class that a proxy keeps open.
 const STREAMS_MIN: u64 = 10_000;
 
-/// All clusters, by class index.
-pub(crate) fn all(fleet: &Fleet) -> Vec<Cluster> {
-    let hosts = endpoint_counts(fleet);
-    (0..fleet.classes.len()).map(|c| cluster(fleet, ClassIx::from(c), &hosts)).collect()
-}
+/// Points on the hash ring of a class with session affinity. Shares then follow the weights to within about 1 %.
+const RING_SIZE: u64 = 16_384;
 
 /// How many endpoints a service has in a region.
 pub(crate) type EndpointCounts = BTreeMap<(ServiceIx, RegionIx), u64>;
@@ -52,21 +53,55 @@ pub(crate) fn endpoint_counts(fleet: &Fleet) -> EndpointCounts {
     hosts
 }
 
-fn cluster(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Cluster {
-    let service = fleet.classes[class.at()].service;
-    let name = names::cluster(fleet, class);
-    Cluster {
-        metadata: class_metadata(fleet, class, hosts),
+pub(crate) fn cluster(
+    fleet: &Fleet,
+    class: ClassIx,
+    profile: Profile<'_>,
+    hosts: &EndpointCounts,
+    used: &mut SecretNames,
+) -> Cluster {
+    let service = &fleet.services[fleet.classes[class.at()].service.at()];
+    let mut verified = fleet.upstream_tls(class);
+    if let (Some(verified), Profile::Sidecar(sidecar)) = (&mut verified, profile) {
+        verified.client_certificate = sidecar.identity.clone().or(verified.client_certificate.take());
+    }
+    let sticky = service.upstream.affinity.is_some();
+    let basic = Cluster {
+        name: names::cluster(fleet, class),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)),
         eds_cluster_config: Some(EdsClusterConfig { eds_config: ads(), service_name: String::new() }),
-        connect_timeout: millis(connect_ms(fleet, service)),
-        lb_policy: LbPolicy::LeastRequest as i32,
-        common_lb_config: Some(balancing()),
         circuit_breakers: Some(breakers(fleet, class, hosts)),
-        outlier_detection: Some(ejection()),
-        typed_extension_protocol_options: protocol_options(&fleet.services[service.at()]),
-        name,
         ..Cluster::default()
+    };
+    if let Profile::Grpc = profile {
+        let same_server = Some(ConfigSourceSpecifier::Self_(SelfConfigSource::default()));
+        let lrs_server = Some(ConfigSource { config_source_specifier: same_server, ..ConfigSource::default() });
+        return Cluster { lrs_server, transport_socket: verified.as_ref().map(tls::upstream_for_grpc), ..basic };
+    }
+    let alpn: &[&str] = match service.upstream_protocol() {
+        _ if service.listener.settings.tcp => &[],
+        UpstreamProtocol::Http1 => &["http/1.1"],
+        UpstreamProtocol::Http2 => &["h2"],
+    };
+    let transport_socket = verified.map(|verified| tls::upstream(&verified, alpn, used));
+    let file_check = transport_socket.iter().map(|socket| TransportSocketMatch {
+        name: secrets::FILE_CHECK.to_owned(),
+        r#match: Some(Struct { fields: [(secrets::FILE_CHECK.to_owned(), text("no endpoint"))].into() }),
+        transport_socket: Some(tls::without_sds(socket)),
+    });
+    let ring =
+        RingHashLbConfig { minimum_ring_size: Some(UInt64Value { value: RING_SIZE }), ..RingHashLbConfig::default() };
+    Cluster {
+        metadata: class_metadata(fleet, class, hosts),
+        connect_timeout: millis(connect_ms(service)),
+        lb_policy: if sticky { LbPolicy::RingHash } else { LbPolicy::LeastRequest } as i32,
+        lb_config: sticky.then_some(LbConfig::RingHashLbConfig(ring)),
+        common_lb_config: Some(balancing()),
+        outlier_detection: ejection(&service.upstream),
+        typed_extension_protocol_options: protocol_options(service),
+        transport_socket_matches: file_check.collect(),
+        transport_socket,
+        ..basic
     }
 }
 
@@ -74,10 +109,17 @@ fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Opti
     let (name, permitted) =
         ((metadata::CLASS, text(fleet.class_name(class))), (metadata::PERMITTED, permitted(fleet, class)));
     let forbidden = forbidden_regions(fleet, class, hosts);
-    if forbidden.is_empty() {
-        return tidegate([name, permitted]);
-    }
-    tidegate([name, permitted, (metadata::FORBIDDEN, list(forbidden))])
+    let service = fleet.classes[class.at()].service;
+    let verified = if fleet.services[service.at()].uses_upstream_tls() { &fleet.endpoints[..] } else { &[] };
+    let verified = verified.iter().filter(|endpoint| endpoint.service == service && !endpoint.is_discovered());
+    let listed: Vec<String> = verified
+        .filter(|e| fleet.permits(class, e.region))
+        .map(|e| format!("{}:{}", e.host.to_ascii_lowercase(), e.port))
+        .collect();
+    let lists = [(metadata::FORBIDDEN, forbidden), (metadata::TLS_ENDPOINTS, listed)]
+        .into_iter()
+        .filter(|(_, items)| !items.is_empty());
+    tidegate([name, permitted].into_iter().chain(lists.map(|(key, items)| (key, list(items)))))
 }
 
 /// The regions that have endpoints of the class's service, but that the class does not permit.
@@ -94,7 +136,7 @@ fn regions_of(service: ServiceIx, hosts: &EndpointCounts) -> impl Iterator<Item 
     hosts.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|((_, region), count)| (*region, *count))
 }
 
-fn protocol_options(service: &Service) -> HashMap<String, Any> {
+pub(crate) fn protocol_options(service: &Service) -> HashMap<String, Any> {
     let protocol = match service.upstream_protocol() {
         UpstreamProtocol::Http1 => ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default()),
         UpstreamProtocol::Http2 => ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default()),
@@ -118,10 +160,12 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
 }
 
 /// Connect timeout: the shortest per-try timeout among the service's routes, clamped. A longer one would have no
-/// effect.
-fn connect_ms(fleet: &Fleet, service: ServiceIx) -> u64 {
-    let timeouts = fleet.services[service.at()].routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
-    timeouts.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX)
+/// effect. A TLS handshake adds up to two round trips.
+fn connect_ms(service: &Service) -> u64 {
+    let timeouts = service.routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
+    let round_trips = if service.uses_upstream_tls() { 3 } else { 1 };
+    let default = round_trips * timeouts.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX);
+    service.upstream.connect_timeout.map_or(default, |time| time.0)
 }
 
 /// Locality-weighted balancing. Panic mode is off, since it would send traffic back to dead hosts. Updates apply at
@@ -145,6 +189,7 @@ fn balancing() -> CommonLbConfig {
 /// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
 fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBreakers {
     let spec = &fleet.classes[class.at()];
+    let service = &fleet.services[spec.service.at()];
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
     for (region, count) in regions_of(spec.service, hosts).filter(|(region, _)| fleet.permits(class, *region)) {
@@ -156,7 +201,8 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     let limit = |value: u64| uint(u32::try_from(value).unwrap_or(u32::MAX));
     let thresholds = |priority: RoutingPriority, in_flight: u64| Thresholds {
         priority: priority as i32,
-        max_connections: limit(in_flight),
+        // A request that waited for a connection would hang, so the limit on requests must be reached first.
+        max_connections: limit(if service.listener.settings.tcp { in_flight } else { in_flight.saturating_mul(2) }),
         max_pending_requests: limit(in_flight),
         max_requests: limit(in_flight),
         retry_budget: Some(RetryBudget {
@@ -167,11 +213,21 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
         track_remaining: true,
         ..Thresholds::default()
     };
-    let requests = cluster_rps.saturating_mul(2).max(1024);
-    let mut all = vec![thresholds(RoutingPriority::Default, requests)];
-    let mut host_connections = host_rps.saturating_mul(2).max(256);
-    if fleet.services[spec.service.at()].routes.iter().any(|route| route.timeout.0 == 0) {
-        let streams = requests.max(STREAMS_MIN);
+    let by_capacity = cluster_rps.saturating_mul(2).max(1024);
+    let streams = service.upstream.max_streams.map_or(by_capacity.max(STREAMS_MIN), u64::from);
+    let requests = service.upstream.max_requests.map(u64::from);
+    // TCP sessions always have the default priority.
+    let default = if service.listener.settings.tcp { streams } else { requests.unwrap_or(by_capacity) };
+    let mut all = vec![thresholds(RoutingPriority::Default, default)];
+    let mut host_connections = host_rps.saturating_mul(2).max(requests.unwrap_or(0).max(256));
+    let leads_here = |other: &Service, route: &tidegate_domain::Route| {
+        *route.options.backend.as_ref().unwrap_or(&other.name) == service.name
+    };
+    if fleet
+        .services
+        .iter()
+        .any(|other| other.routes.iter().any(|route| route.timeout.0 == 0 && leads_here(other, route)))
+    {
         all.push(thresholds(RoutingPriority::High, streams));
         // Envoy counts a host's connections across both priorities, and one host may hold every stream.
         host_connections = host_connections.saturating_add(streams);
@@ -181,18 +237,20 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
 }
 
-/// Ejects a host after three consecutive failures of any kind. With split errors, a host that accepts connections but
+/// Ejects a host after consecutive failures of any kind, by default three. With split errors, a host that accepts connections but
 /// never responds would reset its count on every connect. Success rate and failure percentage are off: the servers
 /// detect gray failures, and a ratio over few requests ejects healthy hosts when the edge itself stalls.
-fn ejection() -> OutlierDetection {
-    OutlierDetection {
-        consecutive_5xx: uint(3),
+fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
+    let failures = Some(settings.eject_after.unwrap_or(3)).filter(|count| *count > 0)?;
+    let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
+    Some(OutlierDetection {
+        consecutive_5xx: uint(failures),
         enforcing_consecutive_5xx: uint(100),
-        consecutive_gateway_failure: uint(3),
+        consecutive_gateway_failure: uint(failures),
         enforcing_consecutive_gateway_failure: uint(100),
         interval: millis(500),
-        base_ejection_time: millis(5_000),
-        max_ejection_time: millis(10_000),
+        base_ejection_time: millis(ejection_ms),
+        max_ejection_time: millis(ejection_ms.saturating_mul(2)),
         max_ejection_time_jitter: millis(0),
         // A URL that fails everywhere is retried on every host. Ejecting them all would fail the class's other requests.
         max_ejection_percent: uint(99),
@@ -201,5 +259,5 @@ fn ejection() -> OutlierDetection {
         split_external_local_origin_errors: false,
         successful_active_health_check_uneject_host: Some(BoolValue { value: false }),
         ..OutlierDetection::default()
-    }
+    })
 }

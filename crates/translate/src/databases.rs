@@ -4,7 +4,7 @@
 //! how Envoy treats open connections and why a switch is a listener update.
 
 use crate::clusters::permitted;
-use crate::values::{address, any, ip, lb_endpoint, millis, text, tidegate, uint};
+use crate::values::{address, ip, lb_endpoint, millis, text, tidegate, uint};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection, UpstreamConnectionOptions,
     circuit_breakers::Thresholds,
@@ -12,7 +12,7 @@ use envoy_types::pb::envoy::config::cluster::v3::{
 };
 use envoy_types::pb::envoy::config::core::v3::TcpKeepalive;
 use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints};
-use envoy_types::pb::envoy::config::listener::v3::{Filter, FilterChain, Listener, filter};
+use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener};
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
 use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::BoolValue;
@@ -124,10 +124,7 @@ impl DatabaseRoute {
             max_connect_attempts: uint(attempts),
             ..TcpProxy::default()
         };
-        let filter = Filter {
-            name: "envoy.filters.network.tcp_proxy".to_owned(),
-            config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))),
-        };
+        let filter = crate::listeners::tcp_filter(&proxy);
         Listener {
             name: self.name(),
             address: address(&self.listen.ip().to_string(), self.listen.port()),

@@ -5,17 +5,20 @@
 //! addresses change. Groups with identical resources share them.
 
 use crate::endpoints::{self, EndpointsByRegion};
-use crate::{ResolvedHosts, RouteOutcome, TranslateError, clusters, listeners, names, routes, serving};
+use crate::frontends::Profile;
+use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, names, routes, serving, tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
 use tidegate_xds::server::{Resource, ResourceError};
 
-/// All encoded resources for the edges of one client group.
+/// All encoded resources for one kind of subscriber in one client group.
 #[derive(Debug, Clone)]
 pub struct EncodedGroup {
     pub group: GroupIx,
-    /// Resources of all four types, unordered.
+    /// What follows the group's name in the name of the variant. Empty for edges.
+    pub suffix: String,
+    /// Resources of all types, unordered.
     pub resources: Vec<Arc<Resource>>,
 }
 
@@ -42,19 +45,26 @@ pub struct Encoder {
 #[derive(Debug)]
 struct ResourceCache {
     fleet: Revision,
-    /// By class index.
-    clusters: Vec<Arc<Resource>>,
-    listeners: Vec<Arc<Resource>>,
-    /// By group index: the route configurations, and the class outcomes they were built from.
-    routes: Vec<(Vec<RouteOutcome>, Vec<Arc<Resource>>)>,
+    /// In the order of [`Profile::all`].
+    profiles: Vec<ProfileCache>,
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
     excluded: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
 }
 
+#[derive(Debug)]
+struct ProfileCache {
+    clusters: BTreeMap<ClassIx, Arc<Resource>>,
+    /// Listeners, secrets and the application's cluster, which every group gets.
+    common: Vec<Arc<Resource>>,
+    /// By group index: the route configurations, and the class outcomes they were built from.
+    routes: Vec<(Vec<RouteOutcome>, Vec<Arc<Resource>>)>,
+}
+
 impl Encoder {
-    /// Like [`crate::translate_resolved`], but returns encoded resources.
+    /// Like [`crate::translate_resolved`], but returns encoded resources, and after those for edges also those for
+    /// sidecars and gRPC clients.
     pub fn encode(
         &mut self,
         fleet: &Fleet,
@@ -81,14 +91,30 @@ impl Encoder {
     }
 
     fn new_cache(&mut self, fleet: &Fleet) -> Result<ResourceCache, EncodeError> {
-        let clusters = clusters::all(fleet);
-        let listeners = listeners::all(fleet)?;
-        self.encoded += clusters.len() + listeners.len();
+        let mut profiles = Vec::new();
+        for profile in Profile::all(fleet) {
+            let FleetResources { listeners, clusters, application, secrets } =
+                FleetResources::of(fleet, profile, &profile.frontends(fleet))?;
+            let others = application
+                .iter()
+                .map(|c| encode(&c.name, c))
+                .chain(secrets.iter().map(|name| encode(name, &tls::secret(name))));
+            let common: Vec<_> =
+                listeners.iter().map(|l| encode(&l.name, l)).chain(others).collect::<Result<_, _>>()?;
+            self.encoded += clusters.len() + common.len();
+            let clusters = clusters
+                .iter()
+                .map(|(class, c)| Ok((*class, encode(&c.name, c)?)))
+                .collect::<Result<_, ResourceError>>()?;
+            profiles.push(ProfileCache {
+                clusters,
+                common,
+                routes: vec![(Vec::new(), Vec::new()); fleet.groups.len()],
+            });
+        }
         Ok(ResourceCache {
             fleet: fleet.revision,
-            clusters: clusters.iter().map(|c| encode(&c.name, c)).collect::<Result<_, _>>()?,
-            listeners: listeners.iter().map(|(name, l)| encode(name, l)).collect::<Result<_, _>>()?,
-            routes: vec![(Vec::new(), Vec::new()); fleet.groups.len()],
+            profiles,
             assignments: BTreeMap::new(),
             excluded: BTreeSet::new(),
             resolved: ResolvedHosts::new(),
@@ -115,21 +141,25 @@ impl Encoder {
             wanted.extend(routed.filter_map(|c| Some(((*c, *group), plan.split(*c, *group)?))));
         }
         self.encode_assignments(cache, fleet, plan, resolved, &wanted)?;
-        let mut all = Vec::with_capacity(groups.len());
-        for (group, outcomes) in groups.into_iter().zip(outcomes) {
-            let (built_from, built) = &mut cache.routes[group.at()];
-            if built.is_empty() || *built_from != outcomes {
-                let routes = routes::all(fleet, plan, group);
-                self.encoded += routes.len();
-                *built = routes.iter().map(|(name, r)| encode(name, r)).collect::<Result<_, _>>()?;
-                built_from.clone_from(&outcomes);
+        let mut all = Vec::new();
+        for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
+            for (&group, outcomes) in groups.iter().zip(&outcomes) {
+                let (built_from, built) = &mut cached.routes[group.at()];
+                let own: Vec<RouteOutcome> = cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
+                if *built_from != own {
+                    let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
+                    self.encoded += routes.len();
+                    *built = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
+                    *built_from = own;
+                }
+                let mut resources: Vec<Arc<Resource>> = built.iter().chain(&cached.common).map(Arc::clone).collect();
+                for (class, cluster) in cached.clusters.iter().filter(|(c, _)| outcomes[c.at()] == RouteOutcome::Routed)
+                {
+                    resources.push(Arc::clone(cluster));
+                    resources.extend(cache.assignments.get(&(*class, group)).map(|(_, built)| Arc::clone(built)));
+                }
+                all.push(EncodedGroup { group, suffix: profile.suffix(), resources });
             }
-            let mut resources: Vec<Arc<Resource>> = built.iter().chain(&cache.listeners).map(Arc::clone).collect();
-            for class in classes.iter().filter(|c| outcomes[c.at()] == RouteOutcome::Routed) {
-                resources.push(Arc::clone(&cache.clusters[class.at()]));
-                resources.extend(cache.assignments.get(&(*class, group)).map(|(_, built)| Arc::clone(built)));
-            }
-            all.push(EncodedGroup { group, resources });
         }
         Ok(all)
     }

@@ -49,6 +49,7 @@ pub(crate) struct EndpointsByRegion {
     metadata: Vec<Option<Metadata>>,
     /// By region: the metadata of its locality.
     localities: Vec<Option<Metadata>>,
+    has_access_log: bool,
 }
 
 impl EndpointsByRegion {
@@ -92,7 +93,9 @@ impl EndpointsByRegion {
                 pools.entry((*class, cluster.region)).or_default().push((Arc::clone(addresses), is_gateway));
             }
         }
-        Ok(Self { by_region, pools, metadata: locations, localities })
+        let listener_logs = fleet.services.iter().map(|service| &service.listener.settings.access_log);
+        let has_access_log = listener_logs.chain(fleet.sidecars.iter().map(|s| &s.access_log)).any(Option::is_some);
+        Ok(Self { by_region, pools, metadata: locations, localities, has_access_log })
     }
 
     /// The listed and the discovered hosts of a class in a region.
@@ -110,8 +113,9 @@ impl EndpointsByRegion {
         );
         for (pool, gateway) in pools {
             let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
-            // Pods get no metadata: there are many, and their locality already names the country.
-            let metadata = self.metadata[region.at()].as_ref().filter(|_| *gateway);
+            // Pods get no metadata: there are many, and their locality already names the country. The exception is an
+            // access log, because Envoy can log only an endpoint's own metadata.
+            let metadata = self.metadata[region.at()].as_ref().filter(|_| *gateway || self.has_access_log);
             let in_range = pool.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
             hosts.extend(in_range.map(|at| LbEndpoint {
                 load_balancing_weight: weight.and_then(uint),

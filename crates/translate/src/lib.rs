@@ -7,27 +7,34 @@
 //! To keep version changes minimal, clusters and listeners depend only on the fleet; routes on the fleet and the
 //! [`tidegate_domain::Serving`] variant; and assignments on weights, spill rings, shed share and removed endpoints.
 
+mod actions;
 pub mod addresses;
 pub mod bootstrap;
 mod clusters;
 pub mod databases;
 mod encoded;
 mod endpoints;
+mod filters;
+mod frontends;
 pub mod hosts;
+mod inbound;
 mod listeners;
 mod matchers;
 pub mod names;
 mod routes;
+mod selection;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod values;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
-use std::collections::BTreeMap;
+use frontends::{Frontend, Profile};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
@@ -45,7 +52,7 @@ pub struct GroupResources {
     pub endpoints: Vec<(String, ClusterLoadAssignment)>,
     /// One per listener of the fleet.
     pub listeners: Vec<(String, Listener)>,
-    /// One per listener, with the same name.
+    /// The route configurations that the listeners name.
     pub routes: Vec<(String, RouteConfiguration)>,
 }
 
@@ -87,22 +94,60 @@ pub fn translate_resolved(
 ) -> Result<Vec<GroupResources>, TranslateError> {
     same_fleet(fleet, plan)?;
     let by_region = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
-    let listeners = listeners::all(fleet)?;
-    let clusters = clusters::all(fleet);
+    let frontends = Profile::Edge.frontends(fleet);
+    let FleetResources { listeners, clusters, .. } = FleetResources::of(fleet, Profile::Edge, &frontends)?;
+    let listeners: Vec<_> = listeners.into_iter().map(|listener| (listener.name.clone(), listener)).collect();
     let for_group = |group| {
         let (mut group_clusters, mut endpoints) = (Vec::new(), Vec::new());
         for class in routed_classes(fleet, plan, group) {
             let name = names::cluster(fleet, class);
             let assignment = plan.split(class, group).map(|split| endpoints::assignment(fleet, split, &by_region));
             endpoints.extend(assignment.map(|assignment| (name.clone(), assignment)));
-            group_clusters.push((name, clusters[class.at()].clone()));
+            group_clusters.push((name, clusters[&class].clone()));
         }
         group_clusters.sort_by(|a, b| a.0.cmp(&b.0));
         endpoints.sort_by(|a, b| a.0.cmp(&b.0));
-        let routes = routes::all(fleet, plan, group);
+        let routes = routes::all(fleet, plan, group, Profile::Edge, &frontends)
+            .into_iter()
+            .map(|r| (r.name.clone(), r))
+            .collect();
         GroupResources { group, clusters: group_clusters, endpoints, listeners: listeners.clone(), routes }
     };
     Ok((0..fleet.groups.len()).map(GroupIx::from).map(for_group).collect())
+}
+
+/// The resources of one profile that depend only on the fleet.
+struct FleetResources {
+    listeners: Vec<Listener>,
+    /// A group gets only those of its routed classes.
+    clusters: BTreeMap<ClassIx, Cluster>,
+    /// The cluster of a sidecar's application.
+    application: Option<Cluster>,
+    secrets: tls::SecretNames,
+}
+
+impl FleetResources {
+    fn of(fleet: &Fleet, profile: Profile<'_>, frontends: &[Frontend<'_>]) -> Result<Self, TranslateError> {
+        let (mut secrets, hosts) = (tls::SecretNames::new(), clusters::endpoint_counts(fleet));
+        let mut listeners = match profile {
+            Profile::Grpc => frontends.iter().map(listeners::for_grpc).collect(),
+            Profile::Edge | Profile::Sidecar(_) => listeners::all(fleet, frontends, &mut secrets)?,
+        };
+        let mut application = None;
+        if let Profile::Sidecar(sidecar) = profile
+            && let Some(inbound) = &sidecar.inbound
+        {
+            let (listener, cluster) = inbound::resources(fleet, sidecar, inbound, &mut secrets)?;
+            listeners.push(listener);
+            application = Some(cluster);
+        }
+        let classes: BTreeSet<ClassIx> = frontends.iter().flat_map(|frontend| frontend.classes(fleet)).collect();
+        let clusters = classes
+            .into_iter()
+            .map(|class| (class, clusters::cluster(fleet, class, profile, &hosts, &mut secrets)))
+            .collect();
+        Ok(Self { listeners, clusters, application, secrets })
+    }
 }
 
 fn same_fleet(fleet: &Fleet, plan: &Plan) -> Result<(), TranslateError> {

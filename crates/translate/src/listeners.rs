@@ -1,50 +1,92 @@
-//! One Envoy listener and HTTP connection manager per fleet listener, with routes by RDS. Listeners depend only on the
-//! fleet, so a plan never drains their connections.
+//! Envoy listeners, with routes by RDS. Listeners depend only on the fleet, so a plan never drains their connections.
 //!
 //! A change to a class's residency rules changes its listener on purpose: Envoy ends open streams only when it drains.
 
+use crate::frontends::Frontend;
 use crate::routes::Refusal;
-use crate::values::{address, ads, any, ip, list, millis, string_matcher, tidegate, uint};
-use crate::{TranslateError, clusters, names};
+use crate::tls::{self, SecretNames};
+use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
+use crate::{TranslateError, clusters, filters, names};
 use envoy_types::pb::envoy::config::accesslog::v3::{
     AccessLogFilter, ResponseFlagFilter, access_log_filter::FilterSpecifier,
 };
-use envoy_types::pb::envoy::config::common::mutation_rules::v3::{
-    HeaderMutation, header_mutation, header_mutation::RemoveOnMatch,
-};
 use envoy_types::pb::envoy::config::core::v3::{
-    Address, CidrRange, Http1ProtocolOptions, address::Address as AddressKind,
+    Address, CidrRange, Http1ProtocolOptions, HttpProtocolOptions, address::Address as AddressKind,
 };
-use envoy_types::pb::envoy::config::listener::v3::{Filter, FilterChain, Listener, filter};
-use envoy_types::pb::envoy::extensions::filters::http::header_mutation::v3::{
-    HeaderMutation as HeaderMutationFilter, Mutations,
+use envoy_types::pb::envoy::config::listener::v3::{
+    ApiListener, Filter, FilterChain, FilterChainMatch, Listener, ListenerFilter, filter, listener_filter,
 };
 use envoy_types::pb::envoy::extensions::filters::http::router::v3::Router;
-use envoy_types::pb::envoy::extensions::filters::http::upstream_codec::v3::UpstreamCodec;
+use envoy_types::pb::envoy::extensions::filters::listener::proxy_protocol::v3::ProxyProtocol;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
-    HttpConnectionManager, HttpFilter, LocalReplyConfig, Rds, ResponseMapper,
+    HttpConnectionManager, LocalReplyConfig, Rds, ResponseMapper,
     http_connection_manager::{CodecType, InternalAddressConfig, RouteSpecifier},
-    http_filter,
 };
-use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
-use envoy_types::pb::google::protobuf::BoolValue;
-use std::collections::BTreeMap;
+use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
+use envoy_types::pb::google::protobuf::{Any, BoolValue, Duration};
 use std::net::Ipv6Addr;
-use tidegate_domain::{ClassIx, Fleet, Jurisdiction, Permitted};
-use tidegate_proto::{metadata, request::RESERVED_HEADER_PREFIXES};
+use tidegate_domain::{ClassIx, ClassMatch, Fleet, IpNet, Jurisdiction, ListenerSettings, Permitted, Service};
+use tidegate_proto::{extensions, metadata, secrets};
 
 /// The filter that [`crate::bootstrap`] looks for when it puts routes in place of RDS.
 pub(crate) const HTTP_CONNECTION_MANAGER: &str = "envoy.filters.network.http_connection_manager";
+pub(crate) const HTTP_ALPN: &[&str] = &["h2", "http/1.1"];
 
-/// One per listener, by name.
-pub(crate) fn all(fleet: &Fleet) -> Result<Vec<(String, Listener)>, TranslateError> {
+/// The listener of each frontend, and those of their redirect ports.
+pub(crate) fn all(
+    fleet: &Fleet,
+    frontends: &[Frontend<'_>],
+    used: &mut SecretNames,
+) -> Result<Vec<Listener>, TranslateError> {
     let hosts = clusters::endpoint_counts(fleet);
-    let mut by_name = BTreeMap::new();
-    for service in &fleet.services {
-        let (_, rules) = by_name.entry(names::listener(&service.listener)).or_insert((&service.listener, Vec::new()));
-        rules.extend(service.classes.iter().filter_map(|class| residency_rule(fleet, *class, &hosts)));
+    let mut all = Vec::new();
+    for frontend in frontends {
+        let Frontend { name, address, port, settings, .. } = frontend;
+        let rules = frontend.classes(fleet).into_iter().filter_map(|class| residency_rule(fleet, class, &hosts));
+        let alpn = if settings.tcp { &[] } else { HTTP_ALPN };
+        let base = FilterChain {
+            metadata: tidegate([(metadata::RESIDENCY, list(rules))]),
+            transport_socket: settings.tls.as_ref().map(|tls| tls::downstream(tls, &[], alpn, used)),
+            ..FilterChain::default()
+        };
+        let chain = |filter: Filter, sources: &[IpNet]| FilterChain {
+            filters: vec![filter],
+            filter_chain_match: chain_match(settings, sources),
+            ..base.clone()
+        };
+        let mut chains = Vec::new();
+        if settings.tcp {
+            chains.push(chain(tcp_filter(&tcp_proxy(fleet, frontend)), &[]));
+        } else {
+            let routes = if settings.trusted_hops.is_some() { names::untrusted_routes(name) } else { name.clone() };
+            chains.push(chain(http_filter(&connection_manager(fleet, frontend, routes)), &[]));
+        }
+        if let Some(hops) = settings.trusted_hops.as_ref().filter(|_| frontend.has_trusted_hops()) {
+            let manager = connection_manager(fleet, frontend, name.clone());
+            chains
+                .push(chain(http_filter(&HttpConnectionManager { xff_num_trusted_hops: 1, ..manager }), &hops.ranges));
+        }
+        all.push(listener(name, (address, *port), settings, chains)?);
+        if let Some(port) = frontend.redirect_port() {
+            let name = names::redirect_listener(name);
+            let filters = vec![http_filter(&basic_manager(&name, rds(name.clone()), settings))];
+            let chain =
+                FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
+            all.push(listener(&name, (address, port), settings, vec![chain])?);
+        }
     }
-    by_name.into_iter().map(|(name, (spec, rules))| Ok((name, listener(spec, rules)?))).collect()
+    Ok(all)
+}
+
+/// The listener that a gRPC client asks for when it dials the frontend's name.
+pub(crate) fn for_grpc(frontend: &Frontend<'_>) -> Listener {
+    let manager = HttpConnectionManager {
+        route_specifier: Some(rds(frontend.name.clone())),
+        http_filters: vec![filters::http_filter(extensions::ROUTER, any(&Router::default()))],
+        ..HttpConnectionManager::default()
+    };
+    let api_listener = Some(ApiListener { api_listener: Some(any(&manager)) });
+    Listener { name: frontend.name.clone(), api_listener, ..Listener::default() }
 }
 
 /// A text that changes whenever a region becomes forbidden for `class`, or `None` if it is permitted anywhere.
@@ -55,42 +97,122 @@ fn residency_rule(fleet: &Fleet, class: ClassIx, hosts: &clusters::EndpointCount
     Some(format!("{} in [{}], not in [{}]", fleet.class_name(class), countries.join(", "), forbidden.join(", ")))
 }
 
-fn listener(spec: &tidegate_domain::Listener, residency_rules: Vec<String>) -> Result<Listener, TranslateError> {
-    let Some(bind) = ip(&spec.address) else {
-        return Err(TranslateError::ListenerAddress { listener: spec.name.to_string(), address: spec.address.clone() });
+pub(crate) fn listener(
+    name: &str,
+    (host, port): (&str, u16),
+    settings: &ListenerSettings,
+    mut chains: Vec<FilterChain>,
+) -> Result<Listener, TranslateError> {
+    let Some(bind) = ip(host) else {
+        return Err(TranslateError::ListenerAddress { listener: name.to_owned(), address: host.to_owned() });
     };
-    let mut address = address(&bind.to_string(), spec.port);
+    let mut address = address(&bind.to_string(), port);
     if let Some(Address { address: Some(AddressKind::SocketAddress(socket)) }) = &mut address {
         // `::` also accepts IPv4 clients.
         socket.ipv4_compat = bind == Ipv6Addr::UNSPECIFIED;
     }
-    let filter = Filter {
-        name: HTTP_CONNECTION_MANAGER.to_owned(),
-        config_type: Some(filter::ConfigType::TypedConfig(any(&connection_manager(spec)))),
-    };
-    let metadata = tidegate([(metadata::RESIDENCY, list(residency_rules))]);
+    for chain in chains.iter_mut().filter(|chain| chain.transport_socket.is_some()) {
+        chain.transport_socket_connect_timeout = headers_timeout(settings);
+    }
+    if let Some(socket) = chains.first().and_then(|chain| chain.transport_socket.as_ref()) {
+        let other_port = uint(if port == 1 { 2 } else { 1 });
+        chains.push(FilterChain {
+            name: secrets::FILE_CHECK.to_owned(),
+            filter_chain_match: Some(FilterChainMatch { destination_port: other_port, ..FilterChainMatch::default() }),
+            transport_socket: Some(tls::without_sds(socket)),
+            ..FilterChain::default()
+        });
+    }
+    let proxy_protocol = (!settings.proxy_protocol_from.is_empty()).then(|| ListenerFilter {
+        name: extensions::PROXY_PROTOCOL.to_owned(),
+        config_type: Some(listener_filter::ConfigType::TypedConfig(any(&ProxyProtocol::default()))),
+        ..ListenerFilter::default()
+    });
     Ok(Listener {
-        name: names::listener(spec),
+        name: name.to_owned(),
         address,
-        filter_chains: vec![FilterChain { filters: vec![filter], metadata, ..FilterChain::default() }],
+        filter_chains: chains,
+        listener_filters: Vec::from_iter(proxy_protocol),
         // Also the largest body that can be retried after a failed connection. This is Envoy's default, set explicitly.
         per_connection_buffer_limit_bytes: uint(1024 * 1024),
         ..Listener::default()
     })
 }
 
-fn connection_manager(spec: &tidegate_domain::Listener) -> HttpConnectionManager {
+/// Matches the clients in `sources`, or all if it is empty. With the PROXY protocol, the source is the address that the
+/// header names, and the direct source is the load balancer.
+fn chain_match(settings: &ListenerSettings, sources: &[IpNet]) -> Option<FilterChainMatch> {
+    let range =
+        |net: &IpNet| CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) };
+    let matched = FilterChainMatch {
+        direct_source_prefix_ranges: settings.proxy_protocol_from.iter().map(range).collect(),
+        source_prefix_ranges: sources.iter().map(range).collect(),
+        ..FilterChainMatch::default()
+    };
+    (matched != FilterChainMatch::default()).then_some(matched)
+}
+
+fn network_filter(name: &str, config: Any) -> Filter {
+    Filter { name: name.to_owned(), config_type: Some(filter::ConfigType::TypedConfig(config)) }
+}
+
+pub(crate) fn http_filter(manager: &HttpConnectionManager) -> Filter {
+    network_filter(HTTP_CONNECTION_MANAGER, any(manager))
+}
+
+pub(crate) fn tcp_filter(proxy: &TcpProxy) -> Filter {
+    network_filter("envoy.filters.network.tcp_proxy", any(proxy))
+}
+
+/// Envoy closes each connection at once if the subscriber's group does not get the cluster.
+fn tcp_proxy(fleet: &Fleet, frontend: &Frontend<'_>) -> TcpProxy {
+    let class = frontend.classes(fleet).first().map(|class| names::cluster(fleet, *class)).unwrap_or_default();
+    let log = |path: &String| filters::access_log(path, &frontend.name, Some(&class));
+    TcpProxy {
+        stat_prefix: frontend.name.clone(),
+        idle_timeout: millis(frontend.settings.idle_timeout.map_or(3_600_000, |time| time.0)),
+        // Three failures eject a host, so this gets past two dead ones.
+        max_connect_attempts: uint(7),
+        access_log: frontend.settings.access_log.iter().map(log).collect(),
+        cluster_specifier: Some(ClusterSpecifier::Cluster(class)),
+        ..TcpProxy::default()
+    }
+}
+
+fn rds(route_config_name: String) -> RouteSpecifier {
+    RouteSpecifier::Rds(Rds { config_source: ads(), route_config_name })
+}
+
+fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) -> HttpConnectionManager {
+    let services: Vec<&Service> = frontend.services.iter().map(|service| &fleet.services[service.at()]).collect();
+    let mut classes = services.iter().flat_map(|service| &service.classes).map(|class| &fleet.classes[class.at()]);
+    let by_certificate = classes.any(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
+    HttpConnectionManager {
+        http_filters: filters::chain(&services, frontend.filters),
+        early_header_mutation_extensions: Vec::from_iter(by_certificate.then(filters::client_names)),
+        ..basic_manager(&frontend.name, rds(routes), &frontend.settings)
+    }
+}
+
+/// Limits clients that send their headers or their TLS handshake slowly. Bodies and streams are limited by their route.
+fn headers_timeout(settings: &ListenerSettings) -> Option<Duration> {
+    millis(settings.headers_timeout.map_or(10_000, |time| time.0))
+}
+
+pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &ListenerSettings) -> HttpConnectionManager {
     let yes = Some(BoolValue { value: true });
-    let rds = Rds { config_source: ads(), route_config_name: names::listener(spec) };
     // Envoy obeys `x-envoy-retry-on` and similar headers from internal clients. Without any range, it counts all private
     // addresses as internal, so name one that no client can have.
     let nobody = CidrRange { address_prefix: "0.0.0.0".to_owned(), prefix_len: uint(32) };
+    let idle =
+        settings.idle_timeout.map(|time| HttpProtocolOptions { idle_timeout: millis(time.0), ..Default::default() });
     HttpConnectionManager {
         codec_type: CodecType::Auto as i32,
-        stat_prefix: names::listener(spec),
-        route_specifier: Some(RouteSpecifier::Rds(rds)),
-        http_filters: vec![http_filter("router", &router())],
+        stat_prefix: name.to_owned(),
+        route_specifier: Some(routes),
+        http_filters: filters::chain(&[], &[]),
         http_protocol_options: Some(Http1ProtocolOptions { accept_http_10: true, ..Http1ProtocolOptions::default() }),
+        common_http_protocol_options: idle,
         server_name: "tidegate".to_owned(),
         use_remote_address: yes,
         internal_address_config: Some(InternalAddressConfig { unix_sockets: false, cidr_ranges: vec![nobody] }),
@@ -99,31 +221,11 @@ fn connection_manager(spec: &tidegate_domain::Listener) -> HttpConnectionManager
         normalize_path: yes,
         // `eu.example.org.` is `eu.example.org`, and must select the same class.
         strip_trailing_host_dot: true,
-        // Limits clients that send their headers slowly. Bodies and streams are limited by their route.
-        request_headers_timeout: millis(10_000),
+        request_headers_timeout: headers_timeout(settings),
+        max_request_headers_kb: settings.max_header_kib.and_then(uint),
+        access_log: settings.access_log.iter().map(|path| filters::access_log(path, name, None)).collect(),
         local_reply_config: Some(LocalReplyConfig { mappers: vec![shed_reply()], ..LocalReplyConfig::default() }),
         ..HttpConnectionManager::default()
-    }
-}
-
-/// A router that removes reserved headers. It does so after routing, because one of them may be a class header.
-fn router() -> Router {
-    let remove = |prefix: &str| {
-        let key_matcher = Some(string_matcher(MatchPattern::Prefix(prefix.to_owned()), false));
-        HeaderMutation { action: Some(header_mutation::Action::RemoveOnMatch(RemoveOnMatch { key_matcher })) }
-    };
-    let mutations =
-        Mutations { request_mutations: RESERVED_HEADER_PREFIXES.map(remove).to_vec(), ..Mutations::default() };
-    let removal = HeaderMutationFilter { mutations: Some(mutations), ..HeaderMutationFilter::default() };
-    let filters = vec![http_filter("header_mutation", &removal), http_filter("upstream_codec", &UpstreamCodec {})];
-    Router { upstream_http_filters: filters, ..Router::default() }
-}
-
-fn http_filter(name: &str, config: &impl prost::Name) -> HttpFilter {
-    HttpFilter {
-        name: format!("envoy.filters.http.{name}"),
-        config_type: Some(http_filter::ConfigType::TypedConfig(any(config))),
-        ..HttpFilter::default()
     }
 }
 

@@ -4,12 +4,19 @@
 //! or a refusal.
 //!
 //! Envoy 1.38 joins the values of a repeated header with commas, while later versions and `edge-proxy` test each value.
-//! The matchers are safe under both rules. They use no general regex, because older edges reject those.
+//! The matchers are safe under both rules. Those for headers and hosts use no general regex, because
+//! older edges reject those.
 
 use crate::values::string_matcher;
 use envoy_types::pb::envoy::config::route::v3::{HeaderMatcher, header_matcher::HeaderMatchSpecifier};
-use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, string_matcher::MatchPattern};
+use envoy_types::pb::envoy::r#type::matcher::v3::{
+    MetadataMatcher, RegexMatcher, ValueMatcher,
+    metadata_matcher::{PathSegment, path_segment::Segment},
+    string_matcher::MatchPattern,
+    value_matcher,
+};
 use std::collections::BTreeSet;
+use tidegate_proto::{extensions, request::CLIENT_NAMES_HEADER};
 
 /// The name and value of the header that selects a class.
 pub(crate) type ClassHeader<'a> = (&'a str, &'a str);
@@ -85,16 +92,69 @@ pub(crate) fn malformed_hosts(own: &[String], listener: &BTreeSet<String>) -> Ve
     patterns.into_iter().map(|pattern| value(":authority", pattern, true)).collect()
 }
 
-pub(crate) fn safe_methods() -> HeaderMatcher {
-    let regex = RegexMatcher { regex: "GET|HEAD|OPTIONS".to_owned(), ..RegexMatcher::default() };
-    value(":method", MatchPattern::SafeRegex(regex), false)
+/// The three ways in which a path can be `prefix` or below it. Some backends ignore case, so these do too.
+pub(crate) fn paths_below(prefix: &str) -> [HeaderMatcher; 3] {
+    let patterns = [
+        MatchPattern::Prefix(format!("{prefix}/")),
+        MatchPattern::Prefix(format!("{prefix}?")),
+        MatchPattern::Exact(prefix.to_owned()),
+    ];
+    patterns.map(|pattern| value(":path", pattern, true))
+}
+
+/// One matcher for each kind of path that a backend may read as being below one of `prefixes`, although it is not.
+pub(crate) fn ambiguous_paths(prefixes: &[&str]) -> Vec<HeaderMatcher> {
+    /// A path without empty segments, `;`, and encoded `/`, `\`, `;` or `%`.
+    const PLAIN: &str =
+        r"(/([^/?;%]|%([0146-9a-fA-F][0-9a-fA-F]|2[0-46-9a-eA-E]|3[0-9aAc-fC-F]|5[0-9abABd-fD-F]))+)*/?(\?.*)?";
+    // Rails reads `/eu.json` as `/eu`, and IIS drops a trailing dot or space.
+    let near = prefixes.iter().flat_map(|prefix| {
+        [".", "%"].map(|next| value(":path", MatchPattern::Prefix(format!("{prefix}{next}")), true))
+    });
+    (!prefixes.is_empty()).then(|| not(regex(":path", PLAIN))).into_iter().chain(near).collect()
+}
+
+/// Matches a client whose certificate has, or lacks, a name that fits `pattern`.
+pub(crate) fn client_name(pattern: &str, present: bool) -> HeaderMatcher {
+    let text = format!(",{pattern},").replace(",*", "").replace("*,", "");
+    let has_name = value(CLIENT_NAMES_HEADER, MatchPattern::Contains(text), true);
+    if present { has_name } else { not(has_name) }
+}
+
+/// Matches a request whose verified token has this claim.
+pub(crate) fn claim(name: &str, text: &str) -> MetadataMatcher {
+    let exact = value_matcher::MatchPattern::StringMatch(string_matcher(MatchPattern::Exact(text.to_owned()), false));
+    MetadataMatcher {
+        filter: extensions::JWT.to_owned(),
+        path: [extensions::CLAIMS, name].map(|key| PathSegment { segment: Some(Segment::Key(key.to_owned())) }).into(),
+        value: Some(ValueMatcher { match_pattern: Some(exact) }),
+        invert: false,
+    }
+}
+
+/// Rules out a second token, which Envoy would not verify but a backend might use.
+pub(crate) fn single_token() -> HeaderMatcher {
+    regex("authorization", "[Bb]earer [A-Za-z0-9._=-]+")
+}
+
+/// Matches the methods in a list such as `GET|HEAD`.
+pub(crate) fn methods(list: &str) -> HeaderMatcher {
+    regex(":method", list)
+}
+
+pub(crate) fn exact(name: &str, text: &str) -> HeaderMatcher {
+    value(name, MatchPattern::Exact(text.to_owned()), false)
+}
+
+fn regex(name: &str, regex: &str) -> HeaderMatcher {
+    value(name, MatchPattern::SafeRegex(RegexMatcher { regex: regex.to_owned(), ..RegexMatcher::default() }), false)
 }
 
 fn value(name: &str, pattern: MatchPattern, ignore_case: bool) -> HeaderMatcher {
     header(name, HeaderMatchSpecifier::StringMatch(string_matcher(pattern, ignore_case)))
 }
 
-fn presence(name: &str, present: bool) -> HeaderMatcher {
+pub(crate) fn presence(name: &str, present: bool) -> HeaderMatcher {
     header(name, HeaderMatchSpecifier::PresentMatch(present))
 }
 

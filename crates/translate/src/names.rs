@@ -3,7 +3,7 @@
 use crate::ResolvedHosts;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use tidegate_domain::{ClassIx, EndpointIx, Fleet, Listener, Revision, ServiceIx};
+use tidegate_domain::{ClassIx, EndpointIx, Fleet, Revision, ServiceIx};
 
 /// Cluster and assignment of `class`: `payroll/eu`.
 #[must_use]
@@ -19,10 +19,35 @@ pub fn class(fleet: &Fleet, cluster: &str) -> Option<ClassIx> {
     service.classes.iter().copied().find(|c| fleet.classes[c.at()].name.as_str() == class)
 }
 
-/// The name of an Envoy listener and of its route configuration, which is the name of the fleet's listener.
+/// The route configuration for clients that may not set a class header. The others get the one named like the listener,
+/// so a gateway's open connections keep working when `trustedHops` is first declared.
+pub(crate) fn untrusted_routes(listener: &str) -> String {
+    format!("{listener}/untrusted")
+}
+
+/// The listener that redirects to `listener`, and its route configuration.
+pub(crate) fn redirect_listener(listener: &str) -> String {
+    format!("{listener}/redirect")
+}
+
+/// Follows a client group's name and a slash in the name of the snapshot variant for gRPC clients.
+pub const GRPC: &str = "grpc";
+
+/// A sidecar's `node.cluster`. It also follows a client group's name and a slash in the name of its snapshot variant.
 #[must_use]
-pub fn listener(listener: &Listener) -> String {
-    listener.name.to_string()
+pub fn sidecar(name: &str) -> String {
+    format!("sidecar/{name}")
+}
+
+/// The names of the snapshot variants of `fleet`.
+#[must_use]
+pub fn variants(fleet: &Fleet) -> Vec<String> {
+    let profiles = crate::frontends::Profile::all(fleet);
+    fleet
+        .groups
+        .iter()
+        .flat_map(|group| profiles.iter().map(|profile| format!("{}{}", group.name, profile.suffix())))
+        .collect()
 }
 
 /// Index of endpoints by socket address, for fast lookups from load reports.
@@ -75,13 +100,8 @@ pub fn locality_region(fleet: &Fleet, region: tidegate_domain::RegionIx) -> Stri
 /// set, since no plan has a split for it.
 #[must_use]
 pub fn unmatched(fleet: &Fleet, service: ServiceIx) -> Option<ClassIx> {
-    use tidegate_domain::Permitted;
     let service = &fleet.services[service.at()];
-    let within = |a: ClassIx, b: ClassIx| match (&fleet.classes[a.at()].permitted, &fleet.classes[b.at()].permitted) {
-        (_, Permitted::Anywhere) => true,
-        (Permitted::Anywhere, Permitted::Only(_)) => false,
-        (Permitted::Only(a), Permitted::Only(b)) => a.is_subset(b),
-    };
+    let within = |a: ClassIx, b: ClassIx| fleet.classes[a.at()].permitted.is_within(&fleet.classes[b.at()].permitted);
     let strictest = || service.classes.iter().copied().find(|a| service.classes.iter().all(|b| within(*a, *b)));
     service.unmatched.or_else(strictest)
 }

@@ -1,32 +1,18 @@
-//! One route configuration per listener, with one virtual host per service and one per host that selects a class.
+//! Route configurations: one virtual host per service and one per host that selects a class, and the refusals.
 //!
-//! Defines retry policies and refusal responses. A request without a class header gets 451 unless there is a fallback
-//! class ([`crate::names::unmatched`]).
-//!
-//! - A class is selected by its host or its header ([`crate::matchers`]). A request with a class header never gets the
-//!   fallback, so an unknown value or two classes get 451. On a host that selects a class, headers are ignored.
-//! - The class header is forwarded unless its name is reserved (`x-tidegate-*`). If clients must not set it, a proxy in
-//!   front of the edge has to set and strip it; the edge cannot distinguish the two sources.
-//! - GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
-//!   reached a backend: the connection failed or the stream was refused. Envoy's `reset-before-request` is not used,
-//!   because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try
-//!   timeout: they cannot be repeated, so giving up early only loses them.
+//! [`crate::selection`] decides the class, and [`crate::actions`] what happens to a request of that class. A class header
+//! is forwarded unless its name is reserved (`x-tidegate-*`) or it comes from an untrusted client.
 
-use crate::matchers::{self, ClassHeader};
-use crate::values::{any, header, inline, millis, text, tidegate, uint};
-use crate::{RouteOutcome, names, serving};
-use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, RoutingPriority};
+use crate::frontends::{Frontend, Profile};
+use crate::selection::{self, Conditions, Selected};
+use crate::values::{header, inline, text, tidegate};
+use crate::{RouteOutcome, actions, filters, matchers, names, serving};
+use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
 use envoy_types::pb::envoy::config::route::v3::{
-    DirectResponseAction, HeaderMatcher, RetryPolicy, Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost,
-    retry_policy::{RetryBackOff, RetryHostPredicate, RetryPriority, retry_host_predicate, retry_priority},
-    route::Action,
-    route_action::{ClusterSpecifier, UpgradeConfig},
-    route_match::PathSpecifier,
+    DirectResponseAction, Route, RouteConfiguration, RouteMatch, VirtualHost, route::Action, route_match::PathSpecifier,
 };
-use envoy_types::pb::envoy::extensions::retry::host::previous_hosts::v3::PreviousHostsPredicate;
-use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3::PreviousPrioritiesConfig;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Listener, Permitted, Plan, ServiceIx};
+use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, Redirect, Service, ServiceIx};
 use tidegate_proto::{metadata, refusal as refusal_header};
 
 /// Reason the edge responds locally: the value of [`refusal::HEADER`](tidegate_proto::refusal::HEADER).
@@ -34,9 +20,9 @@ use tidegate_proto::{metadata, refusal as refusal_header};
 pub enum Refusal {
     /// 451: the class may not be served from this edge's jurisdiction.
     Jurisdiction,
-    /// 451: the class header names no class or several, or is missing and there is no fallback.
+    /// 451: the request does not select exactly one class, and gets no fallback.
     NoClass,
-    /// 400: the host is malformed.
+    /// 400: the host is malformed, or the path is ambiguous.
     Malformed,
     /// 503: no permitted location is available for the class.
     NoLocation,
@@ -68,248 +54,225 @@ impl Refusal {
     }
 }
 
-/// One configuration per listener, by name.
-pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, RouteConfiguration)> {
-    let mut by_listener: BTreeMap<String, Vec<VirtualHost>> = BTreeMap::new();
-    let mut domains: BTreeMap<&Listener, BTreeSet<String>> = BTreeMap::new();
-    for service in &fleet.services {
-        let class_hosts = service.classes.iter().filter_map(|class| match &fleet.classes[class.at()].matched_by {
-            ClassMatch::Host(host) => Some(host),
-            ClassMatch::Header { .. } => None,
-        });
-        let all = service.domains.iter().chain(class_hosts).map(|domain| domain.to_ascii_lowercase());
-        domains.entry(&service.listener).or_default().extend(all);
-    }
-    for (i, service) in fleet.services.iter().enumerate() {
-        let listener_domains = &domains[&service.listener];
-        let inputs = ServiceRouteInputs { fleet, plan, group, service: ServiceIx::from(i), listener_domains };
-        by_listener.entry(names::listener(&service.listener)).or_default().extend(virtual_hosts(&inputs));
-    }
-    let config = |(name, virtual_hosts): (String, Vec<VirtualHost>)| {
-        let config = RouteConfiguration {
-            name: name.clone(),
-            virtual_hosts,
-            // `example.org:8080` is `example.org`.
-            ignore_port_in_host_matching: true,
-            ..RouteConfiguration::default()
+/// The route configurations of all `frontends` of a profile, for the subscribers of `group`.
+pub(crate) fn all(
+    fleet: &Fleet,
+    plan: &Plan,
+    group: GroupIx,
+    profile: Profile<'_>,
+    frontends: &[Frontend<'_>],
+) -> Vec<RouteConfiguration> {
+    let mut all = Vec::new();
+    for frontend in frontends.iter().filter(|frontend| !frontend.settings.tcp) {
+        let services = || frontend.services.iter().map(|service| &fleet.services[service.at()]);
+        let hosts = |service| domains(frontend, service).into_iter().chain(class_hosts(fleet, service).into_keys());
+        let listener_domains = &services().flat_map(hosts).collect();
+        let selectors = frontend.classes(fleet).into_iter().map(|class| &fleet.classes[class.at()].matched_by);
+        let class_headers: BTreeSet<&String> = selectors
+            .filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None })
+            .collect();
+        let build = |name: String, trusted: bool| {
+            let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
+            RouteConfiguration {
+                name,
+                virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),
+                // `example.org:8080` is `example.org`.
+                ignore_port_in_host_matching: true,
+                request_headers_to_remove: class_headers.iter().filter(|_| !trusted).map(ToString::to_string).collect(),
+                ..RouteConfiguration::default()
+            }
         };
-        (name, config)
-    };
-    by_listener.into_iter().map(config).collect()
+        let declares_hops = frontend.settings.trusted_hops.is_some();
+        all.extend((!declares_hops || frontend.has_trusted_hops()).then(|| build(frontend.name.clone(), true)));
+        all.extend(declares_hops.then(|| build(names::untrusted_routes(&frontend.name), false)));
+        all.extend(frontend.redirect_port().map(|port| redirect_to_https(frontend, port)));
+    }
+    if let Profile::Grpc = profile {
+        // gRPC rejects settings for a filter that it does not have, and a retry policy without retries.
+        for host in all.iter_mut().flat_map(|config| &mut config.virtual_hosts) {
+            host.typed_per_filter_config.clear();
+            for route in &mut host.routes {
+                route.typed_per_filter_config.clear();
+                if let Some(Action::Route(action)) = &mut route.action {
+                    action.retry_policy = None;
+                }
+            }
+        }
+    }
+    all
 }
 
-/// Inputs for building one service's routes.
-struct ServiceRouteInputs<'a> {
+fn redirect_to_https(frontend: &Frontend<'_>, from: u16) -> RouteConfiguration {
+    let port = Some(frontend.port).filter(|to| (from, *to) != (80, 443));
+    let to = Redirect { scheme: Some("https".to_owned()), port, status: 308, ..Redirect::default() };
+    let action = Some(Action::Redirect(actions::redirect(&to, None)));
+    let routes = vec![Route { r#match: Some(any_path(&Conditions::default())), action, ..Route::default() }];
+    let name = names::redirect_listener(&frontend.name);
+    let host = VirtualHost { name: name.clone(), domains: vec!["*".to_owned()], routes, ..VirtualHost::default() };
+    RouteConfiguration { name, virtual_hosts: vec![host], ..RouteConfiguration::default() }
+}
+
+fn domains(frontend: &Frontend<'_>, service: &Service) -> BTreeSet<String> {
+    if frontend.any_host {
+        ["*".to_owned()].into()
+    } else {
+        service.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect()
+    }
+}
+
+fn class_hosts(fleet: &Fleet, service: &Service) -> BTreeMap<String, ClassIx> {
+    let host = |class: &ClassIx| match &fleet.classes[class.at()].matched_by {
+        ClassMatch::Host(host) => Some((host.to_ascii_lowercase(), *class)),
+        _ => None,
+    };
+    service.classes.iter().filter_map(host).collect()
+}
+
+/// Builds one service's routes.
+struct Builder<'a> {
     fleet: &'a Fleet,
     plan: &'a Plan,
     group: GroupIx,
+    frontend: &'a Frontend<'a>,
     service: ServiceIx,
+    /// Whether the peer may set a class header.
+    trusted: bool,
     /// The domains and class hosts of all services on its listener.
     listener_domains: &'a BTreeSet<String>,
 }
 
-fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
-    let service = &inputs.fleet.services[inputs.service.at()];
-    let mut by_host: BTreeMap<String, ClassIx> = BTreeMap::new();
-    let mut by_header = Vec::new();
-    for class in &service.classes {
-        match &inputs.fleet.classes[class.at()].matched_by {
-            ClassMatch::Host(host) => {
-                by_host.insert(host.to_ascii_lowercase(), *class);
-            }
-            ClassMatch::Header { name, value } => by_header.push((*class, (name.as_str(), value.as_str()))),
-        }
+impl Builder<'_> {
+    fn service(&self) -> &Service {
+        &self.fleet.services[self.service.at()]
     }
-    let mut all = Vec::new();
-    let shared: BTreeSet<String> = service.domains.iter().map(|d| d.to_ascii_lowercase()).collect();
-    let domains: Vec<String> = shared.into_iter().filter(|d| !by_host.contains_key(d)).collect();
-    if !domains.is_empty() {
-        let malformed = |matcher: HeaderMatcher| {
-            let body = "400: the host is malformed.\n".to_owned();
-            refusal(inputs, None, &[matcher], &format!("{}/host", service.name), 400, Refusal::Malformed, body)
+
+    fn virtual_hosts(&self) -> Vec<VirtualHost> {
+        let (service, by_host) = (self.service(), class_hosts(self.fleet, self.service()));
+        let host = |name: String, domains: Vec<String>, class: Option<ClassIx>| {
+            let malformed = matchers::malformed_hosts(&domains, self.listener_domains).into_iter();
+            let mut routes: Vec<Route> =
+                malformed.map(|matcher| self.malformed(&vec![matcher].into(), "host", "malformed")).collect();
+            let fixed: Vec<ClassIx> = self.frontend.class.into_iter().chain(class).collect();
+            for (conditions, selected) in selection::rules(self.fleet, self.service, &fixed, self.trusted) {
+                match selected {
+                    Selected::Class(class) => routes.extend(self.class_routes(class, &conditions, "")),
+                    Selected::Unmatched(class) => routes.extend(self.class_routes(class, &conditions, "unmatched:")),
+                    Selected::NoClass => routes.push(self.no_class(&conditions)),
+                    Selected::AmbiguousPath => routes.push(self.malformed(&conditions, "path", "ambiguous")),
+                }
+            }
+            let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
+            VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() }
         };
-        let mut routes: Vec<Route> =
-            matchers::malformed_hosts(&domains, inputs.listener_domains).into_iter().map(malformed).collect();
-        routes.extend(routes_by_header(inputs, &by_header));
-        all.push(VirtualHost { name: service.name.to_string(), domains, routes, ..VirtualHost::default() });
+        let shared: Vec<String> =
+            domains(self.frontend, service).into_iter().filter(|d| !by_host.contains_key(d)).collect();
+        let shared = (!shared.is_empty()).then(|| host(service.name.to_string(), shared, None));
+        let own =
+            by_host.into_iter().map(|(name, class)| host(format!("{}@{name}", service.name), vec![name], Some(class)));
+        shared.into_iter().chain(own).collect()
     }
-    for (host, class) in by_host {
-        all.push(VirtualHost {
-            name: format!("{}@{host}", service.name),
-            domains: vec![host],
-            routes: class_routes(inputs, class, &[], ""),
-            ..VirtualHost::default()
-        });
-    }
-    all
-}
 
-/// The routes of a virtual host on which a header selects the class.
-fn routes_by_header(inputs: &ServiceRouteInputs<'_>, by_header: &[(ClassIx, ClassHeader<'_>)]) -> Vec<Route> {
-    let headers: Vec<ClassHeader<'_>> = by_header.iter().map(|(_, header)| *header).collect();
-    let misspelled = matchers::misspelled_class_headers(&headers).into_iter();
-    let mut routes: Vec<Route> = misspelled.map(|matcher| no_class(inputs, &[matcher])).collect();
-    for (class, header) in by_header {
-        routes.extend(class_routes(inputs, *class, &matchers::only_class(*header, &headers), ""));
-    }
-    if let Some(class) = names::unmatched(inputs.fleet, inputs.service) {
-        routes.extend(class_routes(inputs, class, &matchers::no_class_header(&headers), "unmatched:"));
-    }
-    routes.push(no_class(inputs, &[]));
-    routes
-}
-
-/// All routes of one class. `select` holds the header matchers that identify it, and is empty if it has its own host.
-fn class_routes(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
-    let name = format!("{tag}{}", inputs.fleet.class_name(class));
-    match serving(inputs.fleet, inputs.plan, class, inputs.group) {
-        RouteOutcome::Routed => routed(inputs, class, select, &name),
-        RouteOutcome::WrongJurisdiction => {
-            let body = wrong_jurisdiction(inputs.fleet, class, inputs.group);
-            vec![refusal(inputs, Some(class), select, &name, 451, Refusal::Jurisdiction, body)]
+    /// All routes for the requests that meet `conditions`, which belong to `class`.
+    fn class_routes(&self, class: ClassIx, conditions: &Conditions, tag: &str) -> Vec<Route> {
+        let (fleet, routes) = (self.fleet, &self.service().routes);
+        let name = format!("{tag}{}", fleet.class_name(class));
+        // Another service may be available even if this one is not.
+        let uses_others =
+            fleet.permits_group(class, self.group) && routes.iter().any(|route| route.options.backend.is_some());
+        if let Some(refusal) = self.unavailable(class, any_path(conditions), &name).filter(|_| !uses_others) {
+            return vec![refusal];
         }
-        RouteOutcome::NoLocation => {
-            let (class_name, seconds) = (inputs.fleet.class_name(class), refusal_header::RETRY_AFTER_SECONDS);
-            let body = format!(
-                "503: no permitted place can serve class `{class_name}` now. Try again in {seconds} seconds.\n"
-            );
-            vec![refusal(inputs, Some(class), select, &name, 503, Refusal::NoLocation, body)]
-        }
-    }
-}
-
-fn routed(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str) -> Vec<Route> {
-    let service = &inputs.fleet.services[inputs.service.at()];
-    let mut all = Vec::new();
-    for (i, route) in service.routes.iter().enumerate() {
-        for (kind, retries) in [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)] {
-            let mut headers = select.to_vec();
-            if retries == Retries::AnyFailure {
-                headers.push(matchers::safe_methods());
+        let mut all = Vec::new();
+        for (i, route) in routes.iter().enumerate() {
+            let backend = route.options.backend.as_ref().and_then(|backend| fleet.service(backend));
+            let class = backend
+                .and_then(|backend| fleet.class_of(backend, fleet.classes[class.at()].name.as_str()))
+                .unwrap_or(class);
+            let name = format!("{name}#{i}");
+            for matched in actions::matches(route, conditions) {
+                match self.unavailable(class, matched.0.clone(), &name) {
+                    Some(refusal) => all.push(refusal),
+                    None => all.extend(actions::routes(fleet, class, route, &name, matched)),
+                }
             }
-            let action = RouteAction {
-                cluster_specifier: Some(ClusterSpecifier::Cluster(names::cluster(inputs.fleet, class))),
-                // 0 disables the timeout, in Envoy as in Tidegate.
-                timeout: millis(route.timeout.0),
-                // A stream with no timeout may also be idle indefinitely.
-                idle_timeout: if route.timeout.0 == 0 { millis(0) } else { None },
-                // Streams have their own circuit breaker.
-                priority: if route.timeout.0 == 0 { RoutingPriority::High } else { RoutingPriority::Default } as i32,
-                // The policy also holds the per-try timeout, which applies without retries too.
-                retry_policy: Some(retry_policy(route, retries))
-                    .filter(|policy| route.retries > 0 || policy.per_try_timeout.is_some()),
-                // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for
-                // other upgrade protocols, Envoy returns 403.
-                upgrade_configs: if route.timeout.0 == 0 { vec![websocket()] } else { Vec::new() },
-                ..RouteAction::default()
-            };
-            all.push(Route {
-                name: format!("{name}#{i}.{kind}"),
-                r#match: matching(&route.prefix, headers),
-                metadata: tidegate([(metadata::CLASS, text(inputs.fleet.class_name(class)))]),
-                stat_prefix: stat_prefix(inputs.fleet, class, kind),
-                action: Some(Action::Route(action)),
-                ..Route::default()
-            });
+        }
+        let everything = tidegate_domain::Route { prefix: "/".to_owned(), ..Default::default() };
+        if !routes.iter().any(|route| route.covers(&everything)) {
+            let reply = (404, Refusal::NoRoute, "no route has this path".to_owned());
+            all.push(self.refusal(Some(class), any_path(conditions), &format!("{name}#none"), reply));
+        }
+        all
+    }
+
+    /// The refusal for requests of `class`, or `None` if this group's subscribers forward them.
+    fn unavailable(&self, class: ClassIx, matched: RouteMatch, name: &str) -> Option<Route> {
+        let class_name = self.fleet.class_name(class);
+        let reply = match serving(self.fleet, self.plan, class, self.group) {
+            RouteOutcome::Routed => return None,
+            RouteOutcome::WrongJurisdiction => {
+                let permitted = match &self.fleet.classes[class.at()].permitted {
+                    Permitted::Anywhere => "anywhere".to_owned(),
+                    Permitted::Only(set) => set.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+                };
+                let here = self.fleet.groups[self.group.at()].jurisdiction;
+                (
+                    451,
+                    Refusal::Jurisdiction,
+                    format!("class `{class_name}` may not be served from here ({here}). Permitted: {permitted}"),
+                )
+            }
+            RouteOutcome::NoLocation => {
+                let seconds = refusal_header::RETRY_AFTER_SECONDS;
+                (
+                    503,
+                    Refusal::NoLocation,
+                    format!("no permitted place can serve class `{class_name}` now. Try again in {seconds} seconds"),
+                )
+            }
+        };
+        Some(self.refusal(Some(class), matched, name, reply))
+    }
+
+    fn no_class(&self, conditions: &Conditions) -> Route {
+        let service = &self.service().name;
+        let message = format!("the request does not name exactly one residency class of service `{service}`");
+        self.refusal(None, any_path(conditions), &format!("{service}/none"), (451, Refusal::NoClass, message))
+    }
+
+    fn malformed(&self, conditions: &Conditions, part: &str, problem: &str) -> Route {
+        let reply = (400, Refusal::Malformed, format!("the {part} is {problem}"));
+        self.refusal(None, any_path(conditions), &format!("{}/{part}", self.service().name), reply)
+    }
+
+    fn refusal(
+        &self,
+        class: Option<ClassIx>,
+        matched: RouteMatch,
+        name: &str,
+        (status, reason, message): (u32, Refusal, String),
+    ) -> Route {
+        let response = DirectResponseAction {
+            status,
+            body: inline(format!("{status}: {message}.\n")),
+            ..DirectResponseAction::default()
+        };
+        Route {
+            name: format!("{name}!{}", reason.as_str()),
+            r#match: Some(matched),
+            metadata: class.and_then(|class| tidegate([(metadata::CLASS, text(self.fleet.class_name(class)))])),
+            response_headers_to_add: reason.headers(),
+            action: Some(Action::DirectResponse(response)),
+            ..Route::default()
         }
     }
-    if !service.routes.iter().any(|r| r.prefix == "/") {
-        let body = "404: no route has this path.\n".to_owned();
-        all.push(refusal(inputs, Some(class), select, &format!("{name}#none"), 404, Refusal::NoRoute, body));
+}
+
+fn any_path(conditions: &Conditions) -> RouteMatch {
+    let Conditions { headers, claims: dynamic_metadata } = conditions.clone();
+    RouteMatch {
+        path_specifier: Some(PathSpecifier::Prefix("/".to_owned())),
+        headers,
+        dynamic_metadata,
+        ..RouteMatch::default()
     }
-    all
-}
-
-fn websocket() -> UpgradeConfig {
-    UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Retries {
-    AnyFailure,
-    NeverSent,
-}
-
-fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy {
-    let predicate = RetryHostPredicate {
-        name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
-        config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&PreviousHostsPredicate {}))),
-    };
-    // A cloud outage takes all its hosts, so another host in the split is likely dead too, while a location outside the
-    // split rarely is. Each retry therefore goes to another priority: the split, then the spill rings in their
-    // authorized order, then the split again. All of these are permitted locations.
-    let every_retry = PreviousPrioritiesConfig { update_frequency: 1 };
-    let elsewhere = RetryPriority {
-        name: "envoy.retry_priorities.previous_priorities".to_owned(),
-        config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
-    };
-    let (retry_on, per_try_timeout) = match retries {
-        // Includes 500: a gray location returns it for some requests while other locations do not. If all do, the retry
-        // budget bounds the wasted attempts.
-        Retries::AnyFailure => {
-            ("connect-failure,refused-stream,reset,5xx", Some(route.per_try_timeout.0).filter(|ms| *ms > 0))
-        }
-        Retries::NeverSent => ("connect-failure,refused-stream", None),
-    };
-    RetryPolicy {
-        retry_on: retry_on.to_owned(),
-        num_retries: uint(u32::from(route.retries)),
-        per_try_timeout: per_try_timeout.and_then(millis),
-        retry_host_predicate: vec![predicate],
-        retry_priority: Some(elsewhere),
-        // Number of draws to find a host that has not been tried. Draws follow the weights, so finding a healthy
-        // location with a few percent of the traffic takes many. A draw costs under a microsecond and happens only on
-        // retries.
-        host_selection_retry_max_attempts: 64,
-        // The retry goes to another location, so waiting gains nothing.
-        retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
-        ..RetryPolicy::default()
-    }
-}
-
-fn no_class(inputs: &ServiceRouteInputs<'_>, select: &[HeaderMatcher]) -> Route {
-    let service = &inputs.fleet.services[inputs.service.at()];
-    let body = format!("451: the request does not name exactly one residency class of service `{}`.\n", service.name);
-    let name = format!("{}/none", service.name);
-    refusal(inputs, None, select, &name, 451, Refusal::NoClass, body)
-}
-
-fn wrong_jurisdiction(fleet: &Fleet, class: ClassIx, group: GroupIx) -> String {
-    let permitted = match &fleet.classes[class.at()].permitted {
-        Permitted::Anywhere => "anywhere".to_owned(),
-        Permitted::Only(set) => set.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-    };
-    let (class, here) = (fleet.class_name(class), fleet.groups[group.at()].jurisdiction);
-    format!("451: class `{class}` may not be served from here ({here}). Permitted: {permitted}.\n")
-}
-
-fn refusal(
-    inputs: &ServiceRouteInputs<'_>,
-    class: Option<ClassIx>,
-    select: &[HeaderMatcher],
-    name: &str,
-    status: u32,
-    reason: Refusal,
-    body: String,
-) -> Route {
-    let response = DirectResponseAction { status, body: inline(body), ..DirectResponseAction::default() };
-    Route {
-        name: format!("{name}!{}", reason.as_str()),
-        r#match: matching("/", select.to_vec()),
-        metadata: class.and_then(|class| tidegate([(metadata::CLASS, text(inputs.fleet.class_name(class)))])),
-        response_headers_to_add: reason.headers(),
-        action: Some(Action::DirectResponse(response)),
-        ..Route::default()
-    }
-}
-
-/// A prefix such as `payroll.eu.safe`. Envoy counts the route's requests in `vhost.HOST.route.PREFIX.upstream_rq_*`.
-fn stat_prefix(fleet: &Fleet, class: ClassIx, kind: &str) -> String {
-    let class = &fleet.classes[class.at()];
-    format!("{}.{}.{kind}", fleet.services[class.service.at()].name, class.name)
-}
-
-fn matching(prefix: &str, headers: Vec<HeaderMatcher>) -> Option<RouteMatch> {
-    let path_specifier = Some(PathSpecifier::Prefix(prefix.to_owned()));
-    Some(RouteMatch { path_specifier, headers, ..RouteMatch::default() })
 }

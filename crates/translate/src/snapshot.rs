@@ -1,9 +1,10 @@
-//! Publishes plans as xDS snapshots: one variant per client group, plus an optional canary for one edge. A canary that
+//! Publishes plans as xDS snapshots: one variant per client group and kind of subscriber, plus an optional canary for one edge. A canary that
 //! cannot be published never blocks the other edges' configuration.
 
 use crate::addresses::without_misplaced;
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
+use std::collections::BTreeSet;
 use tidegate_domain::{Discovered, Fleet, Plan};
 use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
 
@@ -42,6 +43,9 @@ pub struct Publisher {
     // publication.
     canary: Encoder,
     routes: Vec<DatabaseRoute>,
+    /// The variants for sidecars and gRPC clients that were ever published. One that the fleet no longer has is served
+    /// empty. Ending its streams instead would leave them routing by rules that no longer hold.
+    partial: BTreeSet<String>,
 }
 
 impl Publisher {
@@ -95,13 +99,19 @@ impl Publisher {
     ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
         for group in self.all.encode(fleet, plan, &without_misplaced(fleet, resolved).0)? {
-            self.add_variant(&mut builder, fleet.groups[group.group.at()].name.as_str(), fleet, group)?;
+            let name = fleet.groups[group.group.at()].name.as_str();
+            self.partial.extend((!group.suffix.is_empty()).then(|| format!("{name}{}", group.suffix)));
+            self.add_variant(&mut builder, name, fleet, group)?;
+        }
+        for name in &self.partial {
+            builder.variant(&Variant::new(name));
         }
         if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
             let groups = self.canary.encode(fleet, plan, &without_misplaced(fleet, resolved).0)?;
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
+                let with_suffix = |name: &str| Variant::new(&format!("{name}{}", own.suffix));
+                builder.override_node(edge, &with_suffix(group), &with_suffix(variant));
                 self.add_variant(&mut builder, variant, fleet, own)?;
-                builder.override_node(edge, &Variant::new(group), &Variant::new(variant));
             }
         }
         engine.publish(builder.build(), generation)?;
@@ -115,12 +125,13 @@ impl Publisher {
         fleet: &Fleet,
         group: EncodedGroup,
     ) -> Result<(), ResourceError> {
-        let variant = Variant::new(variant);
+        let variant = Variant::new(&format!("{variant}{}", group.suffix));
         builder.variant(&variant);
         for resource in group.resources {
             builder.insert_shared(&variant, resource);
         }
-        for resource in databases::resources(&self.routes, fleet, group.group)? {
+        let database_routes = if group.suffix.is_empty() { &self.routes[..] } else { &[] };
+        for resource in databases::resources(database_routes, fleet, group.group)? {
             builder.insert(&variant, resource);
         }
         Ok(())

@@ -160,13 +160,17 @@ fn routes_match_expected_summary() {
     assert_eq!(shared.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
     assert_eq!(open.name, "payroll@open.example");
     assert_eq!(open.domains, ["open.example"]);
-    let expected = [
-        format!("payroll/open#0.safe: /stream {safe} -> cluster 0s idle-free"),
-        "payroll/open#0.other: /stream -> cluster 0s idle-free".to_owned(),
-        format!("payroll/open#1.safe: / {safe} -> cluster 2s {any}"),
-        format!("payroll/open#1.other: / -> cluster 2s {unsent}"),
+    // A class header selects a stricter class than this host does, so it wins.
+    let by_host = [
+        format!("payroll/open#0.safe: /stream no:x-residency {safe} -> cluster 0s idle-free"),
+        "payroll/open#0.other: /stream no:x-residency -> cluster 0s idle-free".to_owned(),
+        format!("payroll/open#1.safe: / no:x-residency {safe} -> cluster 2s {any}"),
+        format!("payroll/open#1.other: / no:x-residency -> cluster 2s {unsent}"),
     ];
-    assert_eq!(open.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        open.routes.iter().map(read_route).collect::<Vec<_>>(),
+        [&expected[..6], &by_host, &expected[6..]].concat()
+    );
 }
 
 #[test]

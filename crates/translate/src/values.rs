@@ -82,7 +82,7 @@ pub(crate) fn list(values: impl IntoIterator<Item = String>) -> Value {
 }
 
 /// Tidegate's metadata with these fields.
-pub(crate) fn tidegate<const N: usize>(fields: [(&str, Value); N]) -> Option<Metadata> {
+pub(crate) fn tidegate<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Option<Metadata> {
     let fields: BTreeMap<String, Value> = fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
     let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), Struct { fields: in_order(&fields) })]);
     Some(Metadata { filter_metadata, ..Metadata::default() })

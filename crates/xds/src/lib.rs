@@ -12,6 +12,7 @@ pub mod client;
 #[cfg(feature = "server")]
 pub mod server;
 mod type_url;
+pub mod typed_struct;
 
 pub use type_url::TypeUrl;
 

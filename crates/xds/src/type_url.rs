@@ -1,9 +1,9 @@
-//! The four resource types that the engine serves, in make-before-break order.
+//! The resource types that the engine serves, in make-before-break order.
 
 use std::fmt;
 
 /// A resource type of xDS v3. The order of the variants is the order of "make before break": clusters, their
-/// endpoints, then the listeners and routes that use them.
+/// endpoints, then the listeners and routes that use them. Secrets are independent of that order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TypeUrl {
     /// `envoy.config.cluster.v3.Cluster`
@@ -14,11 +14,14 @@ pub enum TypeUrl {
     Lds,
     /// `envoy.config.route.v3.RouteConfiguration`
     Rds,
+    /// `envoy.extensions.transport_sockets.tls.v3.Secret`
+    Sds,
 }
 
 impl TypeUrl {
     /// Every type, in make-before-break order.
-    pub const ALL: [TypeUrl; 4] = [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds];
+    pub const ALL: [TypeUrl; Self::COUNT] = [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds, TypeUrl::Sds];
+    pub const COUNT: usize = 5;
 
     /// The type URL used on the wire.
     #[must_use]
@@ -28,10 +31,11 @@ impl TypeUrl {
             TypeUrl::Eds => "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
             TypeUrl::Lds => "type.googleapis.com/envoy.config.listener.v3.Listener",
             TypeUrl::Rds => "type.googleapis.com/envoy.config.route.v3.RouteConfiguration",
+            TypeUrl::Sds => "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret",
         }
     }
 
-    /// Short name of the type: `CDS`, `EDS`, `LDS`, `RDS`.
+    /// Short name of the type, such as `CDS`.
     #[must_use]
     pub const fn short(self) -> &'static str {
         match self {
@@ -39,6 +43,7 @@ impl TypeUrl {
             TypeUrl::Eds => "EDS",
             TypeUrl::Lds => "LDS",
             TypeUrl::Rds => "RDS",
+            TypeUrl::Sds => "SDS",
         }
     }
 

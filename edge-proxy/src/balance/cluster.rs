@@ -5,7 +5,7 @@
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
 use super::silence::SilenceDetector;
-use super::{Host, Sequence, SharedHealth, random_below};
+use super::{Host, Sequence, SharedHealth, affinity, random_below};
 use crate::load::LocalityCounters;
 use crate::metrics::{Metrics, RegionMeters};
 use crate::model::{Assignment, ClusterSpec, RetryBudget};
@@ -114,6 +114,7 @@ pub(crate) struct Cluster {
     pub(crate) localities: Vec<BalancedLocality>,
     pub(crate) shed_ppm: u32,
     overprovisioning: u64,
+    hostnames: BTreeMap<SocketAddr, String>,
     pub(crate) runtime: Arc<ClusterRuntime>,
     shares: ArcSwap<EffectiveShares>,
     /// Number of endpoints in the assignment that the class does not permit. They were dropped.
@@ -174,6 +175,7 @@ impl Cluster {
             localities,
             shed_ppm: assignment.shed_ppm,
             overprovisioning: u64::from(assignment.overprovisioning),
+            hostnames: assignment.hostnames.clone(),
             runtime,
             shares: ArcSwap::default(),
             forbidden,
@@ -265,6 +267,29 @@ impl Cluster {
         self.pick_fallback(tried, shares.fail_open, now_ms)
     }
 
+    /// The locality and endpoint for the first attempt of a session with this affinity `key`, if they can take it.
+    pub(crate) fn pick_for_session(&self, key: &[u8], now_ms: u64) -> Option<(usize, Arc<Host>)> {
+        let shares = self.shares.load();
+        let starts = [0].into_iter().chain(shares.ranges.iter().map(|(end, _)| *end));
+        let regions = shares
+            .ranges
+            .iter()
+            .zip(starts)
+            .map(|((end, at), start)| (*at, &*self.localities[*at].region, end - start));
+        let at = affinity::preferred(key, regions)?;
+        let locality = Some(&self.localities[at]).filter(|locality| !locality.silence.is_silent(now_ms))?;
+        let usable = locality.hosts.iter().enumerate().filter(|(_, host)| !host.is_ejected());
+        let weight = |index: usize| locality.host_weights.get(index).map_or(1, |weight| u64::from(*weight));
+        let host = &locality.hosts
+            [affinity::preferred(key, usable.map(|(i, host)| (i, host.address.to_string(), weight(i))))?];
+        self.has_capacity(host).then(|| (at, Arc::clone(host)))
+    }
+
+    /// The name that the endpoint's address was resolved from, or an empty string.
+    pub(crate) fn hostname(&self, host: &Host) -> &str {
+        self.hostnames.get(&host.address).map_or("", String::as_str)
+    }
+
     /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
     /// ones.
     fn pick_fallback(
@@ -353,9 +378,13 @@ impl Cluster {
         first().map(|l| (l.region.to_string(), share(l))).collect()
     }
 
-    /// Readmits hosts whose ejection has expired. Every cluster does this, because classes can share an ejection.
+    /// Readmits hosts whose ejection has expired, and closes idle connections. Every cluster does this, because classes
+    /// can share an ejection.
     pub(crate) fn tick(&self, now_ms: u64) {
-        self.localities.iter().flat_map(|l| &l.hosts).for_each(|host| host.tick(now_ms));
+        for host in self.localities.iter().flat_map(|l| &l.hosts) {
+            host.tick(now_ms);
+            host.pool.close_idle(&self.spec, now_ms);
+        }
     }
 
     /// Whether any locality has this endpoint.

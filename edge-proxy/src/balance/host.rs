@@ -5,6 +5,7 @@
 
 use crate::load::RequestCounts;
 use crate::model::Ejection;
+use crate::pool::Pool;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -53,11 +54,12 @@ pub(crate) struct Host {
     common: Arc<Health>,
     /// Request counts for load reports.
     pub(crate) load: Arc<RequestCounts>,
+    pub(crate) pool: Pool,
 }
 
 impl Host {
     pub(crate) fn new(address: SocketAddr, common: Arc<Health>, load: Arc<RequestCounts>) -> Self {
-        Self { address, in_flight: AtomicU32::new(0), own: Health::default(), common, load }
+        Self { address, in_flight: AtomicU32::new(0), own: Health::default(), common, load, pool: Pool::default() }
     }
 
     pub(crate) fn in_flight(&self) -> u32 {

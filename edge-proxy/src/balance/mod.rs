@@ -3,6 +3,7 @@
 //! Candidates are filtered by the class's permitted countries when the cluster is built, so no retry, spill or
 //! fail-open can reach beyond them.
 
+mod affinity;
 mod cluster;
 mod host;
 mod sequence;

@@ -10,6 +10,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
 };
 use envoy_types::pb::envoy::r#type::v3::fractional_percent::DenominatorType;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
@@ -42,6 +43,8 @@ pub(crate) struct Assignment {
     pub(crate) shed_ppm: u32,
     /// Envoy's overprovisioning factor, in percent: 140 keeps the full weight until 2/7 of the hosts are ejected.
     pub(crate) overprovisioning: u32,
+    /// The names that addresses were resolved from, for SNI.
+    pub(crate) hostnames: BTreeMap<SocketAddr, String>,
 }
 
 pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, InvalidResourceError> {
@@ -78,7 +81,14 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
         let share = u64::from(share.numerator).saturating_mul(ppm_per_unit).min(1_000_000);
         shed_ppm += u32::try_from(u64::from(remaining) * share / 1_000_000).unwrap_or(remaining);
     }
-    Ok(Assignment { localities, shed_ppm, overprovisioning })
+    let named = |listed: &LbEndpoint| match &listed.host_identifier {
+        Some(HostIdentifier::Endpoint(own)) if !own.hostname.is_empty() => {
+            Some((socket_address(own.address.as_ref())?, own.hostname.clone()))
+        }
+        _ => None,
+    };
+    let hostnames = message.endpoints.iter().flat_map(|locality| &locality.lb_endpoints).filter_map(named).collect();
+    Ok(Assignment { localities, shed_ppm, overprovisioning, hostnames })
 }
 
 fn locality(name: &str, message: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {

@@ -16,7 +16,8 @@ use envoy_types::pb::google::protobuf::{UInt32Value, Value, value::Kind};
 use prost::Name;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tidegate_proto::metadata;
+use tidegate_identity::traffic::BackendTls;
+use tidegate_proto::{metadata, secrets};
 
 /// Outlier ejection settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,9 @@ pub(crate) struct ClusterSpec {
     pub(crate) permitted: Option<BTreeSet<String>>,
     /// Regions to which open streams must end, even if they began when the region was in a permitted country.
     pub(crate) forbidden_regions: BTreeSet<String>,
+    pub(crate) tls: Option<BackendTls>,
+    /// The endpoints that `tls` is meant for, as `host:port`. Empty if all are discovered.
+    pub(crate) tls_endpoints: BTreeSet<String>,
     pub(crate) http2: bool,
     pub(crate) connect_timeout: Duration,
     /// How long an unused connection is kept. `None` means for ever.
@@ -84,11 +88,14 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     if cluster.cluster_discovery_type != Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)) {
         return refused(format!("cluster `{name}`: only endpoint discovery (EDS) is supported"));
     }
-    if cluster.transport_socket.is_some() || !cluster.transport_socket_matches.is_empty() {
-        return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
+    if cluster.transport_socket_matches.iter().any(|matched| matched.name != secrets::FILE_CHECK) {
+        return refused(format!("cluster `{name}`: TLS that differs between endpoints is not supported"));
     }
+    // `lb_config` sizes Envoy's hash ring. The edge's own hashing needs none.
     only_fields!(format!("cluster `{name}`: "), &cluster; name, metadata, cluster_discovery_type, eds_cluster_config,
-        connect_timeout, lb_policy, common_lb_config, circuit_breakers, outlier_detection, typed_extension_protocol_options)?;
+        connect_timeout, lb_policy, lb_config, common_lb_config, circuit_breakers, outlier_detection,
+        typed_extension_protocol_options, transport_socket, transport_socket_matches)?;
+    let tls = cluster.transport_socket.as_ref().map(super::tls::upstream).transpose();
     let permitted = permitted(name, &cluster)?;
     let (http2, idle_timeout) = protocol(name, &cluster)?;
     let mut thresholds = cluster.circuit_breakers.iter().flat_map(|breakers| &breakers.thresholds);
@@ -99,6 +106,8 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
         class: text(cluster.metadata.as_ref(), metadata::CLASS).unwrap_or_else(|| name.to_owned()),
         permitted,
         forbidden_regions: strings(name, &cluster, metadata::FORBIDDEN, "forbidden regions")?.unwrap_or_default(),
+        tls: tls.or_else(|error| refused(format!("cluster `{name}`: {error}")))?,
+        tls_endpoints: strings(name, &cluster, metadata::TLS_ENDPOINTS, "TLS endpoints")?.unwrap_or_default(),
         http2,
         idle_timeout,
         streams_max: value_or(streams.and_then(|thresholds| thresholds.max_requests), 1024),

@@ -1,74 +1,129 @@
-//! Parses an LDS listener: an address, and its route configuration or TCP cluster.
+//! Parses an LDS listener: an address, how connections are accepted, and its route configurations or TCP cluster.
 //!
-//! Rejects TLS and any filter or setting that the edge does not implement.
+//! Rejects any filter or setting that the edge does not implement.
 
 use super::assignment::socket_address;
-use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
+use super::{InvalidResourceError, decode, duration, field, only_fields, refused, text, tls};
+use crate::jwt::TokenVerifier;
+use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
+use envoy_types::pb::envoy::config::core::v3::CidrRange;
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
-    HttpConnectionManager, http_connection_manager::RouteSpecifier,
+    HttpConnectionManager, HttpFilter, http_connection_manager::RouteSpecifier, http_filter,
 };
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
+use envoy_types::pb::google::protobuf::Any;
+use ipnet::IpNet;
+use jsonwebtoken::jwk::JwkSet;
 use prost::Name;
-use std::net::SocketAddr;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
-use tidegate_proto::metadata;
+use tidegate_identity::traffic::ListenerTls;
+use tidegate_proto::{extensions, metadata, secrets};
+use tidegate_xds::typed_struct;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Envoy's default for how long a connection may stay unused.
+const IDLE_DEFAULT: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ListenerSpec {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     pub(crate) kind: ListenerKind,
 }
 
-/// The kind of traffic a listener serves.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum ListenerKind {
-    Http(HttpSettings),
+    Service(Arc<ServiceListener>),
     /// Database sessions. Writer sessions belong to an epoch.
-    Tcp {
+    Database {
         cluster: String,
         epoch: Option<u64>,
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
+pub(crate) struct ServiceListener {
+    pub(crate) name: String,
+    pub(crate) tls: Option<ListenerTls>,
+    /// If not empty, only these may connect, and they send a PROXY protocol header.
+    pub(crate) load_balancers: Vec<IpNet>,
+    /// Time allowed for that header and the TLS handshake.
+    pub(crate) handshake_timeout: Duration,
+    pub(crate) access_log: Option<Arc<str>>,
+    pub(crate) protocol: Protocol,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Protocol {
+    Http(Arc<HttpSettings>),
+    Tcp(TcpSettings),
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct TcpSettings {
+    pub(crate) cluster: String,
+    pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) attempts: u32,
+}
+
+#[derive(Debug, PartialEq)]
 pub(crate) struct HttpSettings {
     /// Name of the route configuration.
     pub(crate) routes: String,
+    /// The trusted hops, and the name of their route configuration.
+    pub(crate) trusted: Option<(Vec<IpNet>, String)>,
     /// Time allowed from the first byte of a request to the end of its headers.
-    pub(crate) headers_timeout: Option<Duration>,
+    pub(crate) headers_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
+    /// Largest request line and headers, in bytes.
+    pub(crate) head_max: usize,
+    /// By the name with which a virtual host requires it.
+    pub(crate) token_verifiers: BTreeMap<String, TokenVerifier>,
+}
+
+impl HttpSettings {
+    /// The route configuration for a trusted hop at `address`, if it is one.
+    pub(crate) fn trusted_routes(&self, address: IpAddr) -> Option<&String> {
+        let (hops, routes) = self.trusted.as_ref()?;
+        hops.iter().any(|range| range.contains(&address)).then_some(routes)
+    }
+}
+
+impl ServiceListener {
+    /// Whether a connection that was accepted under `self` may stay open under `other`.
+    pub(crate) fn accepts_like(&self, other: &Self) -> bool {
+        let same_protocol = std::mem::discriminant(&self.protocol) == std::mem::discriminant(&other.protocol);
+        same_protocol && self.tls == other.tls && self.load_balancers == other.load_balancers
+    }
 }
 
 impl ListenerSpec {
-    /// Name of its route configuration, if it serves HTTP.
-    pub(crate) fn routes(&self) -> Option<&String> {
+    pub(crate) fn service(&self) -> Option<&Arc<ServiceListener>> {
         match &self.kind {
-            ListenerKind::Http(http) => Some(&http.routes),
-            ListenerKind::Tcp { .. } => None,
+            ListenerKind::Service(service) => Some(service),
+            ListenerKind::Database { .. } => None,
+        }
+    }
+
+    /// Names of its route configurations.
+    pub(crate) fn routes(&self) -> Vec<&String> {
+        match self.service().map(|service| &service.protocol) {
+            Some(Protocol::Http(http)) => http.trusted.iter().map(|(_, routes)| routes).chain([&http.routes]).collect(),
+            Some(Protocol::Tcp(_)) | None => Vec::new(),
         }
     }
 
     /// Its epoch, if it is a writer route.
     pub(crate) fn epoch(&self) -> Option<u64> {
         match self.kind {
-            ListenerKind::Http(_) => None,
-            ListenerKind::Tcp { epoch, .. } => epoch,
+            ListenerKind::Service(_) => None,
+            ListenerKind::Database { epoch, .. } => epoch,
         }
     }
-}
-
-fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<ListenerKind, InvalidResourceError> {
-    let proxy: TcpProxy = decode("listener", name, config)?;
-    let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier.clone(), &proxy.tunneling_config)
-    else {
-        return refused(format!("listener `{name}`: only plain TCP to one cluster is supported"));
-    };
-    let prefix = format!("listener `{name}`: ");
-    only_fields!(prefix, &proxy; stat_prefix, cluster_specifier, idle_timeout, max_connect_attempts)?;
-    let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
-    let epoch = epoch.map_err(|_| InvalidResourceError(format!("listener `{name}`: its epoch is not a number")))?;
-    Ok(ListenerKind::Tcp { cluster, epoch })
 }
 
 pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, InvalidResourceError> {
@@ -79,39 +134,161 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Invalid
     let Some(address) = socket_address(listener.address.as_ref()) else {
         return refused(format!("listener `{name}`: its address is not an IP and a port"));
     };
-    let [chain] = listener.filter_chains.as_slice() else {
-        return refused(format!("listener `{name}`: exactly one filter chain is required"));
+    let kind = kind(&listener).or_else(|error| refused(format!("listener `{name}`: {error}")))?;
+    Ok(ListenerSpec { name: listener.name, address, kind })
+}
+
+fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
+    let chains: Vec<&FilterChain> =
+        listener.filter_chains.iter().filter(|chain| chain.name != secrets::FILE_CHECK).collect();
+    let (chain, trusted) = match chains[..] {
+        [only] => (only, None),
+        [others, trusted] if others.transport_socket == trusted.transport_socket => (others, Some(trusted)),
+        _ => return refused("exactly one filter chain is required, and at most one more for trusted hops"),
     };
-    if chain.transport_socket.is_some() {
-        return refused(format!("listener `{name}`: TLS is not supported"));
+    only_fields!("", listener; name, address, filter_chains, listener_filters, per_connection_buffer_limit_bytes, tcp_keepalive)?;
+    let (config, (load_balancers, sources)) = (network_filter(chain)?, sources(chain)?);
+    let filters: Vec<&str> = listener.listener_filters.iter().map(|filter| filter.name.as_str()).collect();
+    if !sources.is_empty() || filters != Vec::from_iter(load_balancers.first().map(|_| extensions::PROXY_PROTOCOL)) {
+        return refused("the setting `Listener.listener_filters` is not supported, except for the PROXY protocol");
     }
-    let [filter] = chain.filters.as_slice() else {
-        return refused(format!("listener `{name}`: exactly one network filter is required"));
+    let (protocol, logs) = if config.type_url == TcpProxy::type_url() && trusted.is_none() {
+        let proxy: TcpProxy = decode("filter", "tcp_proxy", &config.value)?;
+        let settings = tcp(&proxy)?;
+        // Only a service's listener has residency rules of its own.
+        if field(chain.metadata.as_ref(), metadata::RESIDENCY).is_none() {
+            return database(chain, settings.cluster);
+        }
+        (Protocol::Tcp(settings), proxy.access_log)
+    } else {
+        let (manager, routes) = connection_manager(chain)?;
+        let trusted =
+            trusted.map(|trusted| Ok((self::sources(trusted)?.1, connection_manager(trusted)?.1))).transpose()?;
+        (Protocol::Http(Arc::new(http(&manager, routes, trusted)?)), manager.access_log)
     };
-    let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else {
-        return refused(format!("listener `{name}`: filter `{}` has no configuration", filter.name));
+    Ok(ListenerKind::Service(Arc::new(ServiceListener {
+        name: listener.name.clone(),
+        tls: chain.transport_socket.as_ref().map(tls::downstream).transpose()?,
+        load_balancers,
+        handshake_timeout: duration(chain.transport_socket_connect_timeout.as_ref()).unwrap_or(Duration::from_secs(15)),
+        access_log: access_log_path(&logs)?,
+        protocol,
+    })))
+}
+
+fn network_filter(chain: &FilterChain) -> Result<&Any, InvalidResourceError> {
+    only_fields!("", chain; name, filters, metadata, filter_chain_match, transport_socket, transport_socket_connect_timeout)?;
+    let [filter] = chain.filters.as_slice() else { return refused("exactly one network filter is required") };
+    match &filter.config_type {
+        Some(filter::ConfigType::TypedConfig(config))
+            if [TcpProxy::type_url(), HttpConnectionManager::type_url()].contains(&config.type_url) =>
+        {
+            Ok(config)
+        }
+        Some(filter::ConfigType::TypedConfig(_)) => refused(format!("filter `{}` is not supported", filter.name)),
+        _ => refused(format!("filter `{}` has no configuration", filter.name)),
+    }
+}
+
+/// The load balancers and the clients that a chain is limited to.
+fn sources(chain: &FilterChain) -> Result<(Vec<IpNet>, Vec<IpNet>), InvalidResourceError> {
+    let matched = chain.filter_chain_match.clone().unwrap_or_default();
+    only_fields!("", &matched; direct_source_prefix_ranges, source_prefix_ranges)?;
+    let parse = |range: &CidrRange| {
+        let text = format!("{}/{}", range.address_prefix, range.prefix_len.map_or(0, |length| length.value));
+        text.parse().or_else(|_| refused(format!("`{text}` is not an address range")))
     };
-    let prefix = format!("listener `{name}`: ");
-    only_fields!(prefix, &listener; name, address, filter_chains, per_connection_buffer_limit_bytes, tcp_keepalive)?;
-    only_fields!(prefix, chain; name, filters, metadata)?;
-    if config.type_url == TcpProxy::type_url() {
-        return Ok(ListenerSpec { kind: tcp(name, chain, &config.value)?, name: listener.name, address });
-    }
-    if config.type_url != HttpConnectionManager::type_url() {
-        return refused(format!("listener `{name}`: filter `{}` is not supported", filter.name));
-    }
-    let manager: HttpConnectionManager = decode("listener", name, &config.value)?;
-    let Some(RouteSpecifier::Rds(rds)) = &manager.route_specifier else {
-        return refused(format!("listener `{name}`: only routes from RDS are supported"));
+    let all = |ranges: &[CidrRange]| ranges.iter().map(parse).collect::<Result<Vec<_>, _>>();
+    Ok((all(&matched.direct_source_prefix_ranges)?, all(&matched.source_prefix_ranges)?))
+}
+
+fn tcp(proxy: &TcpProxy) -> Result<TcpSettings, InvalidResourceError> {
+    let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier.clone(), &proxy.tunneling_config)
+    else {
+        return refused("only plain TCP to one cluster is supported");
     };
-    if let Some(other) = manager.http_filters.iter().find(|f| f.name != "envoy.filters.http.router") {
-        return refused(format!("listener `{name}`: HTTP filter `{}` is not supported", other.name));
+    only_fields!("", proxy; stat_prefix, cluster_specifier, idle_timeout, max_connect_attempts, access_log)?;
+    let idle_timeout =
+        Some(duration(proxy.idle_timeout.as_ref()).unwrap_or(IDLE_DEFAULT)).filter(|limit| !limit.is_zero());
+    Ok(TcpSettings {
+        cluster,
+        idle_timeout,
+        attempts: proxy.max_connect_attempts.map_or(1, |count| count.value.min(16)),
+    })
+}
+
+fn database(chain: &FilterChain, cluster: String) -> Result<ListenerKind, InvalidResourceError> {
+    only_fields!("", chain; name, filters, metadata)?;
+    let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
+    Ok(ListenerKind::Database { cluster, epoch: epoch.or_else(|_| refused("its epoch is not a number"))? })
+}
+
+/// The chain's connection manager, and the name of its routes.
+fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, String), InvalidResourceError> {
+    let manager: HttpConnectionManager = decode("filter", "http_connection_manager", &network_filter(chain)?.value)?;
+    let Some(RouteSpecifier::Rds(rds)) = manager.route_specifier.clone() else {
+        return refused("only routes from RDS are supported");
+    };
+    let filters = manager.http_filters.iter().map(|filter| &filter.name);
+    let mut added = filters.chain(manager.early_header_mutation_extensions.iter().map(|extension| &extension.name));
+    let known = [extensions::ROUTER, extensions::JWT, extensions::BUFFER, extensions::CLIENT_NAMES];
+    if let Some(other) = added.find(|name| !known.contains(&name.as_str())) {
+        return refused(format!("HTTP filter `{other}` is not supported"));
     }
-    // The edge always behaves as Tidegate's values of the other listed fields specify.
-    only_fields!(prefix, &manager; route_specifier, request_headers_timeout, http_filters, stat_prefix, server_name,
-        http_protocol_options, use_remote_address, internal_address_config, generate_request_id,
+    // The edge always behaves as Tidegate's values of the fields from `stat_prefix` on specify.
+    only_fields!("", &manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
+        max_request_headers_kb, access_log, early_header_mutation_extensions, stat_prefix, server_name,
+        http_protocol_options, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
         preserve_external_request_id, normalize_path, strip_trailing_host_dot, local_reply_config)?;
-    let headers_timeout = duration(manager.request_headers_timeout.as_ref()).filter(|limit| !limit.is_zero());
-    let settings = HttpSettings { routes: rds.route_config_name.clone(), headers_timeout };
-    Ok(ListenerSpec { name: listener.name, address, kind: ListenerKind::Http(settings) })
+    Ok((manager, rds.route_config_name))
+}
+
+fn http(
+    manager: &HttpConnectionManager,
+    routes: String,
+    trusted: Option<(Vec<IpNet>, String)>,
+) -> Result<HttpSettings, InvalidResourceError> {
+    let common = manager.common_http_protocol_options.unwrap_or_default();
+    only_fields!("", &common; idle_timeout)?;
+    let limit = |time| duration(time).filter(|limit| !limit.is_zero()).unwrap_or(IDLE_DEFAULT);
+    let jwt = manager.http_filters.iter().find(|filter| filter.name == extensions::JWT);
+    Ok(HttpSettings {
+        routes,
+        trusted,
+        headers_timeout: limit(manager.request_headers_timeout.as_ref()),
+        idle_timeout: limit(common.idle_timeout.as_ref()),
+        head_max: manager.max_request_headers_kb.map_or(60, |kib| kib.value.min(1024)) as usize * 1024,
+        token_verifiers: jwt.map(token_verifiers).transpose()?.unwrap_or_default(),
+    })
+}
+
+fn token_verifiers(filter: &HttpFilter) -> Result<BTreeMap<String, TokenVerifier>, InvalidResourceError> {
+    let config = match &filter.config_type {
+        Some(http_filter::ConfigType::TypedConfig(config)) => typed_struct::decode(extensions::JWT_TYPE, config),
+        _ => None,
+    };
+    let Some(providers) = config.as_ref().and_then(|config| config["providers"].as_object()) else {
+        return refused(format!("HTTP filter `{}` is not supported in this form", filter.name));
+    };
+    let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let verifier = |(name, provider): (&String, &Value)| {
+        let keys = serde_json::from_str::<JwkSet>(&string(&provider["local_jwks"]["inline_string"]));
+        let keys = keys.or_else(|error| refused(format!("`jwt.jwks` of service `{name}` is invalid: {error}")))?.keys;
+        let audiences = provider["audiences"].as_array().into_iter().flatten().map(string).collect();
+        Ok((name.clone(), TokenVerifier { issuer: string(&provider["issuer"]), audiences, keys }))
+    };
+    providers.iter().map(verifier).collect()
+}
+
+/// The edge always writes Tidegate's format, so only the path is read.
+fn access_log_path(logs: &[AccessLog]) -> Result<Option<Arc<str>>, InvalidResourceError> {
+    let config = match logs {
+        [] => return Ok(None),
+        [AccessLog { config_type: Some(access_log::ConfigType::TypedConfig(config)), filter: None, .. }] => {
+            typed_struct::decode(extensions::ACCESS_LOG_TYPE, config)
+        }
+        _ => None,
+    };
+    let path = config.as_ref().and_then(|config| config["path"].as_str());
+    path.map_or_else(|| refused("the setting `access_log` is not supported in this form"), |path| Ok(Some(path.into())))
 }

@@ -5,15 +5,18 @@
 
 mod assignment;
 mod cluster;
+mod edits;
 mod listener;
 mod routes;
 mod tcp;
+mod tls;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
 pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
-pub(crate) use listener::{HttpSettings, ListenerKind, ListenerSpec, listener};
+pub(crate) use edits::{Affinity, Redirect};
+pub(crate) use listener::{HttpSettings, ListenerKind, ListenerSpec, Protocol, ServiceListener, TcpSettings, listener};
 pub(crate) use routes::{Action, DirectResponse, Forward, RequestHeaders, RetryOn, RouteTable, route_table};
 pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
 

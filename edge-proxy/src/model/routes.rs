@@ -4,8 +4,9 @@
 //! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
 //! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
+use super::edits::{self, Affinity, HeaderEdits, PathEdit, Redirect};
 use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
-use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, RoutingPriority, data_source};
+use envoy_types::pb::envoy::config::core::v3::{RoutingPriority, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
     header_matcher::HeaderMatchSpecifier,
@@ -13,11 +14,20 @@ use envoy_types::pb::envoy::config::route::v3::{
     route_action::{ClusterSpecifier, UpgradeConfig},
     route_match::PathSpecifier,
 };
-use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
-use std::collections::BTreeMap;
+use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::{BufferPerRoute, buffer_per_route::Override};
+use envoy_types::pb::envoy::extensions::filters::http::jwt_authn::v3::{
+    PerRouteConfig, per_route_config::RequirementSpecifier,
+};
+use envoy_types::pb::envoy::r#type::matcher::v3::{
+    MetadataMatcher, StringMatcher, metadata_matcher::path_segment::Segment, string_matcher::MatchPattern,
+    value_matcher,
+};
+use envoy_types::pb::google::protobuf::Any;
+use regex::bytes::Regex;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_proto::metadata;
+use tidegate_proto::{extensions, metadata};
 
 /// Failures that trigger a retry. In addition, only safe methods are ever sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -43,6 +53,12 @@ pub(crate) struct Forward {
     pub(crate) websocket: bool,
     /// Whether requests count against the cluster's limit for streams (the high priority).
     pub(crate) is_stream: bool,
+    pub(crate) body_max: Option<usize>,
+    pub(crate) affinity: Option<Affinity>,
+    pub(crate) new_host: Option<String>,
+    pub(crate) new_path: Option<PathEdit>,
+    pub(crate) request_headers: HeaderEdits,
+    pub(crate) response_headers: HeaderEdits,
 }
 
 /// A response that the edge sends without contacting a backend.
@@ -50,7 +66,7 @@ pub(crate) struct Forward {
 pub(crate) struct DirectResponse {
     pub(crate) class: Option<String>,
     pub(crate) status: u16,
-    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(http::HeaderName, http::HeaderValue)>,
     pub(crate) body: bytes::Bytes,
 }
 
@@ -58,6 +74,7 @@ pub(crate) struct DirectResponse {
 pub(crate) enum Action {
     Forward(Arc<Forward>),
     Direct(Arc<DirectResponse>),
+    Redirect(Arc<Redirect>),
 }
 
 impl Action {
@@ -65,11 +82,12 @@ impl Action {
         match self {
             Self::Forward(forward) => Some(&forward.class),
             Self::Direct(direct) => direct.class.as_deref(),
+            Self::Redirect(redirect) => redirect.class.as_deref(),
         }
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 enum Pattern {
     Present,
     Exact(String),
@@ -78,9 +96,10 @@ enum Pattern {
     Contains(String),
     /// A regular expression that is a list of plain words.
     OneOf(Vec<String>),
+    Regex(Arc<Regex>),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 struct Matcher {
     name: String,
     pattern: Pattern,
@@ -95,7 +114,7 @@ enum Path {
     Exact(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 struct Route {
     path: Path,
     case_sensitive: bool,
@@ -105,15 +124,29 @@ struct Route {
 
 /// Access to a request's headers, for route matching.
 pub(crate) trait RequestHeaders {
-    /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match. Returns
-    /// whether any matched, or `None` if the header is absent.
+    /// Tests each value of a header, or of `:method`, `:path`, `:authority` or `:claim/NAME`, stopping at the first
+    /// match. Returns whether any matched, or `None` if the header is absent.
     fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
 }
 
+#[derive(Debug, Clone)]
+pub(crate) struct VirtualHost {
+    routes: Vec<Route>,
+    /// Name of the listener's verifier for the bearer tokens of its requests.
+    pub(crate) token_verifier: Option<String>,
+}
+
+impl VirtualHost {
+    /// The action of the first route that matches. `path` has no query.
+    pub(crate) fn find(&self, path: &str, request: &dyn RequestHeaders) -> Option<&Action> {
+        self.routes.iter().find(|route| route.matches(path, request)).map(|route| &route.action)
+    }
+}
+
 /// The routes of one listener.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct RouteTable {
-    hosts: Vec<Vec<Route>>,
+    hosts: Vec<VirtualHost>,
     exact: BTreeMap<String, usize>,
     /// Longest first, with the dot: `.example.org`.
     suffixes: Vec<(String, usize)>,
@@ -122,29 +155,27 @@ pub(crate) struct RouteTable {
 }
 
 impl RouteTable {
-    /// The action for a request, if it has a host and a route here.
-    pub(crate) fn find(&self, host: &str, path: &str, request: &dyn RequestHeaders) -> Option<&Action> {
-        let mut host = host.to_ascii_lowercase();
-        if self.ignore_port
-            && let Some((name, _port)) = host.rsplit_once(':')
-            && (!name.contains(':') || name.ends_with(']'))
-        {
-            host.truncate(name.len());
-        }
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(crate) fn find(&self, host: &str, target: &str, request: &dyn RequestHeaders) -> Option<&Action> {
+        self.host(host)?.find(target.split('?').next()?, request)
+    }
+
+    pub(crate) fn host(&self, host: &str) -> Option<&VirtualHost> {
+        let port =
+            host.rsplit_once(':').filter(|(name, _)| self.ignore_port && (!name.contains(':') || name.ends_with(']')));
+        let host = port.map_or(host, |(name, _)| name).to_ascii_lowercase();
         let by_suffix = || {
             let fits = |s: &&(String, usize)| host.len() > s.0.len() && host.ends_with(&s.0);
             self.suffixes.iter().find(fits).map(|(_, at)| *at)
         };
-        let at = self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?;
-        let path = path.split(['?', '#']).next().unwrap_or(path);
-        self.hosts[at].iter().find(|r| r.matches(path, request)).map(|r| &r.action)
+        self.hosts.get(self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?)
     }
 
     /// The names of all clusters that a route leads to.
     pub(crate) fn clusters(&self) -> impl Iterator<Item = &str> {
-        self.hosts.iter().flatten().filter_map(|r| match &r.action {
+        self.hosts.iter().flat_map(|host| &host.routes).filter_map(|r| match &r.action {
             Action::Forward(forward) => Some(forward.cluster.as_str()),
-            Action::Direct(_) => None,
+            Action::Direct(_) | Action::Redirect(_) => None,
         })
     }
 }
@@ -191,6 +222,7 @@ impl Matcher {
                 text.is_empty() || value.windows(text.len().max(1)).any(|part| part == text.as_bytes())
             }
             Pattern::OneOf(alternatives) => alternatives.iter().any(|w| value == w.as_bytes()),
+            Pattern::Regex(regex) => regex.is_match(value),
         }
     }
 }
@@ -201,14 +233,15 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
         return refused(format!("routes `{name}`: the resource is named `{}`", config.name));
     }
     let prefix = format!("routes `{name}`: ");
-    only_fields!(prefix, &config; name, virtual_hosts, ignore_port_in_host_matching)?;
+    only_fields!(prefix, &config; name, virtual_hosts, ignore_port_in_host_matching, request_headers_to_remove)?;
+    let mut parser = RouteParser { removed_headers: &config.request_headers_to_remove, regexes: BTreeMap::new() };
     let mut table = RouteTable { ignore_port: config.ignore_port_in_host_matching, ..RouteTable::default() };
     for (at, host) in config.virtual_hosts.iter().enumerate() {
         if host.matcher.is_some() {
             let host = &host.name;
             return refused(format!("routes `{name}`: host `{host}` has a matcher tree, which is not supported"));
         }
-        only_fields!(prefix, host; name, domains, routes)?;
+        only_fields!(prefix, host; name, domains, routes, typed_per_filter_config)?;
         for domain in &host.domains {
             let domain = domain.to_ascii_lowercase();
             let is_duplicate = match domain.as_str() {
@@ -228,8 +261,15 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
                 return refused(format!("routes `{name}`: domain `{domain}` is listed twice"));
             }
         }
-        let routes = host.routes.iter().map(|r| route(r).map_err(|e| in_route(name, &r.name, &e)));
-        table.hosts.push(routes.collect::<Result<_, _>>()?);
+        let routes = host.routes.iter().map(|r| parser.route(r).map_err(|e| in_route(name, &r.name, &e)));
+        let token_verifier = match filter_config::<PerRouteConfig>(&host.typed_per_filter_config, extensions::JWT)? {
+            None => None,
+            Some(PerRouteConfig { requirement_specifier: Some(RequirementSpecifier::RequirementName(name)) }) => {
+                Some(name)
+            }
+            Some(_) => return refused(format!("{prefix}only a named token requirement is supported")),
+        };
+        table.hosts.push(VirtualHost { routes: routes.collect::<Result<_, _>>()?, token_verifier });
     }
     table.suffixes.sort_by_key(|(suffix, _)| std::cmp::Reverse(suffix.len()));
     Ok(table)
@@ -239,50 +279,92 @@ fn in_route(table: &str, route: &str, error: &InvalidResourceError) -> InvalidRe
     InvalidResourceError(format!("routes `{table}`, route `{route}`: {error}"))
 }
 
-fn route(route: &pb::Route) -> Result<Route, InvalidResourceError> {
-    let Some(matching) = &route.r#match else { return refused("it has no `match`") };
-    let path = match &matching.path_specifier {
-        Some(PathSpecifier::Prefix(prefix)) => Path::Prefix(prefix.clone()),
-        Some(PathSpecifier::Path(path)) => Path::Exact(path.clone()),
-        _ => return refused("this kind of path match is not supported"),
-    };
-    let unsupported = matching.runtime_fraction.is_some()
-        || matching.grpc.is_some()
-        || matching.tls_context.is_some()
-        || !matching.query_parameters.is_empty()
-        || !matching.dynamic_metadata.is_empty()
-        || !matching.cookies.is_empty()
-        || !matching.filter_state.is_empty();
-    if unsupported {
-        return refused("only path and header matching is supported");
+/// The settings for the filter `name`, which must be the only one that has any.
+fn filter_config<M: prost::Name + Default>(
+    configs: &HashMap<String, Any>,
+    name: &str,
+) -> Result<Option<M>, InvalidResourceError> {
+    if let Some(other) = configs.keys().find(|other| *other != name) {
+        return refused(format!("the setting `typed_per_filter_config` is not supported for `{other}`"));
     }
-    let class = text(route.metadata.as_ref(), metadata::CLASS);
-    let action = match &route.action {
-        Some(PbAction::Route(action)) => Action::Forward(Arc::new(forward(action, class)?)),
-        Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(route, direct, class)?)),
-        _ => return refused("this kind of action is not supported"),
-    };
-    only_fields!("", route; name, r#match, metadata, stat_prefix, action, response_headers_to_add)?;
-    if matches!(action, Action::Forward(_)) && !route.response_headers_to_add.is_empty() {
-        return refused("headers can be added only to a direct response");
+    configs.get(name).map(|config| decode("filter", name, &config.value)).transpose()
+}
+
+struct RouteParser<'a> {
+    /// Removed from every forwarded request.
+    removed_headers: &'a [String],
+    /// Many routes repeat the same few, and a compiled one is large.
+    regexes: BTreeMap<String, Arc<Regex>>,
+}
+
+impl RouteParser<'_> {
+    fn route(&mut self, route: &pb::Route) -> Result<Route, InvalidResourceError> {
+        let Some(matching) = &route.r#match else { return refused("it has no `match`") };
+        let (path, length) = match &matching.path_specifier {
+            Some(PathSpecifier::Prefix(prefix)) => (Path::Prefix(prefix.clone()), prefix.len()),
+            Some(PathSpecifier::Path(path)) => (Path::Exact(path.clone()), path.len()),
+            _ => return refused("this kind of path match is not supported"),
+        };
+        if only_fields!("", matching; path_specifier, case_sensitive, headers, dynamic_metadata).is_err() {
+            return refused("only path and header matching is supported");
+        }
+        let class = text(route.metadata.as_ref(), metadata::CLASS);
+        let action = match &route.action {
+            Some(PbAction::Route(action)) => {
+                Action::Forward(Arc::new(forward(route, action, class, length, self.removed_headers)?))
+            }
+            Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(route, direct, class)?)),
+            Some(PbAction::Redirect(redirect)) => {
+                let headers = edits::headers(&route.response_headers_to_add, &route.response_headers_to_remove)?;
+                Action::Redirect(Arc::new(edits::redirect(redirect, length, class, headers)?))
+            }
+            _ => return refused("this kind of action is not supported"),
+        };
+        only_fields!("", route; name, r#match, metadata, stat_prefix, action, typed_per_filter_config,
+            request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove)?;
+        let headers = matching.headers.iter().map(|header| matcher(header, &mut self.regexes));
+        let matchers = headers.chain(matching.dynamic_metadata.iter().map(claim_matcher)).collect::<Result<_, _>>()?;
+        Ok(Route { path, case_sensitive: matching.case_sensitive.as_ref().is_none_or(|v| v.value), matchers, action })
     }
-    Ok(Route {
-        path,
-        case_sensitive: matching.case_sensitive.as_ref().is_none_or(|v| v.value),
-        matchers: matching.headers.iter().map(matcher).collect::<Result<_, _>>()?,
-        action,
-    })
+}
+
+fn claim_matcher(matcher: &MetadataMatcher) -> Result<Matcher, InvalidResourceError> {
+    let keys: Vec<&str> =
+        matcher.path.iter().filter_map(|part| part.segment.as_ref()).map(|Segment::Key(key)| key.as_str()).collect();
+    let value = matcher.value.as_ref().and_then(|value| value.match_pattern.as_ref());
+    let (extensions::JWT, [extensions::CLAIMS, claim], Some(value_matcher::MatchPattern::StringMatch(text)), false) =
+        (matcher.filter.as_str(), &keys[..], value, matcher.invert)
+    else {
+        return refused("the only supported metadata is a token's top-level claim");
+    };
+    let (name, pattern) = (format!(":claim/{claim}"), string_pattern(text, &mut BTreeMap::new())?);
+    Ok(Matcher { name, pattern, ignore_case: text.ignore_case, invert: false, missing_is_empty: false })
 }
 
 fn websocket(upgrade: &UpgradeConfig) -> bool {
     upgrade.upgrade_type.eq_ignore_ascii_case("websocket") && upgrade.enabled.as_ref().is_none_or(|e| e.value)
 }
 
-fn forward(action: &RouteAction, class: Option<String>) -> Result<Forward, InvalidResourceError> {
+/// `matched` is the length of the route's path or prefix.
+fn forward(
+    route: &pb::Route,
+    action: &RouteAction,
+    class: Option<String>,
+    matched: usize,
+    removed_headers: &[String],
+) -> Result<Forward, InvalidResourceError> {
     let Some(ClusterSpecifier::Cluster(cluster)) = &action.cluster_specifier else {
         return refused("only a single named cluster is supported");
     };
-    only_fields!("", action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs)?;
+    only_fields!("", action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs,
+        prefix_rewrite, regex_rewrite, host_rewrite_specifier, hash_policy)?;
+    let (new_host, new_path) = edits::rewrite(action, matched)?;
+    let body_max = match filter_config::<BufferPerRoute>(&route.typed_per_filter_config, extensions::BUFFER)?
+        .and_then(|own| own.r#override)
+    {
+        Some(Override::Buffer(buffer)) => buffer.max_request_bytes.map(|bytes| bytes.value as usize),
+        Some(Override::Disabled(_)) | None => None,
+    };
     let policy = action.retry_policy.as_ref();
     let timeout = duration(action.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
     Ok(Forward {
@@ -294,6 +376,15 @@ fn forward(action: &RouteAction, class: Option<String>) -> Result<Forward, Inval
         per_try_timeout: duration(policy.and_then(|p| p.per_try_timeout.as_ref())).filter(|d| !d.is_zero()),
         retries: policy.map_or(0, |p| p.num_retries.as_ref().map_or(1, |n| n.value)),
         retry_on: policy.map_or(Ok(RetryOn::default()), retry_on)?,
+        body_max,
+        affinity: edits::affinity(&action.hash_policy)?,
+        new_host,
+        new_path,
+        request_headers: edits::headers(
+            &route.request_headers_to_add,
+            &[removed_headers, &route.request_headers_to_remove].concat(),
+        )?,
+        response_headers: edits::headers(&route.response_headers_to_add, &route.response_headers_to_remove)?,
     })
 }
 
@@ -327,19 +418,14 @@ fn direct_response(
         Some(data_source::Specifier::InlineBytes(all)) => bytes::Bytes::copy_from_slice(all),
         Some(_) => return refused("only inline bodies are supported"),
     };
-    let pair = |h: &HeaderValueOption| h.header.as_ref().map(|h| (h.key.to_ascii_lowercase(), h.value.clone()));
-    let headers: Vec<_> = route.response_headers_to_add.iter().filter_map(pair).collect();
-    for (key, value) in &headers {
-        let is_valid =
-            http::HeaderName::try_from(key.as_str()).is_ok() && http::HeaderValue::try_from(value.as_str()).is_ok();
-        if !is_valid {
-            return refused(format!("`{key}: {value}` is not a valid header"));
-        }
-    }
+    let headers = edits::headers(&route.response_headers_to_add, &[])?.add;
     Ok(DirectResponse { class, status, headers, body })
 }
 
-fn matcher(header: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
+fn matcher(
+    header: &pb::HeaderMatcher,
+    regexes: &mut BTreeMap<String, Arc<Regex>>,
+) -> Result<Matcher, InvalidResourceError> {
     let mut ignore_case = false;
     let mut invert = header.invert_match;
     let pattern = match &header.header_match_specifier {
@@ -350,7 +436,7 @@ fn matcher(header: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> 
         }
         Some(HeaderMatchSpecifier::StringMatch(matcher)) => {
             ignore_case = matcher.ignore_case;
-            string_pattern(matcher)?
+            string_pattern(matcher, regexes)?
         }
         Some(_) => return refused(format!("the matcher for header `{}` is not supported", header.name)),
     };
@@ -363,7 +449,10 @@ fn matcher(header: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> 
     })
 }
 
-fn string_pattern(matcher: &StringMatcher) -> Result<Pattern, InvalidResourceError> {
+fn string_pattern(
+    matcher: &StringMatcher,
+    regexes: &mut BTreeMap<String, Arc<Regex>>,
+) -> Result<Pattern, InvalidResourceError> {
     let fold = |text: &String| if matcher.ignore_case { text.to_ascii_lowercase() } else { text.clone() };
     match &matcher.match_pattern {
         Some(MatchPattern::Exact(text)) => Ok(Pattern::Exact(fold(text))),
@@ -375,10 +464,15 @@ fn string_pattern(matcher: &StringMatcher) -> Result<Pattern, InvalidResourceErr
             let plain =
                 |w: &String| !w.is_empty() && w.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_/ ".contains(&b));
             if alternatives.iter().all(plain) {
-                Ok(Pattern::OneOf(alternatives))
-            } else {
-                refused(format!("the regex `{}` is not supported; only alternatives of plain words are", regex.regex))
+                return Ok(Pattern::OneOf(alternatives));
             }
+            let text = &regex.regex;
+            if !regexes.contains_key(text) {
+                let whole = regex::bytes::RegexBuilder::new(&format!("^(?:{text})$")).size_limit(1 << 20).build();
+                let whole = whole.or_else(|_| refused(format!("the regex `{text}` is invalid or too large")))?;
+                regexes.insert(text.clone(), Arc::new(whole));
+            }
+            Ok(Pattern::Regex(Arc::clone(&regexes[text])))
         }
         _ => refused("this kind of string match is not supported"),
     }

@@ -1,17 +1,58 @@
 //! One attempt against one endpoint. Its counters and permits are released on drop, however it ends.
 
-use crate::balance::{Cluster, ClusterRuntime, Host, Outcome};
+use super::LocalReply;
+use crate::access_log::Destination;
+use crate::balance::{Cluster, ClusterRuntime, Host, Outcome, TriedUpstreams};
 use crate::metrics::RegionMeters;
+use crate::pool;
 use crate::shared::Shared;
+use crate::transport::Transport;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+use tidegate_identity::traffic::BackendTls;
+
+/// How often an open request or session checks that its backend's region is still permitted.
+pub(crate) const RESIDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Counts a request or stream against its cluster's circuit breaker until dropped.
+pub(crate) struct Admission {
+    pub(crate) cluster: Arc<Cluster>,
+    is_stream: bool,
+}
+
+impl Admission {
+    pub(crate) fn take(shared: &Shared, cluster: Arc<Cluster>, is_stream: bool) -> Result<Self, LocalReply> {
+        if cluster.should_shed() {
+            cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
+            shared.metrics.shed.with_label_values(&[&cluster.spec.class]).inc();
+            let message = "shed because the remaining capacity is insufficient. Try again in 5 seconds";
+            return Err(LocalReply::refusal(503, "shed", message));
+        }
+        let limit = if is_stream { cluster.spec.streams_max } else { cluster.spec.requests_max };
+        let before = cluster.runtime.in_flight(is_stream).fetch_add(1, Ordering::Relaxed);
+        let admission = Self { cluster, is_stream };
+        if before >= limit {
+            admission.cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
+            let message = "too many requests are under way here. Try again in 5 seconds";
+            return Err(LocalReply::refusal(503, "overflow", message));
+        }
+        Ok(admission)
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.cluster.runtime.in_flight(self.is_stream).fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 /// One retry reserved from the budget.
 #[derive(Debug)]
-pub(super) struct RetryPermit(Arc<ClusterRuntime>);
+pub(crate) struct RetryPermit(Arc<ClusterRuntime>);
 
 impl RetryPermit {
-    pub(super) fn take(cluster: &Cluster) -> Option<Self> {
+    pub(crate) fn take(cluster: &Cluster) -> Option<Self> {
         let runtime = Arc::clone(&cluster.runtime);
         runtime.begin_retry(cluster.spec.budget).then(|| Self(runtime))
     }
@@ -28,10 +69,10 @@ const FAILED: u8 = 2;
 
 /// An attempt in flight.
 #[derive(Debug)]
-pub(super) struct Attempt {
-    pub(super) cluster: Arc<Cluster>,
-    pub(super) locality: usize,
-    pub(super) host: Arc<Host>,
+pub(crate) struct Attempt {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) locality: usize,
+    pub(crate) host: Arc<Host>,
     permit: Option<RetryPermit>,
     stream: bool,
     began_ms: u64,
@@ -46,7 +87,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn begin(
+    pub(crate) fn begin(
         shared: &Shared,
         cluster: Arc<Cluster>,
         locality: usize,
@@ -73,16 +114,38 @@ impl Attempt {
         }
     }
 
-    pub(super) fn meters(&self) -> &Arc<RegionMeters> {
+    pub(crate) fn meters(&self) -> &Arc<RegionMeters> {
         &self.cluster.localities[self.locality].meters
     }
 
+    /// Opens a new connection to the endpoint.
+    pub(crate) async fn connect(&self) -> Option<Transport> {
+        let (endpoint, spec) = (self.host.address, &self.cluster.spec);
+        let connected = pool::connect(endpoint, self.cluster.hostname(&self.host), spec).await;
+        // Ejection limits how often this is logged.
+        if let Some(why) = connected.as_ref().err().and_then(BackendTls::rejection).filter(|_| !self.host.is_ejected())
+        {
+            tracing::warn!(class = spec.class, %endpoint, "cannot connect: {why}");
+        }
+        connected.ok()
+    }
+
+    pub(crate) fn destination(&self) -> Destination {
+        (Arc::clone(&self.cluster), self.locality, Arc::clone(&self.host))
+    }
+
+    /// Makes later attempts prefer other endpoints and providers.
+    pub(crate) fn add_to(&self, tried: &mut TriedUpstreams) {
+        tried.hosts.push(self.host.address);
+        tried.providers.push(Arc::clone(&self.cluster.localities[self.locality].provider));
+    }
+
     /// Records that the request was fully sent, which starts the backend's response time.
-    pub(super) fn sent(&mut self, shared: &Shared) {
+    pub(crate) fn sent(&mut self, shared: &Shared) {
         self.sent_ms.get_or_insert_with(|| shared.now_ms());
     }
 
-    pub(super) fn headers_received(&mut self, shared: &Shared) {
+    pub(crate) fn headers_received(&mut self, shared: &Shared) {
         if std::mem::replace(&mut self.waiting, false) {
             let (detector, now_ms) = (&self.cluster.localities[self.locality].silence, shared.now_ms());
             let sent_ms = self.sent_ms.filter(|_| shared.stall.counts(self.began_ms, now_ms));
@@ -92,12 +155,12 @@ impl Attempt {
         }
     }
 
-    pub(super) fn take_permit(&mut self) -> Option<RetryPermit> {
+    pub(crate) fn take_permit(&mut self) -> Option<RetryPermit> {
         self.permit.take()
     }
 
     /// Whether the class may still be served in this attempt's region, under the latest rules.
-    pub(super) fn is_permitted(&self, shared: &Shared) -> bool {
+    pub(crate) fn is_permitted(&self, shared: &Shared) -> bool {
         let locality = &self.cluster.localities[self.locality];
         shared.cluster(&self.cluster.spec.name).is_some_and(|latest| {
             latest.spec.permits(&locality.jurisdiction) && !latest.spec.forbidden_regions.contains(&*locality.region)
@@ -105,13 +168,13 @@ impl Attempt {
     }
 
     /// Records that the backend sent no complete response.
-    pub(super) fn failed(&self, shared: &Shared) {
+    pub(crate) fn failed(&self, shared: &Shared) {
         self.ended(shared, Outcome::Gateway);
         self.meters().failed.inc();
     }
 
     /// Records the outcome for the endpoint. It does not count towards ejection if this process stalled meanwhile.
-    pub(super) fn ended(&self, shared: &Shared, outcome: Outcome) {
+    pub(crate) fn ended(&self, shared: &Shared, outcome: Outcome) {
         self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
         if let (Outcome::Good, Some(took_ms)) = (outcome, self.took_ms) {
             self.cluster.localities[self.locality].load.answered(&self.host.load, took_ms);

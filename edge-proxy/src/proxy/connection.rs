@@ -3,86 +3,121 @@
 //! Pingora limits only each single read, so a client that sends a byte now and then could hold a connection for ever.
 //! Heads are therefore read here, and Pingora parses them once they are complete.
 
-use super::ListenerProxy;
+use super::Client;
+use crate::transport::{Transport, read_more};
 use bytes::{Buf, BytesMut};
 use http::StatusCode;
 use pingora::apps::ServerApp;
-use pingora::protocols::http::ServerSession;
-use pingora::protocols::{GetSocketDigest, SocketDigest, Stream, l4};
-use std::os::fd::AsRawFd;
+use pingora::protocols::Stream;
+use pingora::protocols::http::{ReusableHttpStream, ServerSession};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Largest request line and headers, in bytes. This is Envoy's default.
-pub(super) const HEAD_MAX: usize = 60 * 1024;
-/// How long a connection may stay open between requests. This is Envoy's default.
-pub(super) const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// How long a new connection may stay silent.
 const FIRST_REQUEST_MAX: Duration = Duration::from_secs(60);
 /// How long unread input is discarded before a close.
 const DISCARD_MAX: Duration = Duration::from_secs(1);
+/// Delay between the start of a drain and closing idle connections. A newly opened connection has this long to send its
+/// first request, and a keep-alive connection in use gets `Connection: close` first.
+const LINGER: Duration = Duration::from_millis(200);
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Serves requests until the connection ends. `stopping` lets requests in flight finish but allows no more after them,
-/// and `close_idle` ends the wait for a next request.
-pub(crate) async fn serve(
-    proxy: Arc<ListenerProxy>,
-    socket: TcpStream,
-    mut stopping: watch::Receiver<bool>,
+/// Ends a set of connections after their current requests.
+#[derive(Default)]
+pub(crate) struct Drain {
+    stopping: watch::Sender<bool>,
     close_idle: CancellationToken,
-) {
+}
+
+/// One connection's view of a [`Drain`].
+pub(crate) struct DrainSignals {
+    /// Lets requests in flight finish, but allows no more after them.
+    stopping: watch::Receiver<bool>,
+    /// Ends the wait for a next request.
+    close_idle: CancellationToken,
+}
+
+impl Drain {
+    pub(crate) fn signals(&self) -> DrainSignals {
+        DrainSignals { stopping: self.stopping.subscribe(), close_idle: self.close_idle.child_token() }
+    }
+
+    pub(crate) async fn start(self) {
+        self.stopping.send_replace(true);
+        sleep(LINGER).await;
+        self.close_idle.cancel();
+    }
+}
+
+/// Serves requests until the connection ends.
+pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: DrainSignals) {
+    let DrainSignals { mut stopping, close_idle } = drain;
     let mut close_idle = pin!(close_idle.cancelled());
-    let is_http2 = tokio::select! {
-        biased;
-        detected = timeout(FIRST_REQUEST_MAX, starts_with_preface(&socket)) => detected,
-        () = &mut close_idle => return,
-    };
-    let Ok(Ok(is_http2)) = is_http2 else { return };
-    let _ = socket.set_nodelay(true);
-    let digest = SocketDigest::from_raw_fd(socket.as_raw_fd());
-    let mut stream = l4::stream::Stream::from(socket);
-    stream.set_socket_digest(digest);
-    let mut stream: Stream = Box::new(stream);
-    if is_http2 {
+    let mut idle = pin!(sleep(FIRST_REQUEST_MAX.min(client.accepted.idle_timeout)));
+    let mut buffer = BytesMut::new();
+    while buffer.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&buffer) {
+        tokio::select! {
+            biased;
+            read = read_more(&mut transport, &mut buffer) => if !matches!(read, Ok(1..)) { return },
+            () = &mut close_idle => return,
+            () = &mut idle => return,
+        }
+    }
+    if buffer.starts_with(HTTP2_PREFACE) {
         // Pingora sends GOAWAY when the value changes, so it must also notice a change that has already happened.
         if *stopping.borrow_and_update() {
             stopping.mark_changed();
         }
-        proxy.process_new(stream, &stopping).await;
+        Arc::new(client).process_new(Box::new(transport.into_http2(buffer.freeze())), &stopping).await;
         return;
     }
-    let mut buffer = BytesMut::new();
+    let mut stream: Stream = transport;
     loop {
         while !skip_empty_lines(&mut buffer) {
-            buffer.reserve(1024);
+            buffer = BytesMut::new();
+            // Moving a registered timer to a later time is cheaper than a new timer for each request.
+            idle.as_mut().reset(Instant::now() + client.accepted.idle_timeout);
             tokio::select! {
                 biased;
-                read = timeout(IDLE_MAX, stream.read_buf(&mut buffer)) => if !matches!(read, Ok(Ok(1..))) { return },
+                read = read_more(&mut stream, &mut buffer) => if !matches!(read, Ok(1..)) { return },
                 () = &mut close_idle => return,
+                () = &mut idle => return,
             }
         }
-        let limit = proxy.settings.load().headers_timeout.unwrap_or(IDLE_MAX);
-        let head = timeout(limit, read_head(&mut stream, &mut buffer)).await;
-        if let Err(status) = head.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT)) {
-            return reject(&proxy, stream, status).await;
-        }
-        let mut session = ServerSession::new_http1(stream);
-        session.set_pipelining_enabled(true);
-        session.set_pipelined_prefix(escape_target(buffer));
-        if !matches!(session.read_request().await, Ok(true)) {
-            let ServerSession::H1(session) = session else { return };
-            return reject(&proxy, session.into_inner(), StatusCode::BAD_REQUEST).await;
-        }
-        let Some(reusable) = Box::pin(proxy.serve_request(session, &stopping)).await else { return };
+        let Some(reusable) = Box::pin(serve_http1(&client, stream, buffer, &stopping)).await else { return };
         let (next, pipelined) = reusable.into_parts();
         (stream, buffer) = (next, pipelined.unwrap_or_default());
     }
+}
+
+/// Serves the request that starts with `buffer`. Returns the connection if another may follow.
+async fn serve_http1(
+    client: &Client,
+    mut stream: Stream,
+    mut buffer: BytesMut,
+    stopping: &watch::Receiver<bool>,
+) -> Option<ReusableHttpStream> {
+    let (listener, settings) = client.settings();
+    let head = timeout(settings.headers_timeout, read_head(&mut stream, &mut buffer, settings.head_max)).await;
+    if let Err(status) = head.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT)) {
+        return reject(client, stream, status).await;
+    }
+    let mut session = ServerSession::new_http1(stream);
+    session.set_pipelining_enabled(true);
+    session.set_pipelined_prefix(escape_target(buffer));
+    if !matches!(session.read_request().await, Ok(true)) {
+        let ServerSession::H1(session) = session else { return None };
+        return reject(client, session.into_inner(), StatusCode::BAD_REQUEST).await;
+    }
+    if *stopping.borrow() {
+        session.set_keepalive(None);
+    }
+    client.serve_request(session, &listener, &settings).await
 }
 
 /// Removes the empty lines that some clients send after a body. Returns whether anything remains.
@@ -91,30 +126,17 @@ fn skip_empty_lines(buffer: &mut BytesMut) -> bool {
     !buffer.is_empty()
 }
 
-async fn starts_with_preface(socket: &TcpStream) -> std::io::Result<bool> {
-    let mut start = [0; HTTP2_PREFACE.len()];
-    loop {
-        let count = socket.peek(&mut start).await?;
-        if count == 0 || count == start.len() || !HTTP2_PREFACE.starts_with(&start[..count]) {
-            return Ok(start == HTTP2_PREFACE);
-        }
-        // A peek cannot wait for more bytes than have already arrived.
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Reads until `buffer` holds a whole request head. Fails with the status to respond with.
-async fn read_head(stream: &mut Stream, buffer: &mut BytesMut) -> Result<(), StatusCode> {
+async fn read_head(stream: &mut Stream, buffer: &mut BytesMut, limit: usize) -> Result<(), StatusCode> {
     let mut searched: usize = 0;
     loop {
         match head_length(buffer, searched.saturating_sub(2)) {
-            Some(length) if length <= HEAD_MAX => return Ok(()),
-            _ if buffer.len() > HEAD_MAX => return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
+            Some(length) if length <= limit => return Ok(()),
+            _ if buffer.len() > limit => return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
             _ if !may_be_http(buffer) => return Err(StatusCode::BAD_REQUEST),
             _ => searched = buffer.len(),
         }
-        buffer.reserve(buffer.len().max(1024));
-        if !matches!(stream.read_buf(buffer).await, Ok(1..)) {
+        if !matches!(read_more(stream, buffer).await, Ok(1..)) {
             return Err(StatusCode::BAD_REQUEST);
         }
     }
@@ -148,12 +170,13 @@ fn escape_target(buffer: BytesMut) -> BytesMut {
 }
 
 /// Responds to a request that could not be read, and closes the connection.
-async fn reject(proxy: &ListenerProxy, mut stream: Stream, status: StatusCode) {
-    proxy.shared.metrics.answered("-", status.as_u16());
+async fn reject(client: &Client, mut stream: Stream, status: StatusCode) -> Option<ReusableHttpStream> {
+    client.shared.metrics.answered("-", status.as_u16());
     let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
     if let Ok(Ok(())) = timeout(DISCARD_MAX, stream.write_all(response.as_bytes())).await {
         close_gently(stream).await;
     }
+    None
 }
 
 /// Closes a connection on which the client may still be sending. Closing with unread input sends a reset, which can

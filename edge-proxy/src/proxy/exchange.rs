@@ -1,7 +1,7 @@
 //! Moves one attempt's request and response between the client and a backend, in both directions at once, and enforces
 //! its timeouts.
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
 use super::headers;
 use crate::model::Forward;
 use crate::retry::Failure;
@@ -14,8 +14,6 @@ use pingora::{Error, ErrorType};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How often an open request checks that its backend's region is still permitted.
-pub(super) const RESIDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client may send or read nothing, on a route with a timeout. This is Envoy's default.
 pub(super) const STREAM_IDLE_MAX: Duration = Duration::from_secs(300);
 
@@ -94,9 +92,14 @@ impl<'a> Exchange<'a> {
     }
 
     /// Sends the request until the backend responds. Returns the response head, and whether there is no body.
-    pub(super) async fn send_request(&mut self) -> Result<(Box<ResponseHeader>, bool), Stop> {
-        let (head, has_body) = (Box::new(self.session.req_header().clone()), !self.session.is_body_empty());
-        match timeout(self.stall_limit(), self.upstream.send_head(head, has_body)).await {
+    /// `whole_body` is the request's body, if that has already been read.
+    pub(super) async fn send_request(
+        &mut self,
+        whole_body: Option<Bytes>,
+    ) -> Result<(Box<ResponseHeader>, bool), Stop> {
+        let (has_body, uses_tls) = (!self.session.is_body_empty(), self.attempt.cluster.spec.tls.is_some());
+        match timeout(self.stall_limit(), self.upstream.send_head(self.session.req_header(), has_body, uses_tls)).await
+        {
             Ok(sent) => sent.map_err(|error| backend_failure(&error))?,
             Err(_) => return Err(Stop::Backend(Failure::PerTryTimeout)),
         }
@@ -105,7 +108,7 @@ impl<'a> Exchange<'a> {
             self.sent(Ok(()));
         } else if self.session.body_bytes_read() > 0 || self.session.is_body_done() {
             // An earlier attempt has already read this part from the client.
-            self.send_body(self.session.get_retry_buffer()).await;
+            self.send_body(whole_body.or_else(|| self.session.get_retry_buffer())).await;
         }
         loop {
             match self.next().await? {
@@ -122,7 +125,7 @@ impl<'a> Exchange<'a> {
 
     /// Passes the response to the client, and the rest of the request to the backend. An upgrade ends after its head.
     pub(super) async fn relay_response(&mut self, mut head: Box<ResponseHeader>, end: bool) -> Result<(), Stop> {
-        headers::prepare_response(&mut head, self.session.req_header().version, end);
+        headers::prepare_response(&mut head, self.route, self.session.req_header().version, end);
         if self.upstream.is_upgraded() {
             return self.session.write_response_header(head).await.map_err(|_| Stop::Client);
         }
@@ -142,24 +145,44 @@ impl<'a> Exchange<'a> {
         loop {
             let wake =
                 [self.attempt_deadline, self.deadline].into_iter().flatten().fold(self.next_residency_check, Ord::min);
+            // A client or backend that always has more to send would otherwise keep the timers from being checked.
+            if Instant::now() >= wake {
+                match self.check_timers() {
+                    Ok(()) => continue,
+                    Err(stop) => return self.last_look(stop).await,
+                }
+            }
+            // The backend has priority below, so the client's part of a two-way stream gets its turn here.
+            if self.responding && self.upload == Upload::Open && !self.upstream.is_sending() {
+                tokio::select! {
+                    biased;
+                    data = self.session.read_body_or_idle(false) => self.forward(data).await?,
+                    () = std::future::ready(()) => {}
+                }
+            }
             // With nothing to read, the client is only watched for leaving. On HTTP/1 that would consume body bytes.
             let only_watch = self.upload != Upload::Open || self.upstream.is_sending();
             let may_read = !only_watch || self.session.is_http2() || self.session.is_body_done();
             tokio::select! {
+                // Reading from the client sends what was written to it, so first collect all that the backend has sent.
+                biased;
                 progress = self.upstream.next() => match progress {
                     Progress::Response(task) => return task.map_err(|error| backend_failure(&error)),
                     Progress::Sent(sent) => self.sent(sent),
                 },
-                data = self.session.read_body_or_idle(only_watch), if may_read => match data {
-                    Ok(data) => self.send_body(data).await,
-                    Err(error) if error.etype().as_str() == "InvalidChunk" => return Err(Stop::MalformedBody),
-                    Err(_) => return Err(Stop::Client),
-                },
-                () = sleep_until(wake) => if let Err(stop) = self.check_timers() {
-                    return self.last_look(stop).await;
-                },
+                data = self.session.read_body_or_idle(only_watch), if may_read => self.forward(data).await?,
+                () = sleep_until(wake) => {}
             }
         }
+    }
+
+    async fn forward(&mut self, read: pingora::Result<Option<Bytes>>) -> Result<(), Stop> {
+        let data =
+            read.map_err(
+                |error| if error.etype().as_str() == "InvalidChunk" { Stop::MalformedBody } else { Stop::Client },
+            )?;
+        self.send_body(data).await;
+        Ok(())
     }
 
     /// Prefers response headers that have already arrived to a timeout. This process may have been stalled, or the
@@ -235,5 +258,5 @@ impl<'a> Exchange<'a> {
 }
 
 fn backend_failure(error: &Error) -> Stop {
-    Stop::Backend(if upstream::was_refused(error) { Failure::Connect } else { Failure::Reset })
+    Stop::Backend(if *error.etype() == upstream::REFUSED { Failure::Connect } else { Failure::Reset })
 }

@@ -1,38 +1,34 @@
 //! Forwards one request: admits it, picks endpoints, and decides after each failed attempt whether to retry.
 
-use super::attempt::{Attempt, RetryPermit};
-use super::exchange::{Exchange, RESIDENCY_CHECK_INTERVAL, Stop};
-use super::{Ending, ListenerProxy, LocalReply, headers};
+use super::attempt::{Admission, Attempt, RESIDENCY_CHECK_INTERVAL, RetryPermit};
+use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
+use super::headers::{self, SessionKey};
+use super::{Client, Ending, LocalReply};
+use crate::access_log::Destination;
 use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams};
 use crate::model::Forward;
 use crate::retry::{self, Failure};
 use crate::shared::Shared;
-use crate::upstream;
-use bytes::Bytes;
+use crate::transport::flush_both;
+use crate::upstream::{self, Upstream};
+use bytes::{Bytes, BytesMut};
+use http::header;
 use pingora::protocols::Stream;
 use pingora::protocols::http::ServerSession;
 use pingora::protocols::http::v1::server::HttpSession;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::io::{AsyncReadExt, copy, split};
 use tokio::time::{Instant, sleep};
 
-/// Counts a request or stream against its cluster's circuit breaker until dropped.
-struct Admission {
-    cluster: Arc<Cluster>,
-    is_stream: bool,
-}
-
-impl Drop for Admission {
-    fn drop(&mut self) {
-        self.cluster.runtime.in_flight(self.is_stream).fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// The state of one request across its attempts.
 pub(super) struct Forwarding<'a> {
-    proxy: &'a ListenerProxy,
+    client: &'a Client,
     route: &'a Forward,
+    session_key: Option<SessionKey>,
+    /// A body of unknown length on a route with a size limit, which is read before any of it is sent.
+    whole_body: Option<Bytes>,
+    /// Where the last attempt went.
+    pub(super) destination: Option<Destination>,
     tried: TriedUpstreams,
     retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
@@ -51,25 +47,47 @@ enum Step {
 }
 
 impl<'a> Forwarding<'a> {
-    pub(super) async fn run(
-        proxy: &'a ListenerProxy,
-        session: &mut ServerSession,
-        route: &'a Forward,
-    ) -> Result<Ending, LocalReply> {
-        let expects_continue = headers::prepare_request(session, route)?;
-        let tried = TriedUpstreams::default();
-        let mut this = Self { proxy, route, tried, retries: 0, permit: None, stale_used: false, deadline: None };
-        let admission = this.admit()?;
+    pub(super) fn new(client: &'a Client, route: &'a Forward) -> Self {
+        let (session_key, whole_body, destination, tried, permit, deadline) = Default::default();
+        Self {
+            client,
+            route,
+            session_key,
+            whole_body,
+            destination,
+            tried,
+            retries: 0,
+            permit,
+            stale_used: false,
+            deadline,
+        }
+    }
+
+    /// `trusted` is whether the client is a trusted hop.
+    pub(super) async fn run(&mut self, session: &mut ServerSession, trusted: bool) -> Result<Ending, LocalReply> {
+        let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, trusted)?;
+        self.session_key = self.route.affinity.as_ref().and_then(|by| headers::session_key(session.req_header(), by));
+        let length = || session.req_header().headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse::<usize>().ok();
+        let limit = self.route.body_max.map(|limit| (limit, length()));
+        if limit.is_some_and(|(limit, length)| length > Some(limit)) {
+            return Err(too_large(session));
+        }
+        let admission = Admission::take(&self.client.shared, self.cluster()?, self.route.is_stream)?;
         if admission.cluster.spec.http2 && session.is_upgrade_req() {
             return Err(LocalReply::refusal(403, "upgrade", "WebSockets need backends that speak HTTP/1.1"));
         }
         if expects_continue && session.write_continue_response().await.is_err() {
             return Ok(Ending::Aborted);
         }
-        session.enable_retry_buffering();
+        match limit {
+            Some((limit, None)) if !session.is_body_empty() => {
+                self.whole_body = Some(Box::pin(read_body(session, limit)).await?)
+            }
+            _ => session.enable_retry_buffering(),
+        }
         loop {
-            let mut attempt = this.pick()?;
-            match this.attempt(session, &mut attempt).await? {
+            let mut attempt = self.pick()?;
+            match self.attempt(session, &mut attempt).await? {
                 Step::Retry => {}
                 Step::Finished(ending) => return Ok(ending),
                 Step::Upgraded(backend, early) => {
@@ -81,36 +99,22 @@ impl<'a> Forwarding<'a> {
 
     /// The request's current cluster. A retry must use the latest residency rules and split.
     fn cluster(&self) -> Result<Arc<Cluster>, LocalReply> {
-        self.proxy.shared.cluster(&self.route.cluster).ok_or_else(|| {
+        self.client.shared.cluster(&self.route.cluster).ok_or_else(|| {
             LocalReply::refusal(503, "no-place", format!("the endpoints of class `{}` are not known", self.route.class))
         })
     }
 
-    fn admit(&self) -> Result<Admission, LocalReply> {
-        let (cluster, is_stream) = (self.cluster()?, self.route.is_stream);
-        if cluster.should_shed() {
-            cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
-            self.proxy.shared.metrics.shed.with_label_values(&[&self.route.class]).inc();
-            let message = "shed because the remaining capacity is insufficient. Try again in 5 seconds";
-            return Err(LocalReply::refusal(503, "shed", message));
-        }
-        let limit = if is_stream { cluster.spec.streams_max } else { cluster.spec.requests_max };
-        let before = cluster.runtime.in_flight(is_stream).fetch_add(1, Ordering::Relaxed);
-        let admission = Admission { cluster, is_stream };
-        if before >= limit {
-            admission.cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
-            let message = "too many requests are under way here. Try again in 5 seconds";
-            return Err(LocalReply::refusal(503, "overflow", message));
-        }
-        Ok(admission)
-    }
-
     fn pick(&mut self) -> Result<Attempt, LocalReply> {
-        let (shared, cluster) = (&self.proxy.shared, self.cluster()?);
-        let (locality, host) = cluster.pick(&self.tried, shared.now_ms()).map_err(|error| match error {
-            PickError::Empty => LocalReply::refusal(503, "no-place", "no permitted location can serve this class now"),
-            PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
-        })?;
+        let (shared, cluster) = (&self.client.shared, self.cluster()?);
+        let key = self.session_key.as_ref().filter(|_| self.tried.hosts.is_empty());
+        let sticky = key.and_then(|key| cluster.pick_for_session(&key.value, shared.now_ms()));
+        let (locality, host) =
+            sticky.map_or_else(|| cluster.pick(&self.tried, shared.now_ms()), Ok).map_err(|error| match error {
+                PickError::Empty => {
+                    LocalReply::refusal(503, "no-place", "no permitted location can serve this class now")
+                }
+                PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
+            })?;
         if self.tried.hosts.is_empty() {
             cluster.localities[locality].meters.picked.inc();
         }
@@ -118,18 +122,18 @@ impl<'a> Forwarding<'a> {
     }
 
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
-        let ListenerProxy { shared, pool, .. } = self.proxy;
-        let Some(upstream) = pool.connect(attempt.host.address, &attempt.cluster.spec).await else {
+        let shared = &self.client.shared;
+        self.destination = Some(attempt.destination());
+        let Some(upstream) = Upstream::connect(attempt, shared.now_ms()).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
         let mut exchange = Exchange::new(shared, self.route, session, attempt, upstream, self.deadline);
-        let head = exchange.send_request().await;
+        let head = exchange.send_request(self.whole_body.clone()).await;
         self.deadline = exchange.deadline;
-        let (head, end) = match head {
+        let (mut head, end) = match head {
             Ok(response) => response,
             Err(stop) => {
                 let reused = exchange.upstream.reused;
-                pool.release(exchange.upstream, false).await;
                 return self.no_response(session, attempt, stop, reused);
             }
         };
@@ -138,10 +142,13 @@ impl<'a> Forwarding<'a> {
         if status < 500 {
             exchange.attempt.ended(shared, Outcome::Good);
         } else if self.failed(exchange.session, exchange.attempt, Failure::Status(status)) {
-            pool.release(exchange.upstream, false).await;
             return Ok(Step::Retry);
         }
-        self.proxy.close_if_draining(exchange.session);
+        self.client.close_if_draining(exchange.session);
+        if let Some(cookie) = self.session_key.as_ref().and_then(|key| key.new_cookie.as_ref()) {
+            // The name was validated with the configuration, and the value is a number.
+            let _ = head.append_header(header::SET_COOKIE, cookie);
+        }
         let relayed = exchange.relay_response(head, end).await;
         let complete = relayed.is_ok() && exchange.is_request_sent();
         let upstream = exchange.upstream;
@@ -151,7 +158,9 @@ impl<'a> Forwarding<'a> {
                 tunnel.map_or(Step::Finished(Ending::Aborted), |(backend, early)| Step::Upgraded(backend, early))
             );
         }
-        pool.release(upstream, complete).await;
+        if complete {
+            upstream.release(attempt, shared.now_ms()).await;
+        }
         if let Err(Stop::Backend(_) | Stop::Deadline) = relayed {
             attempt.failed(shared);
         }
@@ -177,7 +186,7 @@ impl<'a> Forwarding<'a> {
             Stop::Idle => Err(LocalReply::failure(408, "the request body did not arrive in time")),
             Stop::Forbidden => Err(LocalReply::refusal(503, "no-place", "the backend's region is no longer permitted")),
             Stop::Deadline => {
-                attempt.failed(&self.proxy.shared);
+                attempt.failed(&self.client.shared);
                 Err(LocalReply::failure(504, "the backend timed out"))
             }
             // A pooled connection that the backend had closed says nothing about its health.
@@ -210,22 +219,21 @@ impl<'a> Forwarding<'a> {
     /// Records a failed attempt and returns whether to retry.
     fn failed(&mut self, session: &ServerSession, attempt: &Attempt, failure: Failure) -> bool {
         match failure {
-            Failure::Status(502..=504) => attempt.ended(&self.proxy.shared, Outcome::Gateway),
-            Failure::Status(_) => attempt.ended(&self.proxy.shared, Outcome::ServerError),
-            Failure::Connect | Failure::Reset | Failure::PerTryTimeout => attempt.failed(&self.proxy.shared),
+            Failure::Status(502..=504) => attempt.ended(&self.client.shared, Outcome::Gateway),
+            Failure::Status(_) => attempt.ended(&self.client.shared, Outcome::ServerError),
+            Failure::Connect | Failure::Reset | Failure::PerTryTimeout => attempt.failed(&self.client.shared),
         }
         // The body can be resent only if all of it was buffered.
         let is_allowed = retry::may_retry(&session.req_header().method, self.route.retry_on, failure);
         if !is_allowed || session.retry_buffer_truncated() || !self.reserve_retry(&attempt.cluster, failure) {
             return false;
         }
-        self.tried.hosts.push(attempt.host.address);
-        self.tried.providers.push(Arc::clone(&attempt.cluster.localities[attempt.locality].provider));
+        attempt.add_to(&mut self.tried);
         true
     }
 
     fn reserve_retry(&mut self, cluster: &Cluster, failure: Failure) -> bool {
-        let (metrics, class) = (&self.proxy.shared.metrics, self.route.class.as_str());
+        let (metrics, class) = (&self.client.shared.metrics, self.route.class.as_str());
         let denied = |why: &str| {
             metrics.retries_denied.with_label_values(&[class, why]).inc();
             false
@@ -248,6 +256,27 @@ impl<'a> Forwarding<'a> {
         metrics.retries.with_label_values(&[class, kind]).inc();
         true
     }
+}
+
+fn too_large(session: &mut ServerSession) -> LocalReply {
+    session.set_keepalive(None);
+    LocalReply::refusal(413, "too-large", "the request body is too large")
+}
+
+async fn read_body(session: &mut ServerSession, limit: usize) -> Result<Bytes, LocalReply> {
+    let mut body = BytesMut::new();
+    while !session.is_body_done() {
+        match tokio::time::timeout(STREAM_IDLE_MAX, session.read_request_body()).await {
+            Ok(Ok(None)) => break,
+            Ok(Ok(Some(part))) if body.len() + part.len() <= limit => body.extend_from_slice(&part),
+            Ok(Ok(Some(_))) => return Err(too_large(session)),
+            Ok(Err(_)) | Err(_) => {
+                session.set_keepalive(None);
+                return Err(LocalReply::malformed("the request body is malformed or incomplete"));
+            }
+        }
+    }
+    Ok(body.freeze())
 }
 
 /// The backend's side of an open WebSocket.
@@ -276,7 +305,8 @@ impl Tunnel {
         tokio::select! {
             _ = copy(&mut from_client, &mut to_backend) => {}
             _ = copy(&mut from_backend, &mut to_client) => {}
-            () = forbidden => {}
+            () = forbidden => return,
         }
+        flush_both(&mut to_client, &mut to_backend).await;
     }
 }

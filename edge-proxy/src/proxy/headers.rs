@@ -1,17 +1,18 @@
 //! Rewrites the headers of a routed request and of its response for the next hop.
 
 use super::LocalReply;
+use crate::accept::Peer;
 use crate::balance::random;
-use crate::model::Forward;
+use crate::model::{Affinity, Forward, Redirect};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
-use std::net::IpAddr;
 use tidegate_proto::request::RESERVED_HEADER_PREFIXES;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Whether a header describes only one connection, in either direction.
@@ -29,8 +30,12 @@ fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
 }
 
 /// Turns the session's request head into the one that backends get. Returns whether the client waits for 100 Continue.
-pub(super) fn prepare_request(session: &mut ServerSession, route: &Forward) -> Result<bool, LocalReply> {
-    let client = session.client_addr().and_then(|address| address.as_inet()).map(|address| address.ip().to_canonical());
+pub(super) fn prepare_request(
+    session: &mut ServerSession,
+    route: &Forward,
+    peer: &Peer,
+    trusted: bool,
+) -> Result<bool, LocalReply> {
     // This fixes the session's framing, before the headers that define it are removed.
     let has_body = !session.is_body_empty();
     // Pingora reads only the first `Connection` line.
@@ -46,7 +51,8 @@ pub(super) fn prepare_request(session: &mut ServerSession, route: &Forward) -> R
         Some(_) => return Err(LocalReply::refusal(403, "upgrade", "this path does not allow protocol upgrades")),
     };
     let expects_continue = lists(&head.headers, &header::EXPECT, "100-continue") && head.version != Version::HTTP_10;
-    rewrite_request(head, client, is_websocket).map_err(|_| LocalReply::malformed("a header is malformed"))?;
+    let rewritten = remove_hop_by_hop(head, is_websocket).and_then(|()| add_forwarding(head, peer, trusted));
+    rewritten.and_then(|()| apply_route(head, route)).map_err(|_| LocalReply::malformed("a header is malformed"))?;
     Ok(expects_continue && has_body)
 }
 
@@ -58,14 +64,14 @@ fn requested_upgrade(head: &RequestHeader) -> Option<&HeaderValue> {
     (head.version == Version::HTTP_11 && lists(&head.headers, &header::CONNECTION, "upgrade")).then_some(protocol)
 }
 
-fn rewrite_request(head: &mut RequestHeader, client: Option<IpAddr>, is_websocket: bool) -> pingora::Result<()> {
+fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::Result<()> {
     // gRPC servers refuse a request without this.
     let accepts_trailers = lists(&head.headers, &header::TE, "trailers");
     let is_removed = |name: &&HeaderName| {
         // A client must not be able to remove these by naming them in `Connection`.
         let is_protected = *name == header::HOST || name.as_str().starts_with("x-forwarded-");
         is_hop_by_hop(name)
-            || [header::EXPECT, header::PROXY_AUTHORIZATION].contains(name)
+            || [header::EXPECT, header::PROXY_AUTHORIZATION, CLIENT_CERTIFICATE].contains(name)
             || RESERVED_HEADER_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
             || (!is_protected && lists(&head.headers, &header::CONNECTION, name.as_str()))
     };
@@ -84,19 +90,97 @@ fn rewrite_request(head: &mut RequestHeader, client: Option<IpAddr>, is_websocke
         let cookies: Vec<&[u8]> = head.headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
         head.insert_header(header::COOKIE, cookies.join(&b"; "[..]))?;
     }
-    if let Some(client) = client.map(|client| client.to_string()) {
-        let earlier = head.headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
-        head.insert_header(FORWARDED_FOR, earlier.chain([client.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]))?;
+    Ok(())
+}
+
+fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingora::Result<()> {
+    if head.headers.contains_key(FORWARDED_FOR) {
+        let all = head.headers.get_all(FORWARDED_FOR).iter().chain([&peer.address_text]).map(HeaderValue::as_bytes);
+        head.insert_header(FORWARDED_FOR, all.collect::<Vec<_>>().join(&b", "[..]))?;
+    } else {
+        head.insert_header(FORWARDED_FOR, peer.address_text.clone())?;
     }
-    head.insert_header(FORWARDED_PROTO, HeaderValue::from_static("http"))?;
+    head.insert_header(FORWARDED_PROTO, HeaderValue::from_static(scheme(head, peer, trusted)))?;
     if !head.headers.contains_key(REQUEST_ID) {
         head.insert_header(REQUEST_ID, format!("{:016x}{:016x}", random(), random()))?;
     }
     Ok(())
 }
 
-/// Adapts a response head to the client's HTTP version. `end` means that no body follows.
-pub(super) fn prepare_response(head: &mut ResponseHeader, client: Version, end: bool) {
+/// The scheme that the user's client used. Only a trusted hop can state another than that of its own connection.
+fn scheme(head: &RequestHeader, peer: &Peer, trusted: bool) -> &'static str {
+    let stated = trusted.then(|| head.headers.get(FORWARDED_PROTO)).flatten();
+    if stated.map_or(peer.uses_tls, |stated| stated.as_bytes().eq_ignore_ascii_case(b"https")) {
+        "https"
+    } else {
+        "http"
+    }
+}
+
+/// The client of a trusted hop, as the last entry of `X-Forwarded-For` before this edge adds its own.
+pub(super) fn forwarded_client(head: &RequestHeader) -> Option<std::net::IpAddr> {
+    head.headers.get_all(FORWARDED_FOR).iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+}
+
+fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()> {
+    route.request_headers.remove.iter().for_each(|name| drop(head.remove_header(name)));
+    for (name, value) in &route.request_headers.add {
+        head.append_header(name.clone(), value)?;
+    }
+    if let Some(host) = &route.new_host {
+        head.insert_header(header::HOST, host)?;
+    }
+    route.new_path.as_ref().map_or(Ok(()), |edit| head.set_raw_path(&edit.apply(head.raw_path())))
+}
+
+/// The target of a redirect. As in Envoy, a new host has no port, and a new scheme drops the old one's default port.
+pub(super) fn location(head: &RequestHeader, to: &Redirect, peer: &Peer, trusted: bool) -> Vec<u8> {
+    let (old_scheme, old_host) = (scheme(head, peer, trusted), super::request::host(head));
+    let scheme = to.scheme.as_deref().unwrap_or(old_scheme);
+    let default_port = if old_scheme == "https" { "443" } else { "80" };
+    let split = old_host.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
+    let without_port = split.filter(|(_, port)| to.port.is_some() || (scheme != old_scheme && *port == default_port));
+    let host = to.host.as_deref().or(without_port.map(|(name, _)| name)).unwrap_or(old_host);
+    let port = to.port.map(|port| format!(":{port}")).unwrap_or_default();
+    let target = to.path.as_ref().map_or_else(|| head.raw_path().to_vec(), |edit| edit.apply(head.raw_path()));
+    [format!("{scheme}://{host}{port}").into_bytes(), target].concat()
+}
+
+/// The value by which requests of one session reach the same endpoint.
+pub(super) struct SessionKey {
+    pub(super) value: Vec<u8>,
+    /// The `Set-Cookie` value, if the session starts with this request.
+    pub(super) new_cookie: Option<String>,
+}
+
+pub(super) fn session_key(head: &RequestHeader, affinity: &Affinity) -> Option<SessionKey> {
+    let existing = |value: &[u8]| SessionKey { value: value.to_vec(), new_cookie: None };
+    let (name, lifetime) = match affinity {
+        Affinity::Header(name) => return head.headers.get(name).map(|value| existing(value.as_bytes())),
+        Affinity::Cookie(name, lifetime) => (name, lifetime),
+    };
+    let mut cookies =
+        head.headers.get(header::COOKIE).into_iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
+    if let Some(value) =
+        cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    {
+        return Some(existing(value.strip_prefix(b"\"").and_then(|inner| inner.strip_suffix(b"\"")).unwrap_or(value)));
+    }
+    let value = format!("{:016x}", random());
+    let age = if lifetime.is_zero() { String::new() } else { format!("; Max-Age={}", lifetime.as_secs()) };
+    Some(SessionKey {
+        new_cookie: Some(format!("{name}=\"{value}\"{age}; Path=/; HttpOnly")),
+        value: value.into_bytes(),
+    })
+}
+
+/// Adapts a response head to the route and to the client's HTTP version. `end` means that no body follows.
+pub(super) fn prepare_response(head: &mut ResponseHeader, route: &Forward, client: Version, end: bool) {
+    route.response_headers.remove.iter().for_each(|name| drop(head.remove_header(name)));
+    for (name, value) in &route.response_headers.add {
+        // Both were validated when the route was parsed.
+        let _ = head.append_header(name.clone(), value);
+    }
     head.set_version(Version::HTTP_11);
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
         return;
@@ -123,7 +207,7 @@ mod tests {
             head.insert_header("upgrade", upgrade).unwrap();
             head.insert_header("connection", connection).unwrap();
             let protocol = requested_upgrade(&head).map(|protocol| protocol.to_str().unwrap().to_owned());
-            rewrite_request(&mut head, None, protocol.is_some()).unwrap();
+            remove_hop_by_hop(&mut head, protocol.is_some()).unwrap();
             (protocol, head.headers.contains_key("upgrade"))
         };
         assert_eq!(resolve("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));

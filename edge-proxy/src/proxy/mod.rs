@@ -1,45 +1,50 @@
 //! Serves HTTP requests: validates and routes each one, then forwards it or responds locally.
 //!
 //! A request goes only to endpoints of its class's cluster, and is never sent twice if that could execute it twice.
-//! Pingora supplies the HTTP sessions and the connection pool. Its ready-made proxy loop is not used, because that
+//! Pingora supplies the HTTP sessions. Its ready-made proxy loop is not used, because that
 //! cannot time out or cancel one attempt, and it loses WebSockets whose backend responds very quickly.
 
-mod attempt;
+pub(crate) mod attempt;
 pub(crate) mod connection;
 mod exchange;
 mod forward;
 mod headers;
 mod request;
 
-use crate::model::{Action, DirectResponse, HttpSettings};
+use crate::accept::Peer;
+use crate::access_log::{self, Destination};
+use crate::model::{Action, DirectResponse, HttpSettings, Protocol, Redirect, ServiceListener};
 use crate::shared::Shared;
-use crate::upstream::Pool;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use forward::{Forwarding, Tunnel};
-use http::header;
+use http::{HeaderName, HeaderValue, header};
 use pingora::apps::{HttpServerApp, HttpServerOptions, ReusedHttpStream};
 use pingora::http::ResponseHeader;
 use pingora::protocols::http::v2::server::{H2Options, default_h2_options};
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
+use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 use tidegate_proto::refusal;
 use tokio::sync::watch;
 
-/// The HTTP proxy behind one listener.
-pub(crate) struct ListenerProxy {
+/// One client's connection to an HTTP listener.
+pub(crate) struct Client {
     shared: Arc<Shared>,
-    pool: Arc<Pool>,
-    pub(crate) settings: ArcSwap<HttpSettings>,
+    listener: Arc<ArcSwap<ServiceListener>>,
+    /// The listener's settings when the connection was accepted.
+    accepted: Arc<HttpSettings>,
+    peer: Peer,
     options: HttpServerOptions,
 }
 
 /// A response that the edge sends because it cannot forward a request.
 #[derive(Debug, PartialEq, Eq)]
-struct LocalReply {
+pub(crate) struct LocalReply {
     status: u16,
     /// The edge's own reason for refusing the request. `None` if a backend failed.
     refusal: Option<&'static str>,
@@ -62,10 +67,14 @@ impl LocalReply {
     fn response(&self) -> DirectResponse {
         let retry_after = (self.status == 503).then_some(("retry-after", refusal::RETRY_AFTER_SECONDS));
         let headers = self.refusal.map(|reason| (refusal::HEADER, reason)).into_iter().chain(retry_after);
+        let headers =
+            headers.chain((self.status == 401).then_some(("www-authenticate", "Bearer error=\"invalid_token\"")));
         DirectResponse {
             class: None,
             status: self.status,
-            headers: headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            headers: headers
+                .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
+                .collect(),
             body: format!("{}: {}.\n", self.status, self.message).into(),
         }
     }
@@ -80,43 +89,53 @@ enum Ending {
     Upgraded(Box<Tunnel>),
 }
 
-impl ListenerProxy {
-    pub(crate) fn new(shared: Arc<Shared>, pool: Arc<Pool>, settings: HttpSettings) -> Self {
+impl Client {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        listener: Arc<ArcSwap<ServiceListener>>,
+        accepted: Arc<HttpSettings>,
+        peer: Peer,
+    ) -> Self {
         let mut options = HttpServerOptions::default();
-        options.h2c = true;
-        options.h2_idle_timeout = Some(connection::IDLE_MAX);
-        Self { shared, pool, settings: ArcSwap::from_pointee(settings), options }
+        options.h2_idle_timeout = Some(accepted.idle_timeout);
+        Self { shared, listener, accepted, peer, options }
+    }
+
+    /// The listener's latest settings. If it has become a TCP listener, this connection is about to be closed.
+    fn settings(&self) -> (Arc<ServiceListener>, Arc<HttpSettings>) {
+        let listener = self.listener.load_full();
+        let settings =
+            Arc::clone(if let Protocol::Http(latest) = &listener.protocol { latest } else { &self.accepted });
+        (listener, settings)
     }
 
     /// Responds to a request whose head has been read. Returns the connection if another HTTP/1 request may follow.
     async fn serve_request(
         &self,
         mut session: ServerSession,
-        stopping: &watch::Receiver<bool>,
+        listener: &ServiceListener,
+        settings: &HttpSettings,
     ) -> Option<ReusableHttpStream> {
-        if *stopping.borrow() {
-            session.set_keepalive(None);
-        }
-        let action = self.route(&mut session);
-        let class = action.as_ref().ok().and_then(Action::class).unwrap_or("-");
-        let ending = match &action {
-            Ok(Action::Forward(route)) => match Forwarding::run(self, &mut session, route).await {
-                Ok(ending) => ending,
-                Err(reply) => self.reply(&mut session, class, &reply).await,
-            },
-            Ok(Action::Direct(response)) => {
-                let reason = response.headers.iter().find(|(name, _)| name == refusal::HEADER);
-                self.count_refusal(class, reason.map_or("direct", |(_, reason)| reason));
-                self.respond(&mut session, response).await
-            }
-            Err(reply) => self.reply(&mut session, class, reply).await,
-        };
+        let trusted_routes = settings.trusted_routes(self.peer.address);
+        let trusted = trusted_routes.is_some();
+        let log = listener.access_log.as_ref().map(|path| {
+            let client = headers::forwarded_client(session.req_header()).filter(|_| trusted);
+            (path, SystemTime::now(), client.unwrap_or(self.peer.address).to_string())
+        });
+        let action = self.route(&mut session, settings, trusted_routes.unwrap_or(&settings.routes));
+        let class = action.as_ref().ok().and_then(Action::class);
+        let (ending, destination) = self.act(&mut session, &action, class.unwrap_or("-"), trusted).await;
         let status = session.response_written().map(|head| head.status.as_u16()).filter(|status| *status != 100);
-        self.shared.metrics.answered(class, status.unwrap_or(0));
+        self.shared.metrics.answered(class.unwrap_or("-"), status.unwrap_or(0));
+        // A WebSocket is logged when it opens, since it may stay open for days.
+        if let Some((path, began, client)) = log {
+            let entry = access_log::entry(began, &listener.name, &client, class, destination.as_ref());
+            self.shared.access_logs.write(path, &with_request(entry, &session, status));
+        }
         let is_body_unread = !session.is_body_done();
         match (ending, session) {
             (Ending::Upgraded(tunnel), ServerSession::H1(session)) => {
-                tunnel.relay(&self.shared, session).await;
+                Box::pin(tunnel.relay(&self.shared, session)).await
             }
             (Ending::Complete, ServerSession::H1(session)) if is_body_unread => {
                 connection::close_gently(session.into_inner()).await;
@@ -127,23 +146,64 @@ impl ListenerProxy {
         None
     }
 
-    fn route(&self, session: &mut ServerSession) -> Result<Action, LocalReply> {
+    async fn act(
+        &self,
+        session: &mut ServerSession,
+        action: &Result<Action, LocalReply>,
+        class: &str,
+        trusted: bool,
+    ) -> (Ending, Option<Destination>) {
+        let mut destination = None;
+        let response = match action {
+            Ok(Action::Forward(route)) => {
+                let mut forwarding = Forwarding::new(self, route);
+                let ended = forwarding.run(session, trusted).await;
+                destination = forwarding.destination;
+                match ended {
+                    Ok(ending) => return (ending, destination),
+                    Err(reply) => self.reply(class, &reply),
+                }
+            }
+            Ok(Action::Direct(response)) => {
+                let reason = response.headers.iter().find(|(name, _)| name == refusal::HEADER);
+                self.count_refusal(class, reason.and_then(|(_, reason)| reason.to_str().ok()).unwrap_or("direct"));
+                DirectResponse::clone(response)
+            }
+            Ok(Action::Redirect(to)) => self.redirect(session, to, trusted),
+            Err(reply) => self.reply(class, reply),
+        };
+        (Box::pin(self.respond(session, &response)).await, destination)
+    }
+
+    fn route(&self, session: &mut ServerSession, settings: &HttpSettings, routes: &str) -> Result<Action, LocalReply> {
         request::normalise(session).inspect_err(|_| session.set_keepalive(None))?;
         let (table, head) = (self.shared.table.load(), session.req_header());
-        let routes = table.routes.get(&self.settings.load().routes);
-        let action = routes.and_then(|routes| routes.find(request::host(head), head.uri.path(), &request::View(head)));
-        action.cloned().ok_or_else(|| LocalReply::refusal(404, "no-route", "no route has this host"))
+        let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
+        let host = table.routes.get(routes).and_then(|routes| routes.host(request::host(head))).ok_or_else(no_route)?;
+        let verifier = host.token_verifier.as_ref().and_then(|name| settings.token_verifiers.get(name));
+        let claims = verifier.map_or(Ok(Value::Null), |verifier| request::claims(head, verifier))?;
+        host.find(head.uri.path(), &request::View { head, peer: &self.peer, claims }).cloned().ok_or_else(no_route)
+    }
+
+    fn redirect(&self, session: &ServerSession, to: &Redirect, trusted: bool) -> DirectResponse {
+        let Ok(location) = HeaderValue::try_from(headers::location(session.req_header(), to, &self.peer, trusted))
+        else {
+            return LocalReply::malformed("the path is malformed").response();
+        };
+        let kept = Some((header::LOCATION, location)).filter(|(name, _)| !to.headers.remove.contains(name));
+        let headers = kept.into_iter().chain(to.headers.add.iter().cloned()).collect();
+        DirectResponse { class: None, status: to.status, headers, body: Bytes::new() }
     }
 
     fn count_refusal(&self, class: &str, reason: &str) {
         self.shared.metrics.refusals.with_label_values(&[class, reason]).inc();
     }
 
-    async fn reply(&self, session: &mut ServerSession, class: &str, reply: &LocalReply) -> Ending {
+    fn reply(&self, class: &str, reply: &LocalReply) -> DirectResponse {
         if let Some(reason) = reply.refusal {
             self.count_refusal(class, reason);
         }
-        self.respond(session, &reply.response()).await
+        reply.response()
     }
 
     async fn respond(&self, session: &mut ServerSession, response: &DirectResponse) -> Ending {
@@ -151,7 +211,7 @@ impl ListenerProxy {
         let write = async {
             let mut head = ResponseHeader::build(response.status, Some(response.headers.len() + 4))?;
             for (name, value) in &response.headers {
-                head.insert_header(name.clone(), value)?;
+                head.append_header(name.clone(), value)?;
             }
             head.insert_header(header::CONTENT_TYPE, "text/plain; charset=utf-8")?;
             head.insert_header(header::CONTENT_LENGTH, response.body.len())?;
@@ -171,23 +231,34 @@ impl ListenerProxy {
     }
 }
 
+/// Adds the HTTP fields to an access log entry. The query is left out, because it may hold personal data or tokens.
+fn with_request(mut entry: Value, session: &ServerSession, status: Option<u16>) -> Value {
+    let head = session.req_header();
+    entry["method"] = head.method.as_str().into();
+    entry["path"] = head.uri.path().into();
+    entry["status"] = status.unwrap_or(0).into();
+    for (key, name) in [("host", "host"), ("request_id", "x-request-id"), ("traceparent", "traceparent")] {
+        entry[key] = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).into();
+    }
+    entry
+}
+
 /// Pingora calls this for each stream of an HTTP/2 connection.
 #[async_trait]
-impl HttpServerApp for ListenerProxy {
+impl HttpServerApp for Client {
     async fn process_new_http(
         self: &Arc<Self>,
         session: ServerSession,
-        stopping: &watch::Receiver<bool>,
+        _stopping: &watch::Receiver<bool>,
     ) -> Option<ReusedHttpStream> {
-        if session.is_http2() {
-            self.serve_request(session, stopping).await;
-        }
+        let (listener, settings) = self.settings();
+        self.serve_request(session, &listener, &settings).await;
         None
     }
 
     fn h2_options(&self) -> Option<H2Options> {
         let mut options = default_h2_options();
-        options.max_header_list_size(connection::HEAD_MAX as u32).max_concurrent_streams(1_024);
+        options.max_header_list_size(self.accepted.head_max as u32).max_concurrent_streams(1_024);
         // The default window of 64 KiB would limit an upload to that much per round trip.
         options.initial_window_size(1 << 20).initial_connection_window_size(4 << 20);
         Some(options)

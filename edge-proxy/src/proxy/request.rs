@@ -1,12 +1,16 @@
 //! Validates a request and normalises its host and path as Envoy does, so that routes see what a backend will.
 
 use super::LocalReply;
+use crate::accept::Peer;
+use crate::jwt::TokenVerifier;
 use crate::model::RequestHeaders;
 use http::uri::Authority;
 use http::{Method, header};
 use pingora::http::RequestHeader;
 use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
+use serde_json::Value;
+use tidegate_proto::request::CLIENT_NAMES_HEADER;
 
 /// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
 pub(super) fn normalise(session: &mut ServerSession) -> Result<(), LocalReply> {
@@ -104,16 +108,40 @@ pub(super) fn host(head: &RequestHeader) -> &str {
 }
 
 /// A normalised request as the matchers of a route see it.
-pub(super) struct View<'a>(pub(super) &'a RequestHeader);
+pub(super) struct View<'a> {
+    pub(super) head: &'a RequestHeader,
+    pub(super) peer: &'a Peer,
+    /// The claims of its verified token, or `Null`.
+    pub(super) claims: Value,
+}
+
+/// The claims of the request's bearer token, or `Null` if it has none. Routes refuse other forms of authorization.
+pub(super) fn claims(head: &RequestHeader, verifier: &TokenVerifier) -> Result<Value, LocalReply> {
+    let mut lines = head.headers.get_all(header::AUTHORIZATION).iter();
+    let Some(line) = lines.next() else { return Ok(Value::Null) };
+    let Some(token) = line.to_str().ok().and_then(|line| line.strip_prefix("Bearer ").or(line.strip_prefix("bearer ")))
+    else {
+        return Ok(Value::Null);
+    };
+    // A backend might use a second token instead of the verified one.
+    verifier
+        .claims(token)
+        .filter(|_| lines.next().is_none())
+        .ok_or_else(|| LocalReply::refusal(401, "token", "the bearer token is not valid"))
+}
 
 impl RequestHeaders for View<'_> {
     fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
-            ":method" => Some(predicate(self.0.method.as_str().as_bytes())),
-            ":path" => Some(predicate(self.0.raw_path())),
-            ":authority" => Some(predicate(host(self.0).as_bytes())),
+            ":method" => Some(predicate(self.head.method.as_str().as_bytes())),
+            ":path" => Some(predicate(self.head.raw_path())),
+            ":authority" => Some(predicate(host(self.head).as_bytes())),
+            CLIENT_NAMES_HEADER => Some(predicate(self.peer.names.as_bytes())),
+            _ if name.starts_with(':') => {
+                Some(predicate(self.claims.get(name.strip_prefix(":claim/")?)?.as_str()?.as_bytes()))
+            }
             _ => {
-                let mut values = self.0.headers.get_all(name).iter().peekable();
+                let mut values = self.head.headers.get_all(name).iter().peekable();
                 values.peek()?;
                 Some(values.any(|v| predicate(v.as_bytes())))
             }

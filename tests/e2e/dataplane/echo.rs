@@ -11,14 +11,16 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tonic_health::server::HealthReporter;
 use tower::ServiceExt;
 
 /// A response has `x-country`, `x-target`, `x-version` and `x-connection`, and each request header as `x-seen-NAME`.
 ///
 /// The path selects special behaviour: `/status/N`, `/slow` (400 ms), `/stream/echo` (returns the body as it arrives),
-/// `/stream/trailers`, `/once` (never responds) and `/upload` (returns the body's length).
+/// `/stream/trailers`, `/close`, `/once` (never responds) and `/upload` (returns the body's length).
 pub(super) struct Echo {
     pub(super) address: SocketAddr,
     pub(super) health: HealthReporter,
@@ -28,6 +30,11 @@ pub(super) struct Echo {
 
 impl Echo {
     pub(super) async fn start(country: &'static str, ip: &str) -> Result<Self> {
+        Self::with_tls(country, ip, None).await
+    }
+
+    /// With TLS, a response also has `x-sni`, and `x-caller` with the client's SPIFFE ID.
+    pub(super) async fn with_tls(country: &'static str, ip: &str, tls: Option<TlsAcceptor>) -> Result<Self> {
         let socket = tokio::net::TcpSocket::new_v4()?;
         socket.bind(format!("{ip}:0").parse()?)?;
         let listener = socket.listen(4096)?;
@@ -38,21 +45,34 @@ impl Echo {
             let mut connections = JoinSet::new();
             while let Ok((socket, _)) = listener.accept().await {
                 let _ = socket.set_nodelay(true);
-                let (grpc, hits, number) =
-                    (grpc.clone(), Arc::clone(&counted), accepted.fetch_add(1, Ordering::Relaxed));
-                let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-                    *hits.lock().unwrap().entry(target(&request)).or_default() += 1;
-                    let grpc = grpc.clone();
-                    async move {
-                        if request.uri().path().starts_with("/grpc.health.v1.Health/") {
-                            return Ok(grpc.oneshot(request).await?.map(Body::new));
-                        }
-                        respond(request, country, number).await
-                    }
-                });
+                let (grpc, hits, tls) = (grpc.clone(), Arc::clone(&counted), tls.clone());
+                let number = accepted.fetch_add(1, Ordering::Relaxed);
                 connections.spawn(async move {
+                    let mut common =
+                        vec![("x-country", country.to_owned()), ("x-connection", format!("{country}-{number}"))];
+                    let stream: Box<dyn super::Duplex> = match tls {
+                        None => Box::new(socket),
+                        Some(tls) => Box::new(accept(&tls, socket, &mut common).await?),
+                    };
+                    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+                        *hits.lock().unwrap().entry(target(&request)).or_default() += 1;
+                        let (grpc, common) = (grpc.clone(), common.clone());
+                        async move {
+                            let is_grpc = request.uri().path().starts_with("/grpc.health.v1.Health/");
+                            let mut response = if is_grpc {
+                                grpc.oneshot(request).await?.map(Body::new)
+                            } else {
+                                respond(request).await?
+                            };
+                            for (name, value) in common {
+                                response.headers_mut().insert(name, value.parse()?);
+                            }
+                            anyhow::Ok(response)
+                        }
+                    });
                     let server = auto::Builder::new(TokioExecutor::new());
-                    drop(server.serve_connection_with_upgrades(TokioIo::new(socket), service).await);
+                    drop(server.serve_connection_with_upgrades(TokioIo::new(stream), service).await);
+                    anyhow::Ok(())
                 });
                 while connections.try_join_next().is_some() {}
             }
@@ -72,18 +92,29 @@ impl Drop for Echo {
     }
 }
 
+async fn accept(
+    tls: &TlsAcceptor,
+    socket: TcpStream,
+    headers: &mut Vec<(&str, String)>,
+) -> Result<TlsStream<TcpStream>> {
+    let stream = tls.accept(socket).await?;
+    let session = stream.get_ref().1;
+    let caller = session.peer_certificates().and_then(|chain| tidegate_identity::Certificate::read(chain.first()?));
+    headers.extend(caller.map(|caller| ("x-caller", caller.ids.concat())));
+    headers.extend(session.server_name().map(|name| ("x-sni", name.to_owned())));
+    Ok(stream)
+}
+
 /// The target as an HTTP/1.1 request line has it.
 fn target(request: &Request<Incoming>) -> String {
     let is_http2 = request.version() == axum::http::Version::HTTP_2;
     request.uri().path_and_query().filter(|_| is_http2).map_or_else(|| request.uri().to_string(), ToString::to_string)
 }
 
-async fn respond(mut request: Request<Incoming>, country: &str, connection: usize) -> Result<Response<Body>> {
+async fn respond(mut request: Request<Incoming>) -> Result<Response<Body>> {
     let mut response = Response::builder()
-        .header("x-country", country)
         .header("x-target", target(&request))
-        .header("x-version", format!("{:?}", request.version()))
-        .header("x-connection", format!("{country}-{connection}"));
+        .header("x-version", format!("{:?}", request.version()));
     for (name, value) in request.headers().iter().filter(|(_, value)| value.len() < 200) {
         response = response.header(HeaderName::try_from(format!("x-seen-{name}"))?, value);
     }
@@ -112,6 +143,10 @@ async fn respond(mut request: Request<Incoming>, country: &str, connection: usiz
         }
         "/slow" => {
             tokio::time::sleep(Duration::from_millis(400)).await;
+            Body::empty()
+        }
+        "/close" => {
+            response = response.header("connection", "close");
             Body::empty()
         }
         "/once" => std::future::pending().await,

@@ -2,22 +2,28 @@
 //!
 //! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
 
+mod certificates;
 mod echo;
 mod load;
 mod protocols;
 mod requests;
 mod residency;
+mod routes;
+mod selectors;
+mod sidecars;
+mod tls;
 
 use anyhow::{Context, Result, ensure};
 use echo::Echo;
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use tidegate_e2e::extras::Edge;
 use tidegate_e2e::fleet::Addresses;
-use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, free};
 use tidegate_e2e::{Process, Testbed, until_value};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -69,6 +75,9 @@ spec:
   endpoints: [ENDPOINTS]
 "#;
 
+/// The file with a test's own documents.
+const EXTRA: &str = "extra.yaml";
+
 /// The fleet with both proxies.
 struct Proxies {
     testbed: Testbed,
@@ -76,18 +85,41 @@ struct Proxies {
     belgium: Echo,
     edge: Edge,
     _envoy: Process,
+    /// The addresses of further listeners on Envoy and on the edge.
+    listeners: BTreeMap<&'static str, [SocketAddr; 2]>,
 }
 
 impl Proxies {
     /// Returns `None` if Envoy is missing and not required.
     async fn start() -> Result<Option<Self>> {
+        Self::with("", &[]).await
+    }
+
+    /// Adds these documents. Each of `listeners` is a key and an xDS name. In the documents, `LISTEN(key)` is replaced by
+    /// that listener's name, address and port, and `PORT(key)` for its port.
+    async fn with(documents: &str, listeners: &[(&'static str, &str)]) -> Result<Option<Self>> {
+        let (mut documents, mut overrides, mut addresses) = (documents.to_owned(), Vec::new(), BTreeMap::new());
+        for (key, name) in listeners {
+            let [envoy, edge] = [free(LISTEN_IP)?, free(LISTEN_IP)?];
+            documents = documents
+                .replace(&format!("LISTEN({key})"), &format!("name: {name}, address: {LISTEN_IP}, port: PORT({key})"));
+            documents = documents.replace(&format!("PORT({key})"), &envoy.port().to_string());
+            overrides.push(format!("--listen-override={name}={edge}"));
+            addresses.insert(*key, [envoy, edge]);
+        }
         // `localhost` resolves to the Belgian backend, like a wrong DNS record would.
         let (germany, belgium) = (Echo::start("DE", "127.0.71.1").await?, Echo::start("BE", "127.0.0.1").await?);
-        let backends = [("one/a", germany.address), ("two/b", belgium.address)];
-        let testbed = Testbed::edited(false, None, |dir, at| write_fleet(dir, at, backends)).await?;
+        let backends = [germany.address, belgium.address];
+        let write = |dir: &Path, at: &Addresses| {
+            fs::write(dir.join(EXTRA), expand(&documents, at, &endpoints(backends)))?;
+            write_fleet(dir, at, backends, SERVICES)
+        };
+        let testbed = Testbed::edited(false, None, write).await?;
         testbed.await_healthy().await?;
         let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(None) };
-        let proxies = Self { edge: testbed.edge().await?, testbed, germany, belgium, _envoy };
+        let edge = testbed.edge_with("edge-1", &overrides).await?;
+        let proxies = Self { edge, testbed, germany, belgium, _envoy, listeners: addresses };
+        proxies.testbed.await_acks(2).await?;
         for (_, proxy) in proxies.both() {
             let country = || async { Ok(send(proxy, &get("/", "host: shop.test")).await?.field("country")) };
             until_value("a request without a class goes to Belgium", country, |country| country == "BE").await?;
@@ -97,6 +129,19 @@ impl Proxies {
 
     fn both(&self) -> [(&'static str, SocketAddr); 2] {
         [("Envoy", self.testbed.at.listener), ("edge-proxy", self.edge.listener)]
+    }
+
+    fn at(&self, listener: &str) -> [(&'static str, SocketAddr); 2] {
+        let [envoy, edge] = self.listeners[listener];
+        [("Envoy", envoy), ("edge-proxy", edge)]
+    }
+
+    /// Like [`Self::apply`] for a change that must fail. Restores the file, and returns the error.
+    fn refused(&self, file: &str, change: (&str, &str), flags: &[&str]) -> Result<String> {
+        let path = self.testbed.file("fleet").join(file);
+        let (before, applied) = (fs::read(&path)?, self.apply(file, change, flags));
+        fs::write(path, before)?;
+        applied.map_or_else(|error| Ok(error.to_string()), |printed| anyhow::bail!("it was applied: {printed}"))
     }
 
     /// Replaces a text in a configuration file, and applies the configuration with these extra `flags`.
@@ -113,23 +158,42 @@ impl Proxies {
     }
 }
 
-fn write_fleet(dir: &Path, at: &Addresses, backends: [(&str, SocketAddr); 2]) -> Result<()> {
+fn write_fleet(dir: &Path, at: &Addresses, backends: [SocketAddr; 2], services: &str) -> Result<()> {
     let places = fs::read_to_string(dir.join("places.yaml"))?;
     fs::write(
         dir.join("places.yaml"),
         places.replace("jurisdiction: NL", "jurisdiction: BE").replace("$0.30", "$0.10"),
     )?;
-    let endpoints =
-        backends.map(|(region, at)| format!("{{ region: {region}, host: {}, port: {} }}", at.ip(), at.port()));
-    let services = SERVICES
+    Ok(fs::write(dir.join("service.yaml"), expand(services, at, &endpoints(backends)))?)
+}
+
+/// The endpoints of the German and the Belgian backend.
+fn endpoints([germany, belgium]: [SocketAddr; 2]) -> String {
+    let endpoint =
+        |(region, at): (&str, SocketAddr)| format!("{{ region: {region}, host: {}, port: {} }}", at.ip(), at.port());
+    [("one/a", germany), ("two/b", belgium)].map(endpoint).join(", ")
+}
+
+fn expand(documents: &str, at: &Addresses, endpoints: &str) -> String {
+    documents
         .replace(
             "LISTENER",
             &format!("{{ name: public, address: {}, port: {} }}", at.listener.ip(), at.listener.port()),
         )
         .replace("CHECK", "interval: 500ms, timeout: 1s, unhealthyAfter: 20, healthyAfter: 1")
         .replace("CLASS", "clientCanSet: true, priority: 0, demand: { edge-de: 10 rps }, migrationCost: $0")
-        .replace("ENDPOINTS", &endpoints.join(", "));
-    Ok(fs::write(dir.join("service.yaml"), services)?)
+        .replace("ENDPOINTS", endpoints)
+}
+
+/// Replaces `PAIR(name)` with the files of that certificate, and `DIR` with the authority's directory.
+fn with_files(documents: &str, ca: &certificates::Authority) -> String {
+    let pair = |(name, rest): (&str, &str)| {
+        format!("{{ certificateFile: DIR/{name}.pem, keyFile: DIR/{name}-key.pem }}{rest}")
+    };
+    let mut parts = documents.split("PAIR(");
+    let start = parts.next().unwrap_or_default().to_owned();
+    (start + &parts.filter_map(|part| part.split_once(')').map(pair)).collect::<String>())
+        .replace("DIR", &ca.dir.path().to_string_lossy())
 }
 
 /// An HTTP/1.1 GET. `headers` are separated by line feeds.
@@ -147,19 +211,35 @@ struct Reply {
 impl Reply {
     /// The values of the header `x-NAME`, or `-` if there are none.
     fn field(&self, name: &str) -> String {
-        let values = self.headers.iter().filter(|(key, _)| key.strip_prefix("x-") == Some(name));
+        self.header(&format!("x-{name}"))
+    }
+
+    fn header(&self, name: &str) -> String {
+        let values = self.headers.iter().filter(|(key, _)| key == name);
         values.map(|(_, value)| value.clone()).reduce(|all, next| format!("{all}|{next}")).unwrap_or("-".to_owned())
     }
 }
 
 /// An HTTP/1 client that sends exactly the given text, except that line feeds become CRLF.
-struct Connection(BufReader<TcpStream>);
+struct Connection(BufReader<Box<dyn Duplex>>);
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
 impl Connection {
     async fn open(to: SocketAddr) -> Result<Self> {
         let socket = TcpStream::connect(to).await?;
         socket.set_nodelay(true)?;
-        Ok(Self(BufReader::new(socket)))
+        Ok(Self::over(socket))
+    }
+
+    fn over(stream: impl Duplex + 'static) -> Self {
+        Self(BufReader::new(Box::new(stream)))
+    }
+
+    async fn send(&mut self, request: &str) -> Result<Reply> {
+        self.write(request).await?;
+        self.reply().await
     }
 
     async fn write(&mut self, text: &str) -> Result<()> {
@@ -201,7 +281,5 @@ impl Connection {
 
 /// Sends one request on a new connection.
 async fn send(to: SocketAddr, request: &str) -> Result<Reply> {
-    let mut connection = Connection::open(to).await?;
-    connection.write(request).await?;
-    connection.reply().await
+    Connection::open(to).await?.send(request).await
 }

@@ -95,7 +95,7 @@ fn differences() -> Vec<(String, [&'static str; 2])> {
     ]
 }
 
-fn check(reply: &Reply, expected: &str) -> Result<()> {
+pub(super) fn check(reply: &Reply, expected: &str) -> Result<()> {
     let (status, fields) = expected.split_once(' ').unwrap_or((expected, ""));
     let mut fields = fields.split_whitespace().filter_map(|field| field.split_once('='));
     let reached_backend = reply.field("country") != "-";

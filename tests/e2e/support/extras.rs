@@ -75,12 +75,17 @@ impl Testbed {
 
     /// Like [`Self::edge`], with the given node name.
     pub async fn edge_as(&self, node: &str) -> Result<Edge> {
+        self.edge_with(node, &[]).await
+    }
+
+    /// Like [`Self::edge_as`], with further flags.
+    pub async fn edge_with(&self, node: &str, flags: &[String]) -> Result<Edge> {
         let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
         let home = self.file("");
         let scheme = pki::scheme(&home);
         let mut args: Vec<String> =
             self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), format!("{scheme}://{xds}")]).collect();
-        args.extend(pki::flags(&home, "edge-de"));
+        args.extend(pki::flags(&home, "edge-de").into_iter().chain(flags.iter().cloned()));
         args.extend(flat(&[
             ("--node", node.to_owned()),
             ("--group", "edge-de".to_owned()),

@@ -354,28 +354,35 @@ impl Testbed {
 
     /// Starts a real Envoy with our bootstrap. Returns `None` if Envoy is missing and not required.
     pub async fn envoy(&self) -> Result<Option<(Process, SocketAddr)>> {
-        let Some(envoy) = envoy() else {
+        if envoy().is_none() {
             return crate::skip(crate::NO_ENVOY).map(|()| None);
-        };
+        }
+        let (process, admin) = self.start_envoy("envoy-1", &[])?;
+        let ready = until_value("Envoy answers for the class", || self.request(), |(status, _)| status == 200);
+        ready.await.with_context(|| process.printed())?;
+        Ok(Some((process, admin)))
+    }
+
+    /// Starts an Envoy with further flags for `tidegate bootstrap envoy`. Returns it with its admin address.
+    pub fn start_envoy(&self, node: &str, flags: &[&str]) -> Result<(Process, SocketAddr)> {
+        let envoy = envoy().context(crate::NO_ENVOY)?;
         let admin = free(LISTEN_IP)?;
         let admin_text = admin.to_string();
-        let mut args = vec!["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--admin", &admin_text];
+        let mut args = vec!["bootstrap", "envoy", "--node", node, "--group", "edge-de", "--admin", &admin_text];
+        args.extend(flags);
         let servers: Vec<String> = self.all_xds().iter().map(ToString::to_string).collect();
         args.extend(servers.iter().flat_map(|server| ["--xds", server]));
         let certificates = pki::flags(self.dir.path(), "edge-de");
         args.extend(certificates.iter().map(String::as_str));
         let written = self.cli(&args)?;
         ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
-        let path = self.dir.path().join("envoy.json");
+        let path = self.file(&format!("{node}.json"));
         fs::write(&path, &written.stdout)?;
         let args =
             ["-c", &path.to_string_lossy(), "--concurrency", "1", "--log-level", "warning", "--disable-hot-restart"]
                 .map(str::to_owned);
         let args = [&args[..], &flat(&[("--drain-time-s", "2".to_owned())])].concat();
-        let process = Process::start(&envoy, &args, &self.dir.path().join("envoy.log"))?;
-        let ready = until_value("Envoy answers for the class", || self.request(), |(status, _)| status == 200);
-        ready.await.with_context(|| process.printed())?;
-        Ok(Some((process, admin)))
+        Ok((Process::start(&envoy, &args, &self.file(&format!("{node}.log")))?, admin))
     }
 
     /// A path in the testbed's directory.

@@ -5,6 +5,8 @@
 //! errors on all requests or on data requests only, gray failure, and a changed health path.
 
 use crate::clock::now_ns;
+use crate::demo::grpc;
+use crate::demo::tls::{Acceptor, Certificates, Stream};
 use crate::kubernetes::ServiceRef;
 use crate::raw::{BackendLine, LineWriter, ServedRequest};
 use bytes::Bytes;
@@ -12,7 +14,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::index::sample;
@@ -25,7 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
 /// Request header with the residency class.
@@ -72,6 +74,8 @@ pub(crate) struct BackendSpec {
     pub control: PathBuf,
     /// Makes this a cluster's fake gateway: it answers 503 while the Service has no ready pod.
     pub gateway_of: Option<ServiceRef>,
+    /// Requires mTLS on every connection.
+    pub tls: Option<Certificates>,
 }
 
 impl BackendSpec {
@@ -92,6 +96,7 @@ struct WorkerPool {
 struct BackendState {
     spec: BackendSpec,
     lines: LineWriter,
+    tls: Option<Acceptor>,
     returns_errors: AtomicBool,
     /// Data requests get a 503 while the health path stays healthy.
     shallow: AtomicBool,
@@ -143,6 +148,7 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     let worker_pool = || WorkerPool { workers: Semaphore::new(spec.workers.max(1)), waiting: AtomicU64::new(0) };
     let shared = Arc::new(BackendState {
         lines,
+        tls: spec.tls.as_ref().map(Certificates::acceptor).transpose()?,
         returns_errors: AtomicBool::new(false),
         shallow: AtomicBool::new(false),
         gray: AtomicBool::new(false),
@@ -184,36 +190,48 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<BackendStat
         if let Some(n) = shared.connections.get(&endpoint) {
             n.fetch_add(1, Ordering::Relaxed);
         }
-        let (endpoint, shared) = (endpoint.clone(), Arc::clone(&shared));
-        connections.spawn(async move {
-            let service = hyper::service::service_fn(move |request| {
-                let (endpoint, shared) = (endpoint.clone(), Arc::clone(&shared));
-                async move { Ok::<_, Infallible>(handle_request(request, &endpoint, &shared).await) }
-            });
-            let io = TokioIo::new(socket);
-            let mut http = hyper::server::conn::http1::Builder::new();
-            let _ = http.timer(TokioTimer::new()).serve_connection(io, service).await;
-        });
+        connections.spawn(serve_connection(socket, endpoint.clone(), Arc::clone(&shared)));
     }
 }
 
-async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &BackendState) -> Response<Body> {
+async fn serve_connection(socket: TcpStream, endpoint: String, shared: Arc<BackendState>) {
+    let accepted = match &shared.tls {
+        Some(tls) => tls.accept(socket).await,
+        None => Some((Box::new(socket) as Box<dyn Stream>, "")),
+    };
+    let Some((stream, caller)) = accepted else { return };
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let (endpoint, shared, is_grpc) = (endpoint.clone(), Arc::clone(&shared), grpc::is_call(request.headers()));
+        async move {
+            let mut answer = handle_request(request, &endpoint, caller, &shared).await;
+            if is_grpc {
+                answer = response(StatusCode::OK, &endpoint, grpc::reply(answer.status()).boxed_unsync());
+                answer.headers_mut().insert("content-type", http::HeaderValue::from_static(grpc::MEDIA_TYPE));
+            }
+            Ok::<_, Infallible>(answer)
+        }
+    });
+    let mut http = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+    http.http1().timer(TokioTimer::new());
+    let _ = http.serve_connection(TokioIo::new(stream), service).await;
+}
+
+async fn handle_request(
+    request: Request<Incoming>,
+    endpoint: &str,
+    caller: &str,
+    shared: &BackendState,
+) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let returns_errors = shared.returns_errors.load(Ordering::Relaxed) || shared.no_ready_pod.load(Ordering::Relaxed);
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
     let (class, id, proxy) = (header(CLASS_HEADER), header(ID_HEADER), header(PROXY_HEADER));
     let method = request.method().clone();
-    if proxy.is_empty() && method == Method::GET && !matches!(path.as_str(), "/" | "/slow" | "/stream") {
-        if let Some(n) = shared.health_checks.get(endpoint) {
-            n.fetch_add(1, Ordering::Relaxed);
-        }
-        let known = *crate::lock(&shared.health) == path;
-        let status = match (returns_errors, known) {
-            (true, _) => StatusCode::SERVICE_UNAVAILABLE,
-            (false, true) => StatusCode::OK,
-            (false, false) => StatusCode::NOT_FOUND,
-        };
-        return text_response(status, endpoint, "");
+    let is_probe = proxy.is_empty() && method == Method::GET && !matches!(path.as_str(), "/" | "/slow" | "/stream");
+    if is_probe || path == grpc::HEALTH_METHOD {
+        // An HTTP/2 response that precedes the end of its request resets the stream.
+        let _ = request.into_body().collect().await;
+        return health_response(&path, endpoint, returns_errors, shared);
     }
     let record = |status: StatusCode, forbidden: bool| {
         shared.lines.write(&BackendLine::Request(ServedRequest {
@@ -225,6 +243,7 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
             proxy: proxy.clone(),
             status: status.as_u16(),
             forbidden,
+            caller: caller.to_owned(),
         }));
     };
     // Residency is checked on the headers, regardless of how much of the body arrives.
@@ -262,6 +281,19 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
         tokio::time::sleep(SLOW).await;
     }
     finish(StatusCode::OK, "ok\n")
+}
+
+fn health_response(path: &str, endpoint: &str, returns_errors: bool, shared: &BackendState) -> Response<Body> {
+    if let Some(n) = shared.health_checks.get(endpoint) {
+        n.fetch_add(1, Ordering::Relaxed);
+    }
+    let known = path == grpc::HEALTH_METHOD || *crate::lock(&shared.health) == path;
+    let status = match (returns_errors, known) {
+        (true, _) => StatusCode::SERVICE_UNAVAILABLE,
+        (false, true) => StatusCode::OK,
+        (false, false) => StatusCode::NOT_FOUND,
+    };
+    text_response(status, endpoint, "")
 }
 
 /// Status and delay injected by a gray failure, or `None` if the request is unaffected. A request is delayed only if
@@ -339,11 +371,11 @@ fn write_counts(shared: &BackendState, last: &mut BTreeMap<String, (u64, u64)>) 
     for (endpoint, n) in &shared.connections {
         let seen = shared.health_checks.get(endpoint).map_or(0, |h| h.load(Ordering::Relaxed));
         let now = (n.load(Ordering::Relaxed), seen);
-        // Health checks arrive constantly, so write a line only for new connections.
-        if last.get(endpoint).is_none_or(|l| l.0 != now.0) {
+        // Health checks arrive constantly, so write a line only for new connections or when their number has doubled.
+        if last.get(endpoint).is_none_or(|l| l.0 != now.0 || now.1 > 2 * l.1) {
             last.insert(endpoint.clone(), now);
-            let (connections, health) = now;
-            let line = BackendLine::Accepted { t_ns: now_ns(), endpoint: endpoint.clone(), connections, health };
+            let ((connections, health), mtls) = (now, shared.tls.is_some());
+            let line = BackendLine::Accepted { t_ns: now_ns(), endpoint: endpoint.clone(), connections, health, mtls };
             shared.lines.write(&line);
         }
     }

@@ -74,6 +74,9 @@ pub(crate) struct BenchOptions {
     /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
     #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
     scale_down: u32,
+    /// Run `failover` with HTTPS from clients and mTLS to backends, also for the baseline. The targets are the same.
+    #[arg(long)]
+    tls: bool,
     /// The older `xds-server` that `xds` compares with.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
@@ -100,6 +103,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     let (outlive, kubernetes) = (options.name == "outlive", options.name == "kubernetes");
     ensure!(options.failure_mode.is_none() || outlive, "`--failure-mode` only applies to `bench outlive`");
     ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
+    ensure!(!options.tls || options.name == "failover", "`--tls` only applies to `bench failover`");
     ensure!(options.baseline.is_none() || options.name == "xds", "`--baseline` only applies to `bench xds`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
@@ -123,6 +127,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
                 baseline: true,
                 subscribers: SUBSCRIBERS,
                 fast_recovery: true,
+                tls: options.tls,
                 ..DeploymentOptions::default()
             };
             measure(&runner.repeat(&deployment, &scenarios::outages(), options.runs()).await?)

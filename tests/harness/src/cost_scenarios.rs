@@ -156,12 +156,24 @@ pub(crate) async fn run<'a>(
         timeline.note("prices run 60 times faster than real time, and a workload stays at least 30 s after each move");
     }
     let servers = ControlPlane::Single;
-    let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
-    let options =
-        DeploymentOptions { runs, servers, loopback: true, baseline: false, links: None, rate, ..defaults.clone() };
+    let (rate, tls) = if name == PAYROLL_KUBERNETES { (payroll::RATE, true) } else { (RATE, false) };
+    let options = DeploymentOptions {
+        runs,
+        servers,
+        loopback: true,
+        baseline: false,
+        links: None,
+        rate,
+        tls,
+        ..defaults.clone()
+    };
     let mut deployment = TestDeployment::prepare(options, config.clone(), timeline)?;
-    let clusters =
-        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut deployment, timeline).await? } else { vec![] };
+    let mut clusters = Vec::new();
+    if name == PAYROLL_KUBERNETES {
+        timeline.note("requests and probes use TLS with certificates made for this run; the control plane does not");
+        deployment.add_grpc_service()?;
+        clusters = payroll::start_clusters(&mut deployment, timeline).await?;
+    }
     deployment.start_all(&config, timeline).await?;
     if name == STORM {
         deployment.start_watchers(POOL, |machine| feeds.notices_url(FeedKind::AzureNotices, machine)).await?;

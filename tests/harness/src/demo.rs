@@ -1,5 +1,8 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
+pub(crate) mod grpc;
+pub(crate) mod tls;
+
 use crate::cost_scenarios;
 use crate::databases::scenarios::{DatabaseScenario, outcome};
 use crate::deployment::{DeploymentOptions, TestDeployment};
@@ -7,8 +10,8 @@ use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
 use crate::runner::ScenarioRunner;
 use crate::scenarios::{self, DemoScenario, FailureMode};
 use crate::schema::{
-    CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, RolloutMeasures, ScenarioRow,
-    ServerMeasures,
+    CallsByClass, CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, GrpcMeasures,
+    RolloutMeasures, ScenarioRow, ServerMeasures, TlsMeasures,
 };
 use crate::summary::{self, RunRecords, SEVERAL_SERVERS_DIR};
 use crate::timeline::{Icon, Timeline, plain_table};
@@ -237,6 +240,8 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
             m.rollout.as_ref().map(rollout_line),
             m.cost.as_ref().map(cost_line),
             m.storm.as_ref().map(storm_line),
+            m.tls.as_ref().map(tls_line),
+            m.grpc.as_ref().map(grpc_line),
         ];
         for line in lines.into_iter().flatten() {
             timeline.always(&format!("  {}: {line}", row.name));
@@ -289,6 +294,36 @@ fn cost_line(m: &CostMeasures) -> String {
          Its hourly cost peaked at {peak} and ended at {end}.\n    \
          Belgium received {permitted} of the unrestricted class `open`, and {} of restricted classes.",
         m.belgium_others
+    )
+}
+
+fn tls_line(m: &TlsMeasures) -> String {
+    let responses: Vec<String> = m.https_responses.iter().map(|(proxy, n)| format!("{n} from {proxy}")).collect();
+    format!(
+        "clients verified the proxies' certificate and got their responses over HTTPS: {}.\n    \
+         Backends verified a client certificate (mTLS) for {} and at least {} health checks.\n    \
+         {} crossed the network in plain text or with the wrong certificate.",
+        responses.join(", "),
+        counted(m.mtls_requests as usize, "request"),
+        m.mtls_health_checks,
+        counted(m.unprotected as usize, "request"),
+    )
+}
+
+fn grpc_line(m: &GrpcMeasures) -> String {
+    let answers = |calls: &CallsByClass| {
+        let each =
+            calls.iter().flat_map(|(class, at)| at.iter().map(move |(region, n)| format!("{n} `{class}` in {region}")));
+        each.collect::<Vec<_>>().join(", ")
+    };
+    format!(
+        "a client made {} through its Envoy sidecar; {} failed, and {} reached a forbidden region.\n    \
+         Answered before the outage: {}.\n    Answered after it: {}.",
+        counted(m.calls as usize, "gRPC call"),
+        m.failed,
+        m.forbidden,
+        answers(&m.before_fault),
+        answers(&m.after_fault),
     )
 }
 
@@ -401,17 +436,21 @@ async fn stay(runner: &ScenarioRunner<'_>, timeline: &Timeline) {
     let remote = deployment.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
     let tidegate = format!("{}{}", bin.display(), if remote { " --insecure-plaintext" } else { "" });
     let apis: Vec<String> = deployment.topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
+    let host = &deployment.topology.host;
+    let edge = deployment.topology.proxy("edge").map(|p| p.address.to_string()).unwrap_or_default();
+    let request = match &deployment.topology.tls {
+        Some(certificates) => format!("--cacert {} --connect-to ::{edge} https://{host}/", certificates.ca_file()),
+        None => format!("-H 'host: {host}' http://{edge}/"),
+    };
     timeline.always(&format!(
         "\nEverything keeps running until you press Ctrl-C. Try these in another terminal:\n\n  \
          export TIDEGATE_SERVER={apis} TIDEGATE_TOKEN_FILE={token}\n  \
          {tidegate} status\n  {tidegate} edges\n  {tidegate} explain region {region}\n  \
          {tidegate} drain azure --reason 'trying it out' --wait\n  {tidegate} restore azure --reason 'done'\n  \
-         {tidegate} events --follow\n  curl -H 'host: {host}' -H 'x-residency-class: eu' -i http://{edge}/",
+         {tidegate} events --follow\n  curl -H 'x-residency-class: eu' -i {request}",
         apis = apis.join(","),
         token = deployment.secrets.token_file.display(),
-        host = deployment.topology.host,
         region = deployment.topology.regions[0].name,
-        edge = deployment.topology.proxy("edge").map(|p| p.address.to_string()).unwrap_or_default(),
     ));
     if !runner.clusters.is_empty() {
         timeline.always(&format!("  {tidegate} clusters\n  {tidegate} workloads"));

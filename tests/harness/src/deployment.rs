@@ -7,6 +7,8 @@ mod machines;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
 use crate::databases::output;
+use crate::demo::grpc;
+use crate::demo::tls::{Certificates, SIDECAR};
 use crate::envoy;
 use crate::etcd::Etcd;
 use crate::fleet_dir::{self, FleetConfig};
@@ -62,6 +64,8 @@ pub(crate) struct DeploymentOptions {
     pub links: Option<LinkEmulation>,
     /// Shorten the settle and dwell times so that a benchmark recovers quickly. Neither affects failover.
     pub fast_recovery: bool,
+    /// Use HTTPS from clients, and mTLS from proxies and probers to backends.
+    pub tls: bool,
 }
 
 impl Default for DeploymentOptions {
@@ -79,6 +83,7 @@ impl Default for DeploymentOptions {
             rate: ControlPlane::Single.rate(),
             links: None,
             fast_recovery: false,
+            tls: false,
         }
     }
 }
@@ -174,7 +179,7 @@ impl TestDeployment {
             None => Interconnect::Bridge,
         };
         let (network, why) = Network::open(&slot, &sites, interconnect)?;
-        let topology = lay_out(&config.fleet, &network, &layout)?;
+        let mut topology = lay_out(&config.fleet, &network, &layout)?;
         network.assign_addresses(&topology.sites().into_iter().collect::<Vec<_>>())?;
         timeline.log(Icon::Note, &describe_network(&options, sites.len(), why.as_deref()));
         let envoy = envoy::find(std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from).as_deref());
@@ -192,6 +197,11 @@ impl TestDeployment {
         if options.fast_recovery {
             fleet_dir::shorten_recovery(&mut fleet);
             fleet_dir::concentrate(&mut fleet, &topology);
+        }
+        if options.tls {
+            let certificates = Certificates::generate(paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
+            fleet.services.iter_mut().for_each(|service| certificates.secure(service));
+            topology.tls = Some(certificates);
         }
         let secrets = programs::secrets(&paths)?;
         let apis: Vec<_> = topology.servers.iter().map(|s| s.api).collect();
@@ -215,6 +225,18 @@ impl TestDeployment {
             counts: BTreeMap::new(),
             slot,
         })
+    }
+
+    /// Adds the gRPC service and its sidecar, and starts the service's backends. Call before [`Self::start_all`].
+    pub(crate) fn add_grpc_service(&mut self) -> Result<()> {
+        self.policy.push(grpc::add_service(&self.fleet, &self.network, &mut self.topology)?);
+        for name in grpc::REGIONS {
+            let region = self.region(name)?;
+            let mut spec = self.backend_spec(&region);
+            spec.endpoints.retain(|endpoint, _| endpoint.starts_with(grpc::SERVICE));
+            self.start_with_spec(&format!("backend {name}"), &region.site, "backend", &spec)?;
+        }
+        Ok(())
     }
 
     /// Starts everything in order and waits until it responds.
@@ -277,6 +299,7 @@ impl TestDeployment {
             jurisdiction: region.jurisdiction.clone(),
             endpoints: region.endpoints.clone(),
             gateway_of: None,
+            tls: self.topology.tls.clone(),
         }
     }
 
@@ -294,13 +317,13 @@ impl TestDeployment {
                     std::fs::write(&path, serde_json::to_vec_pretty(&bootstrap)?)?;
                     self.start_envoy(&envoy, &proxy, &path, 2)?;
                 }
-                ("envoy", Some(envoy)) => {
-                    let path = self.paths.file("envoy.yaml");
+                ("envoy" | SIDECAR, Some(envoy)) => {
+                    let path = self.paths.file(&format!("{}.yaml", proxy.name));
                     let argv = programs::bootstrap(&self.topology, &proxy);
                     let program = self.paths.program("tidegate")?;
                     let bootstrap = output(tokio::process::Command::new(program).args(argv)).await?;
                     std::fs::write(&path, bootstrap)?;
-                    self.start_envoy(&envoy, &proxy, &path, 1)?;
+                    self.start_envoy(&envoy, &proxy, &path, if proxy.name == SIDECAR { 3 } else { 1 })?;
                 }
                 ("envoy" | BASELINE_PROXY, None) => continue,
                 _ => self.start(&programs::edge(&self.paths, &self.topology, &proxy)?)?,
@@ -325,7 +348,7 @@ impl TestDeployment {
     pub(crate) fn proxies(&self) -> Vec<Proxy> {
         let enabled = |p: &&Proxy| match p.name.as_str() {
             BASELINE_PROXY => self.options.baseline && self.envoy.is_some(),
-            "envoy" => self.options.control && self.envoy.is_some(),
+            "envoy" | SIDECAR => self.options.control && self.envoy.is_some(),
             _ => self.options.control && self.options.edges,
         };
         let has_demand = |p: &&Proxy| !self.topology.class_shares(p).is_empty();
@@ -362,17 +385,21 @@ impl TestDeployment {
     async fn start_load(&mut self) -> Result<()> {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = self.proxies().into_iter().map(|p| {
-            let parts = self.topology.class_shares(&p);
+            let (mut parts, grpc) = (self.topology.class_shares(&p), p.name == SIDECAR);
+            // The gRPC service has only the classes that are permitted at its sidecar.
+            parts.retain(|part| !(grpc && part.refused));
             // Use the least restricted class, so that residency rules never end the stream.
             let widest = parts.iter().filter(|x| !x.refused).max_by_key(|x| {
                 self.topology.class(&x.class).map_or(0, |c| if c.permitted.is_empty() { 99 } else { c.permitted.len() })
             });
             LoadTarget {
-                stream_class: widest.filter(|_| streams).map(|x| x.class.clone()).unwrap_or_default(),
+                stream_class: widest.filter(|_| streams && !grpc).map(|x| x.class.clone()).unwrap_or_default(),
                 name: p.name,
                 address: p.address,
-                host: self.topology.host.clone(),
-                rate: self.options.rate,
+                host: if grpc { grpc::DOMAIN.to_owned() } else { self.topology.host.clone() },
+                rate: if grpc { grpc::RATE } else { self.options.rate },
+                tls: self.topology.tls.clone().filter(|_| !grpc),
+                grpc,
                 parts,
             }
         });

@@ -2,6 +2,7 @@
 //!
 //! The Envoy that Tidegate controls is configured by `tidegate bootstrap envoy` instead.
 
+use crate::demo::tls::{BACKEND_HOST, CLIENT, Certificates, LISTENER};
 use crate::network::on_path;
 use crate::raw::AttemptCounts;
 use crate::topology::{Class, Proxy, Topology};
@@ -78,7 +79,7 @@ pub(crate) fn shares_by_capacity(topology: &Topology) -> Shares {
 /// Envoy enabled.
 pub(crate) fn baseline_bootstrap(topology: &Topology, proxy: &Proxy, shares: &Shares) -> Value {
     let classes: Vec<&Class> = topology.classes.iter().filter(|c| c.is_permitted_in(&proxy.jurisdiction)).collect();
-    let clusters: Vec<Value> = classes.iter().map(|c| cluster(topology, c, shares.get(&c.name))).collect();
+    let mut clusters: Vec<Value> = classes.iter().map(|c| cluster(topology, c, shares.get(&c.name))).collect();
     let routes: Vec<Value> = classes.iter().flat_map(|c| routes(c)).collect();
     let http = json!({
         "@type": "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
@@ -88,15 +89,39 @@ pub(crate) fn baseline_bootstrap(topology: &Topology, proxy: &Proxy, shares: &Sh
         "http_filters": [{"name": "envoy.filters.http.router", "typed_config":
             {"@type": "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"}}],
     });
+    let mut chain =
+        json!({"filters": [{"name": "envoy.filters.network.http_connection_manager", "typed_config": http}]});
+    if let Some(certificates) = &topology.tls {
+        let (downstream, upstream) = tls_sockets(certificates);
+        chain["transport_socket"] = downstream;
+        clusters.iter_mut().for_each(|cluster| cluster["transport_socket"] = upstream.clone());
+    }
     json!({
         "node": {"id": proxy.name, "cluster": "anchor"},
         "admin": {"address": address(proxy.admin)},
         "static_resources": {
-            "listeners": [{"name": "public", "address": address(proxy.address), "filter_chains":
-                [{"filters": [{"name": "envoy.filters.network.http_connection_manager", "typed_config": http}]}]}],
+            "listeners": [{"name": "public", "address": address(proxy.address), "filter_chains": [chain]}],
             "clusters": clusters,
         },
     })
+}
+
+/// The baseline's transport sockets for HTTPS from clients and for mTLS to backends.
+fn tls_sockets(certificates: &Certificates) -> (Value, Value) {
+    let socket = |side: &str, own: &str| {
+        let own = certificates.key_pair(own);
+        json!({"name": "envoy.transport_sockets.tls", "typed_config": {
+            "@type": format!("type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.{side}TlsContext"),
+            "common_tls_context": {"tls_params": {"tls_maximum_protocol_version": "TLSv1_3"}, "tls_certificates":
+                [{"certificate_chain": {"filename": own.certificate_file}, "private_key": {"filename": own.key_file}}]}}})
+    };
+    let mut upstream = socket("Upstream", CLIENT);
+    upstream["typed_config"]["sni"] = json!(BACKEND_HOST);
+    upstream["typed_config"]["common_tls_context"]["validation_context"] = json!({
+        "trusted_ca": {"filename": certificates.ca_file()},
+        "match_typed_subject_alt_names": [{"san_type": "DNS", "matcher": {"exact": BACKEND_HOST}}],
+    });
+    (socket("Downstream", LISTENER), upstream)
 }
 
 fn address(at: std::net::SocketAddr) -> Value {

@@ -2,6 +2,7 @@
 
 mod priced;
 
+use crate::cost_scenarios::US_REGIONS;
 use crate::pod_scenarios::real_pods::PODS_MOVE;
 use crate::scenarios::{BAD_ROLLOUT, DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE};
 use crate::schema::{ProxyCount, ScenarioRow};
@@ -79,11 +80,34 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
     if row.name == "forbidden-cheapest" && m.control_forbidden_requests.unwrap_or(0) == 0 {
         out.push("the control run recorded no forbidden requests, so the counter cannot be trusted".to_owned());
     }
-    out.extend([degraded(row), servers(row), rollout(row), shares(row), priced::violations(row)].concat());
+    out.extend(
+        [degraded(row), servers(row), rollout(row), shares(row), tls_and_grpc(row), priced::violations(row)].concat(),
+    );
     if m.requests == 0 {
         out.push("no request was sent: nothing was measured".to_owned());
     }
     out
+}
+
+/// Invariants of runs with TLS, and of the gRPC calls through a sidecar.
+fn tls_and_grpc(row: &ScenarioRow) -> Vec<String> {
+    let mut all = Vec::new();
+    if let Some(tls) = &row.measures.tls {
+        all.extend([
+            (tls.unprotected == 0, "requests travelled in plain text or with the wrong certificate"),
+            (tls.mtls_requests > 0 && tls.mtls_health_checks > 0, "no request or no health check used mTLS"),
+        ]);
+    }
+    if let Some(grpc) = &row.measures.grpc {
+        let was_affected = grpc.before_fault.values().any(|regions| regions.contains_key(US_REGIONS[0]));
+        let has_moved = |class| grpc.after_fault.get(class).is_some_and(|at| at.keys().any(|r| r != US_REGIONS[0]));
+        all.extend([
+            (grpc.forbidden == 0, "gRPC calls reached a region forbidden for their class"),
+            (was_affected, "the failed region had answered no gRPC call, so the outage proves little"),
+            (grpc.before_fault.keys().all(has_moved), "the gRPC calls of a class did not move to another region"),
+        ]);
+    }
+    all.into_iter().filter(|(held, _)| !held).map(|(_, message)| message.to_owned()).collect()
 }
 
 /// Invariants of scenarios with several servers.
@@ -208,7 +232,7 @@ fn shares(row: &ScenarioRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::{Measures, RolloutMeasures, ServerMeasures};
+    use crate::schema::{CallsByClass, GrpcMeasures, Measures, RolloutMeasures, ServerMeasures, TlsMeasures};
 
     fn row(name: &str, measures: Measures) -> ScenarioRow {
         ScenarioRow { name: name.into(), measures, ..Default::default() }
@@ -265,6 +289,24 @@ mod tests {
             RolloutMeasures { all_have_ms: None, ..good },
         ] {
             assert_eq!(count(Some(bad.clone())), 1, "{bad:?}");
+        }
+    }
+    #[test]
+    fn tls_and_grpc_invariants_can_break() {
+        let calls = |region: &str| CallsByClass::from([("us".to_owned(), [(region.to_owned(), 1)].into())]);
+        let (before_fault, after_fault) = (calls(US_REGIONS[0]), calls("gcp/europe-west4"));
+        let grpc = GrpcMeasures { before_fault, after_fault, ..GrpcMeasures::default() };
+        let tls = TlsMeasures { mtls_requests: 1, mtls_health_checks: 1, ..TlsMeasures::default() };
+        for (tls, grpc, expected) in [
+            (tls.clone(), grpc.clone(), 0),
+            (TlsMeasures { unprotected: 1, ..tls.clone() }, grpc.clone(), 1),
+            (TlsMeasures { mtls_health_checks: 0, ..tls.clone() }, grpc.clone(), 1),
+            (tls.clone(), GrpcMeasures { forbidden: 1, ..grpc.clone() }, 1),
+            (tls.clone(), GrpcMeasures { after_fault: calls(US_REGIONS[0]), ..grpc }, 1),
+            (tls, GrpcMeasures::default(), 1),
+        ] {
+            let m = Measures { requests: 10, tls: Some(tls), grpc: Some(grpc), ..Measures::default() };
+            assert_eq!(violations(&row("recovery", m.clone())).len(), expected, "{m:?}");
         }
     }
     #[test]

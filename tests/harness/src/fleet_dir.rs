@@ -1,11 +1,13 @@
 //! Builds a run's configuration from the shipped example and writes it as the documents that the server reads. Only
-//! addresses, and the prices and rules that a scenario changes, differ from the example.
+//! addresses, TLS, and the prices and rules that a scenario changes, differ from the example.
 
 use crate::topology::Topology;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
-use tidegate_domain::{Bps, CheckKind, ClassMatch, Endpoint, Fleet, Millis, Permitted, PicoDollars, Service};
+use tidegate_domain::{
+    Bps, CheckKind, ClassMatch, Endpoint, Fleet, KeyPairFiles, Millis, Permitted, PicoDollars, Service,
+};
 
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
@@ -175,12 +177,12 @@ pub(crate) fn write(dir: &Path, documents: &[(String, String)]) -> anyhow::Resul
 }
 
 /// Joins documents into one file.
-fn file(name: &str, documents: &[String]) -> (String, String) {
+pub(crate) fn file(name: &str, documents: &[String]) -> (String, String) {
     (name.to_owned(), documents.join("---\n"))
 }
 
 /// Writes the header as YAML and the spec as JSON, which is valid YAML.
-fn document(kind: &str, name: &str, spec: &Value) -> String {
+pub(crate) fn document(kind: &str, name: &str, spec: &Value) -> String {
     format!("apiVersion: {}\nkind: {kind}\nname: {name}\nspec: {spec:#}\n", tidegate_config::API_VERSION)
 }
 
@@ -278,18 +280,34 @@ fn service(fleet: &Fleet, service: &Service) -> String {
     };
     let endpoints: Vec<Value> = fleet.endpoints.iter().filter(own).map(endpoint).collect();
     let mut spec = json!({
-        "listener": {"name": service.listener.name.as_str(), "address": service.listener.address,
-            "port": service.listener.port},
         "domains": service.domains,
         "routes": routes,
         "healthCheck": check,
         "classes": classes,
         "endpoints": endpoints,
     });
+    set_connections(&mut spec, service);
     if let Some(class) = service.unmatched {
         spec["unmatched"] = json!(fleet.classes[class.at()].name.as_str());
     }
     document("Service", service.name.as_str(), &spec)
+}
+
+/// Writes the listener of `service`, and its TLS to endpoints, into a Service document's `spec`.
+pub(crate) fn set_connections(spec: &mut Value, service: &Service) {
+    let listener = &service.listener;
+    spec["listener"] = json!({"name": listener.name.as_str(), "address": listener.address, "port": listener.port});
+    if let Some(tls) = &listener.settings.tls {
+        spec["listener"]["tls"] = json!({"certificates": tls.certificates.iter().map(key_pair).collect::<Value>()});
+    }
+    if let Some(tls) = &service.upstream.tls {
+        let own = tls.client_certificate.as_ref().map(key_pair);
+        spec["upstream"] = json!({"tls": {"caFile": tls.ca_file, "hostname": tls.hostname, "clientCertificate": own}});
+    }
+}
+
+pub(crate) fn key_pair(files: &KeyPairFiles) -> Value {
+    json!({"certificateFile": files.certificate_file, "keyFile": files.key_file})
 }
 
 fn class(fleet: &Fleet, class: &tidegate_domain::Class) -> Value {
@@ -310,6 +328,10 @@ fn class(fleet: &Fleet, class: &tidegate_domain::Class) -> Value {
             spec["clientCanSet"] = json!(class.client_can_set);
         }
         ClassMatch::Host(host) => spec["match"] = json!({ "host": host }),
+        ClassMatch::PathPrefix(prefix) => spec["match"] = json!({ "pathPrefix": prefix }),
+        ClassMatch::ClientCertificate(name) => spec["match"] = json!({ "clientCertificate": name }),
+        ClassMatch::Claim { name, value } => spec["match"] = json!({ "jwtClaim": { "name": name, "value": value } }),
+        ClassMatch::All => {}
     }
     let demand = class.demand.iter().map(|d| (fleet.groups[d.group.at()].name.to_string(), json!(load(d.load.0))));
     spec["demand"] = Value::Object(demand.collect());

@@ -5,23 +5,28 @@
 
 use crate::backend::{CLASS_HEADER, ENDPOINT_HEADER, ID_HEADER, PROXY_HEADER};
 use crate::clock::now_ns;
+use crate::demo::grpc;
+use crate::demo::tls::{Certificates, Stream};
 use crate::raw::{LineWriter, LoadLine, RequestOutcome, SentRequest};
 use crate::schedule::{ClassShare, Schedule, ScheduledRequest};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_rustls::TlsConnector;
 
 /// A request without a response by this time has failed.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -49,9 +54,44 @@ pub(crate) struct LoadTarget {
     pub parts: Vec<ClassShare>,
     /// Class of the long-lived stream. If empty, no stream is opened.
     pub stream_class: String,
+    /// Use HTTPS, and verify the proxy's certificate for `host`.
+    pub tls: Option<Certificates>,
+    /// Make every request a gRPC call.
+    pub grpc: bool,
 }
 
-type Http = Client<HttpConnector, Full<Bytes>>;
+type Http = Client<Connector, Full<Bytes>>;
+
+/// Connects to one proxy, whatever the request's host is.
+#[derive(Clone)]
+struct Connector {
+    address: SocketAddr,
+    tls: Option<TlsConnector>,
+}
+
+impl tower::Service<http::Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = anyhow::Error;
+    type Future = BoxFuture<'static, anyhow::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<anyhow::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: http::Uri) -> Self::Future {
+        let Self { address, tls } = self.clone();
+        Box::pin(async move {
+            let socket = timeout(DEADLINE, TcpStream::connect(address)).await??;
+            socket.set_nodelay(true)?;
+            let host = uri.host().unwrap_or_default().to_owned();
+            let stream: Box<dyn Stream> = match tls {
+                Some(tls) => Box::new(timeout(DEADLINE, tls.connect(host.try_into()?, socket)).await??),
+                None => Box::new(socket),
+            };
+            Ok(TokioIo::new(stream))
+        })
+    }
+}
 
 /// Sends load until standard input closes. Accepts `rate NAME|all N` commands on it.
 pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
@@ -63,9 +103,9 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
         rates.insert(target.name.clone(), rate_tx);
         // Stagger the proxies so that they do not burst together.
         let offset = Duration::from_micros(1_300 * i as u64);
-        tasks.spawn(arrivals(target.clone(), offset, rate_rx, Arc::clone(&lines)));
+        tasks.spawn(arrivals(client(target)?, target.clone(), offset, rate_rx, Arc::clone(&lines)));
         if !target.stream_class.is_empty() {
-            tasks.spawn(long_stream(target.clone(), Arc::clone(&lines)));
+            tasks.spawn(long_stream(client(target)?, target.clone(), Arc::clone(&lines)));
         }
     }
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
@@ -88,19 +128,23 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn client() -> Http {
-    let mut connector = HttpConnector::new();
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(DEADLINE));
-    Client::builder(TokioExecutor::new())
+fn client(target: &LoadTarget) -> anyhow::Result<Http> {
+    let tls = target.tls.as_ref().map(Certificates::connector).transpose()?;
+    Ok(Client::builder(TokioExecutor::new())
+        .http2_only(target.grpc)
         .pool_idle_timeout(Duration::from_secs(20))
         .pool_timer(TokioTimer::new())
         .pool_max_idle_per_host(512)
-        .build(connector)
+        .build(Connector { address: target.address, tls }))
 }
 
-async fn arrivals(target: LoadTarget, offset: Duration, mut rate: watch::Receiver<u64>, lines: Arc<LineWriter>) {
-    let http = client();
+async fn arrivals(
+    http: Http,
+    target: LoadTarget,
+    offset: Duration,
+    mut rate: watch::Receiver<u64>,
+    lines: Arc<LineWriter>,
+) {
     let mut schedule = Schedule::new(target.parts.clone(), *rate.borrow_and_update());
     let target = Arc::new(target);
     let mut start = Instant::now() + offset;
@@ -137,35 +181,41 @@ async fn send_request(
     t_sched_ns: u64,
 ) -> SentRequest {
     let id = format!("{}-{}", target.name, due.number);
-    let method = if due.post { Method::POST } else { Method::GET };
+    let (method, path, body) = if target.grpc {
+        (Method::POST, grpc::METHOD, grpc::frame(&id))
+    } else if due.post {
+        (Method::POST, "/", Bytes::from(format!("{{\"pay\":\"{id}\"}}")))
+    } else {
+        (Method::GET, if due.slow { "/slow" } else { "/" }, Bytes::new())
+    };
     let mut sent = SentRequest {
         proxy: target.name.clone(),
         t_sched_ns,
         class: share.class.clone(),
         method: method.to_string(),
         id: id.clone(),
-        slow: due.slow,
+        slow: path == "/slow",
+        tls: target.tls.is_some(),
         ..SentRequest::default()
     };
-    let path = if due.slow { "/slow" } else { "/" };
-    let body = if due.post { Bytes::from(format!("{{\"pay\":\"{id}\"}}")) } else { Bytes::new() };
     let request = request(target, method, path, &share.class, &id, body);
     let exchange = async {
         let response = http.request(request).await.map_err(|e| format!("{e:?}"))?;
         let (head, body) = response.into_parts();
-        let whole = body.collect().await.map(|_| ()).map_err(|e| format!("body: {e}"));
-        Ok::<_, String>((head, whole))
+        let error = match body.collect().await {
+            Ok(body) if target.grpc => grpc::error(body.trailers().unwrap_or(&head.headers)),
+            whole => whole.err().map(|e| format!("body: {e}")),
+        };
+        Ok::<_, String>((head, error))
     };
     match timeout(DEADLINE, exchange).await {
         Err(_) => sent.error = "no answer in 5 s".to_owned(),
         Ok(Err(e)) => sent.error = e.chars().take(160).collect(),
-        Ok(Ok((head, whole))) => {
+        Ok(Ok((head, error))) => {
             sent.status = head.status.as_u16();
             sent.refusal = refusal(&head.headers);
             sent.endpoint = header_value(&head.headers, ENDPOINT_HEADER);
-            if let Err(e) = whole {
-                sent.error = e;
-            }
+            sent.error = error.unwrap_or_default();
         }
     }
     sent.t_done_ns = now_ns();
@@ -183,10 +233,12 @@ fn request(
 ) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
-    if let Ok(uri) = format!("http://{}{path}", target.address).parse() {
+    if let Ok(uri) = format!("http://{}{path}", target.host).parse() {
         *request.uri_mut() = uri;
     }
-    for (name, value) in [("host", &*target.host), (CLASS_HEADER, class), (ID_HEADER, id), (PROXY_HEADER, &target.name)]
+    let of_grpc = [("content-type", grpc::MEDIA_TYPE), ("te", "trailers")].into_iter().filter(|_| target.grpc);
+    for (name, value) in
+        [(CLASS_HEADER, class), (ID_HEADER, id), (PROXY_HEADER, &target.name)].into_iter().chain(of_grpc)
     {
         if let Ok(value) = http::HeaderValue::from_str(value) {
             request.headers_mut().insert(name, value);
@@ -226,8 +278,7 @@ fn is_shed(refusal: &str) -> bool {
 }
 
 /// Holds one long-lived stream open, reopening it a second after it ends.
-async fn long_stream(target: LoadTarget, lines: Arc<LineWriter>) {
-    let http = client();
+async fn long_stream(http: Http, target: LoadTarget, lines: Arc<LineWriter>) {
     let mut number = 0_u64;
     loop {
         let t_start_ns = now_ns();

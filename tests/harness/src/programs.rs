@@ -1,5 +1,6 @@
 //! Builds the command lines of the other Tidegate programs.
 
+use crate::demo::tls::SIDECAR;
 use crate::network::on_path;
 use crate::process::ProcessSpec;
 use crate::raw::AttemptCounts;
@@ -125,12 +126,13 @@ fn servers(topology: &Topology) -> Vec<String> {
     named.chain(["--insecure-plaintext".to_owned()]).collect()
 }
 
-/// Arguments that generate the bootstrap of the Envoy that Tidegate configures.
+/// Arguments that generate the bootstrap of an Envoy that Tidegate configures.
 pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
     let admin = proxy.admin.to_string();
     let argv = ["bootstrap", "envoy", "--node", &proxy.name, "--group", &proxy.group, "--admin", &admin];
     let mut argv = argv.map(str::to_owned).to_vec();
     argv.extend(topology.servers.iter().flat_map(|s| ["--xds".to_owned(), s.ads.to_string()]));
+    argv.extend((proxy.name == SIDECAR).then(|| format!("--sidecar={SIDECAR}")));
     argv.push("--insecure-plaintext".to_owned());
     argv
 }

@@ -18,8 +18,16 @@ pub(crate) enum BackendLine {
     Started { t_ns: u64, region: String, jurisdiction: String, pid: u32 },
     /// A request that was fully read.
     Request(ServedRequest),
-    /// Cumulative connections and health checks at one endpoint. Written at most once a second, on change.
-    Accepted { t_ns: u64, endpoint: String, connections: u64, health: u64 },
+    /// Cumulative connections and health checks at one endpoint. Written at most once a second, on change. With
+    /// `mtls`, the endpoint answers only callers with a verified certificate.
+    Accepted {
+        t_ns: u64,
+        endpoint: String,
+        connections: u64,
+        health: u64,
+        #[serde(default)]
+        mtls: bool,
+    },
 }
 
 /// A request as seen by a backend.
@@ -38,6 +46,9 @@ pub(crate) struct ServedRequest {
     pub status: u16,
     /// The class is not permitted in this region.
     pub forbidden: bool,
+    /// Name of the verified client certificate, or empty without TLS.
+    #[serde(default)]
+    pub caller: String,
 }
 
 /// A line of `load.jsonl`.
@@ -73,6 +84,9 @@ pub(crate) struct SentRequest {
     pub refusal: String,
     /// Endpoint that answered.
     pub endpoint: String,
+    /// Sent over TLS, which requires a verified certificate from the proxy.
+    #[serde(default)]
+    pub tls: bool,
     pub outcome: RequestOutcome,
 }
 

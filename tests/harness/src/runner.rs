@@ -372,8 +372,8 @@ impl<'a> ScenarioRunner<'a> {
     /// The weight of `region` for `class` in basis points, summed over all client groups.
     async fn share(&self, class: &str, region: &str) -> u64 {
         let splits = self.splits().await;
-        let in_class = |s: &&Split| s.class.rsplit('/').next() == Some(class);
-        splits.iter().filter(in_class).filter_map(|s| s.shares.get(region)).sum()
+        let class = format!("{}/{class}", self.deployment.fleet.services[0].name);
+        splits.iter().filter(|s| s.class == class).filter_map(|s| s.shares.get(region)).sum()
     }
 
     async fn carries(&self, class: &str, region: &str, expected: bool) {

@@ -165,8 +165,43 @@ pub(crate) struct Measures {
     pub cost: Option<CostMeasures>,
     /// Eviction results, if the scenario has evictions.
     pub storm: Option<EvictionMeasures>,
+    /// Present if the run used TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsMeasures>,
+    /// Present if a sidecar ran. Its calls also count as POSTs in the other fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<GrpcMeasures>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
+}
+
+/// Encryption during the whole run, as the load generator and the backends saw it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TlsMeasures {
+    /// Responses from a proxy with a verified certificate, by proxy.
+    pub https_responses: BTreeMap<String, u64>,
+    /// Requests that reached a backend with their proxy's client certificate.
+    pub mtls_requests: u64,
+    /// A lower bound on the health checks with a verified client certificate.
+    pub mtls_health_checks: u64,
+    /// Responses and requests in plain text or with the wrong certificate, except between a client and its sidecar.
+    pub unprotected: u64,
+}
+
+/// Successful calls by class, and then by the region that answered.
+pub(crate) type CallsByClass = BTreeMap<String, BTreeMap<String, u64>>;
+
+/// The gRPC calls through the sidecar.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GrpcMeasures {
+    /// Calls scheduled during the scenario, including the time before the fault.
+    pub calls: u64,
+    /// Those that did not end with the status `OK`.
+    pub failed: u64,
+    /// Calls that reached a region forbidden for their class during the whole run.
+    pub forbidden: u64,
+    pub before_fault: CallsByClass,
+    pub after_fault: CallsByClass,
 }
 
 /// Cost results, for `payroll/eu` unless noted. Decisions come from the server, and request counts from the backends.

@@ -5,6 +5,7 @@
 
 mod cost;
 mod degraded;
+mod demo_tls;
 mod integrity;
 mod reached;
 mod rollout;
@@ -104,6 +105,8 @@ pub(crate) struct RunRecords {
     domain_checks: Vec<DomainCheck>,
     /// Regions whose backends recorded their start.
     up: BTreeSet<String>,
+    /// The last recorded number of health checks at each endpoint that requires mTLS.
+    mtls_health_checks: BTreeMap<String, u64>,
     /// Database results, for a scenario that has both a database and proxies.
     database: Option<ScenarioRow>,
 }
@@ -135,6 +138,9 @@ impl RunRecords {
                     match line {
                         BackendLine::Request(s) => run.served.push(s),
                         BackendLine::Started { region, .. } => drop(run.up.insert(region)),
+                        BackendLine::Accepted { endpoint, health, mtls: true, .. } => {
+                            run.mtls_health_checks.insert(endpoint, health);
+                        }
                         BackendLine::Accepted { .. } => {}
                     }
                 }
@@ -248,6 +254,7 @@ impl RunRecords {
             m.over_limit_ms = self.over_limit_ms(scenario);
             (m.cost, m.storm) = (self.cost(scenario), self.storm(scenario));
             m.database = self.database.as_ref().and_then(|row| row.measures.database.clone());
+            (m.tls, m.grpc) = (self.tls(), self.grpc(scenario));
             m.reached_drained = self.reached_drained(scenario);
             m.empty_or_older = self.empty_or_older(scenario);
             m.idle_forbidden_s = self.idle_forbidden_s(scenario);

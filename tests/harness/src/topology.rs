@@ -1,5 +1,6 @@
 //! Maps a validated fleet to the harness's addresses, limits and load.
 
+use crate::demo::tls::Certificates;
 use crate::network::Network;
 use crate::schedule::ClassShare;
 use anyhow::{Context, Result, ensure};
@@ -135,6 +136,8 @@ pub(crate) struct Topology {
     /// The first server starts first and becomes leader.
     #[serde(default)]
     pub servers: Vec<ServerAddresses>,
+    /// Present if clients use HTTPS and backends require mTLS.
+    pub tls: Option<Certificates>,
 }
 
 /// Granularity of sites. There is no added latency within a site.
@@ -229,6 +232,7 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> Resu
         host: service.domains.iter().find(|d| !d.contains('*')).cloned().unwrap_or_else(|| "payroll".to_owned()),
         servers: servers(&regions, *control, at),
         regions,
+        tls: None,
     })
 }
 
@@ -262,7 +266,7 @@ fn class(fleet: &Fleet, ix: tidegate_domain::ClassIx) -> Class {
     let class = &fleet.classes[ix.at()];
     let name = match &class.matched_by {
         ClassMatch::Header { value, .. } => value.clone(),
-        ClassMatch::Host(_) => class.name.to_string(),
+        _ => class.name.to_string(),
     };
     let permitted = match &class.permitted {
         Permitted::Anywhere => BTreeSet::new(),

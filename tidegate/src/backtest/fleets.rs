@@ -128,12 +128,18 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
     let (called, second) = (format!("service-{}", at + 1), Millis(1_000));
     fleet.services.push(Service {
         name: name(&called),
-        listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 443 },
+        listener: Listener {
+            name: name("public"),
+            address: "0.0.0.0".to_owned(),
+            port: 443,
+            settings: Default::default(),
+        },
         domains: vec![called.clone()],
         routes: Vec::new(),
         classes: vec![at.into()],
         unmatched: Some(at.into()),
         upstream: Default::default(),
+        jwt: None,
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: second,

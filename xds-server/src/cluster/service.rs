@@ -198,7 +198,8 @@ impl Peers {
         let is_synced = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
         let connected = |(server, n): (String, NodeStatus)| {
             let remote = server != self.me.name;
-            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), remote }
+            let profile = n.variant.as_str().split_once('/').map_or("", |(_, profile)| profile).to_owned();
+            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, remote }
         };
         self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()
     }
@@ -210,7 +211,8 @@ impl Peers {
         let Some((_, edge)) = nodes.iter().find(|(_, n)| n.node.id == canary.edge) else {
             return Some(CanaryEdgeState::Disconnected);
         };
-        let has_all = edge.variant.as_str() == canary.variant() && edge.types.iter().all(|t| t.synced_tag.is_some());
+        let is_served = format!("{}/", edge.variant.as_str()).starts_with(&format!("{}/", canary.variant()));
+        let has_all = is_served && edge.types.iter().all(|t| t.synced_tag.is_some());
         has_all.then_some(CanaryEdgeState::Acked)
     }
 

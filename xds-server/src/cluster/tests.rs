@@ -50,7 +50,14 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
         ..NodeInfo::default()
     };
     let (node, variant) = (Arc::new(info), Variant::new("edge-de"));
-    NodeStatus { node, stream, variant, connected: true, age_ms: 900, types: TypeUrl::ALL.map(one).to_vec() }
+    NodeStatus {
+        node,
+        stream,
+        variant,
+        connected: true,
+        age_ms: 900,
+        types: [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds].map(one).to_vec(),
+    }
 }
 
 /// A one-second load report for `classes` classes, each in `region_count` regions with two endpoints.

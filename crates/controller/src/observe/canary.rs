@@ -24,6 +24,10 @@ pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
 /// Sort key of a canary candidate. The smallest wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Preference<'a> {
+    /// Only a sidecar whose document changed can try that change. If services changed too, an edge tries those instead.
+    unchanged_sidecar: bool,
+    /// Sidecars and gRPC clients get only a part of the configuration.
+    partial: bool,
     /// An idle edge proves only that it accepts the configuration.
     idle: bool,
     /// Number of changes that too few of its requests exercise.
@@ -44,7 +48,10 @@ pub(crate) fn choose<'a>(
     count_unexercised: impl Fn(&str) -> usize,
 ) -> Result<&'a ConnectedEdge, Denial> {
     let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
-    let eligible = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
+    let sidecars = super::config_diff::sidecars(old, new);
+    let only_sidecars = !sidecars.is_empty() && super::config_diff::between(old, new).is_empty();
+    let stays = |edge: &ConnectedEdge| !edge.profile.starts_with("sidecar/") || sidecars.contains_key(&edge.profile);
+    let eligible = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group) && stays(e));
     let eligible: Vec<&ConnectedEdge> = eligible.collect();
     let remedy = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
     if let Some(named) = named {
@@ -59,7 +66,17 @@ pub(crate) fn choose<'a>(
         let (name, stats) = (edge.name.as_str(), stats(&edge.name));
         let (issued, idle) = (i128::from(stats.issued), !stats.is_significant());
         let requests = if idle { -issued } else { issued };
-        Preference { idle, unexercised: count_unexercised(name), remote: edge.remote, requests, name }
+        let (unchanged_sidecar, partial) =
+            (!only_sidecars || sidecars.get(&edge.profile) != Some(&true), !edge.profile.is_empty());
+        Preference {
+            unchanged_sidecar,
+            partial,
+            idle,
+            unexercised: count_unexercised(name),
+            remote: edge.remote,
+            requests,
+            name,
+        }
     };
     eligible.iter().copied().min_by_key(preference).ok_or_else(|| {
         let why =
@@ -86,8 +103,12 @@ mod tests {
         let group = |name: &str| ClientGroup { name: Name::new(name).unwrap(), area: AreaIx(0), jurisdiction };
         let old = Fleet { groups: vec![group("de"), group("gone")], ..Fleet::default() };
         let new = Fleet { groups: vec![group("de"), group("fresh")], ..Fleet::default() };
-        let edge =
-            |name: &str, group: &str| ConnectedEdge { name: name.into(), group: group.into(), remote: name == "far" };
+        let edge = |name: &str, group: &str| ConnectedEdge {
+            name: name.into(),
+            group: group.into(),
+            profile: String::new(),
+            remote: name == "far",
+        };
         let edges = [edge("busy", "de"), edge("calm", "de"), edge("idle", "de"), edge("least", "gone")];
         let stats = |name: &str| {
             let issued = match name {

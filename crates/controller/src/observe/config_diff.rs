@@ -6,7 +6,7 @@
 
 use crate::observe::sample::Site;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Class, ClassIx, Fleet, Service};
+use tidegate_domain::{Class, ClassIx, Fleet, Service, ServiceIx, Sidecar};
 
 /// A subset of an edge's requests, indexed by the current fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,27 @@ pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
     all
 }
 
+/// The profiles (`sidecar/NAME`) of the sidecars that both fleets have, each with whether its document changed.
+pub(crate) fn sidecars(old: &Fleet, new: &Fleet) -> BTreeMap<String, bool> {
+    // Indexes shift when services are added, so compare what they refer to.
+    let by_name = |fleet: &Fleet, sidecar: &Sidecar| {
+        let (mut sidecar, mut names) = (sidecar.clone(), Vec::new());
+        let mut resolve = |service: &mut ServiceIx| {
+            names.push(fleet.services[std::mem::replace(service, ServiceIx(0)).at()].name.clone())
+        };
+        sidecar.outbound.iter_mut().for_each(|outbound| resolve(&mut outbound.service));
+        sidecar.inbound.iter_mut().for_each(|inbound| resolve(&mut inbound.service));
+        let classes: Vec<_> =
+            sidecar.outbound.iter_mut().map(|outbound| outbound.class.take().map(|c| fleet.class_name(c))).collect();
+        (sidecar, names, classes)
+    };
+    let compare = |is: &Sidecar| {
+        let was = old.sidecars.iter().find(|was| was.name == is.name)?;
+        Some((format!("sidecar/{}", is.name), by_name(old, was) != by_name(new, is)))
+    };
+    new.sidecars.iter().filter_map(compare).collect()
+}
+
 fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
     (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect()
 }
@@ -55,8 +76,19 @@ fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
 /// The settings that determine whether a request of the class is accepted and how it is forwarded.
 fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
     let Class { service, permitted, matched_by, client_can_set, .. } = &fleet.classes[class.at()];
-    let Service { listener, domains, routes, unmatched, upstream, .. } = &fleet.services[service.at()];
-    (permitted, matched_by, client_can_set, listener, domains, routes, upstream, *unmatched == Some(class))
+    let Service { listener, domains, routes, unmatched, upstream, jwt, .. } = &fleet.services[service.at()];
+    (
+        permitted,
+        matched_by,
+        client_can_set,
+        listener,
+        domains,
+        routes,
+        upstream,
+        jwt,
+        fleet.upstream_tls(class).is_some(),
+        *unmatched == Some(class),
+    )
 }
 
 /// Hosts and ports.

@@ -56,12 +56,24 @@ fn fleet() -> Fleet {
     };
     let service = Service {
         name: name("payroll"),
-        listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 80 },
+        listener: Listener {
+            name: name("public"),
+            address: "0.0.0.0".to_owned(),
+            port: 80,
+            settings: Default::default(),
+        },
         domains: vec!["*".to_owned()],
-        routes: vec![Route { prefix: "/".to_owned(), timeout: Millis(1), per_try_timeout: Millis(1), retries: 0 }],
+        routes: vec![Route {
+            prefix: "/".to_owned(),
+            timeout: Millis(1),
+            per_try_timeout: Millis(1),
+            retries: 0,
+            options: Default::default(),
+        }],
         classes: vec![ClassIx(0), ClassIx(1)],
         unmatched: None,
         upstream: Default::default(),
+        jwt: None,
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),

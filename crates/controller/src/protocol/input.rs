@@ -148,6 +148,8 @@ pub struct ConnectedEdge {
     pub name: String,
     /// The edge's client group.
     pub group: String,
+    /// `sidecar/NAME` or `grpc`. Empty for a proxy that serves every listener.
+    pub profile: String,
     /// Whether it is connected to another server, which learns that a canary has ended only through the store.
     pub remote: bool,
 }

@@ -59,8 +59,12 @@ pub(crate) fn request_reload(
         let message = format!("nothing to change: revision {} and its policy hold already", fleet.revision);
         return Ok(CommandAction::unchanged(message));
     }
-    let changed = config_diff::between(&live.fleet, &fleet);
+    let mut changed = config_diff::between(&live.fleet, &fleet);
     let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &mode, now)?;
+    let other_sidecars = config_diff::sidecars(&live.fleet, &fleet)
+        .into_iter()
+        .filter(|(name, changed)| *changed && *name != edge.profile);
+    changed.extend(other_sidecars.map(|(what, _)| ChangedItem { what, exercised_by: None }));
     let gaps = tidegate_planner::gaps(&fleet, &mask);
     if !gaps.is_empty() && !accept_gap {
         let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());

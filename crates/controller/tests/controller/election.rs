@@ -470,7 +470,12 @@ fn canary_ends_with_its_leader() {
     let mut cluster = settled();
     let (first, from) = (cluster.leaders()[0], cluster.candidate.fleet.revision);
     let new = payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]);
-    let edge = ConnectedEdge { name: "edge-de-1".to_owned(), group: "edge-de".to_owned(), remote: true };
+    let edge = ConnectedEdge {
+        name: "edge-de-1".to_owned(),
+        group: "edge-de".to_owned(),
+        profile: String::new(),
+        remote: true,
+    };
     cluster.command(first, reload_with_canary(&new, from, vec![edge])).unwrap();
     let serves = |server: &Server| server.canaries.last().is_some_and(Option::is_some);
     cluster.until(1_000, "all serve it", |cluster| cluster.servers.iter().all(serves));

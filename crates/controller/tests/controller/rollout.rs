@@ -13,7 +13,12 @@ fn repriced() -> Candidate {
 }
 
 fn edges() -> Vec<ConnectedEdge> {
-    let here = |name: &str| ConnectedEdge { name: name.to_owned(), group: "edge-de".to_owned(), remote: false };
+    let here = |name: &str| ConnectedEdge {
+        name: name.to_owned(),
+        group: "edge-de".to_owned(),
+        profile: String::new(),
+        remote: false,
+    };
     vec![here("edge-de-1"), here("edge-de-2")]
 }
 
@@ -265,7 +270,12 @@ fn a_reload_for_all_at_once_has_a_row_too() {
 /// Returns the reply to submitting the edited example, with one eligible edge per group.
 fn reply_to_edit(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
     let mut w = settled();
-    let here = |group: &str| ConnectedEdge { name: format!("{group}-1"), group: group.to_owned(), remote: false };
+    let here = |group: &str| ConnectedEdge {
+        name: format!("{group}-1"),
+        group: group.to_owned(),
+        profile: String::new(),
+        remote: false,
+    };
     let mode = RolloutMode::Canary { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };
     let from = w.model().fleet.revision;
     w.command(reload_with(&payroll(&[edit]), ReloadCommand { from, mode, ..ReloadCommand::default() }))

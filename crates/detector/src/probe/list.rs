@@ -50,6 +50,8 @@ pub struct Target {
     pub assigned: bool,
     /// For discovered pods: the addresses over which probes rotate, instead of `host` and `port`.
     pub sample: Vec<SocketAddr>,
+    /// If `None`, a probe with TLS accepts any certificate.
+    pub tls: Option<v1::VerifiedTls>,
 }
 
 /// A host outside the fleet.
@@ -132,6 +134,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     Ok(Target {
         endpoint: wire.endpoint.clone(),
         host: wire.host.clone(),
+        tls: wire.tls.clone(),
         port,
         check: HealthCheck {
             kind,

@@ -1,8 +1,10 @@
 //! Builds the target list that servers send to a vantage. [`crate::probe::ProbeList`] is the receiving side.
 
 use crate::probe::list::DISCOVERED_HOST;
-use tidegate_domain::{CheckKind, Discovered, Fleet, Millis, ProviderApi};
-use tidegate_proto::v1::{Check, GrpcCheck, HttpCheck, ReferenceHost, Target, TargetList, TcpCheck, UserPath, check};
+use tidegate_domain::{CheckKind, ClassIx, Discovered, Fleet, Millis, ProviderApi};
+use tidegate_proto::v1::{
+    Check, GrpcCheck, HttpCheck, ReferenceHost, Target, TargetList, TcpCheck, UserPath, VerifiedTls, check,
+};
 
 /// Version of `TargetList`.
 const FORMAT: u32 = 1;
@@ -32,17 +34,20 @@ pub fn build_target_list(
     });
     let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
     let is_set = |flags: &[bool], at: usize| flags.get(at).copied().unwrap_or(false);
+    let verified: Vec<_> = (0..fleet.classes.len()).map(|class| verified_tls(fleet, class.into())).collect();
     let endpoints = fleet.endpoints.iter().map(|e| {
         let (service, assigned) = (&fleet.services[e.service.at()], is_set(&assignment.regions, e.region.at()));
+        let class = service.classes.iter().find(|class| fleet.permits(**class, e.region)).or(service.classes.first());
+        let tls = class.and_then(|class| verified[class.at()].clone());
         if !e.is_discovered() {
-            return target(e.name.to_string(), (&e.host, e.port), &service.check, assigned);
+            return target(e.name.to_string(), (&e.host, e.port), &service.check, tls, assigned);
         }
         // A shared gateway routes by host name, so the probe sends the one that clients send.
         let domain =
             service.domains.iter().find(|domain| !domain.contains('*')).map_or(service.name.as_str(), String::as_str);
         Target {
             host: DISCOVERED_HOST.to_owned(),
-            ..target(e.name.to_string(), (domain, 80), &service.check, assigned)
+            ..target(e.name.to_string(), (domain, 80), &service.check, tls, assigned)
         }
     });
     let mut endpoints: Vec<Target> = endpoints.collect();
@@ -54,7 +59,7 @@ pub fn build_target_list(
     }
     let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
         let name = format!("api/{}", fleet.providers[provider.at()].name);
-        target(name, (host, *port), check, is_set(&assignment.apis, i))
+        target(name, (host, *port), check, None, is_set(&assignment.apis, i))
     });
     TargetList {
         format: FORMAT,
@@ -65,22 +70,42 @@ pub fn build_target_list(
     }
 }
 
-fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::HealthCheck, assigned: bool) -> Target {
+/// Probes use the proxies' TLS settings if the service states them. They then fail exactly when requests would.
+fn verified_tls(fleet: &Fleet, class: ClassIx) -> Option<VerifiedTls> {
+    fleet.services[fleet.classes[class.at()].service.at()].upstream.tls.as_ref()?;
+    let tidegate_domain::VerifiedTls { ca_file, sni, names, client_certificate } = fleet.upstream_tls(class)?;
+    let (certificate_file, key_file) = client_certificate.map(|pair| (pair.certificate_file, pair.key_file)).unzip();
+    Some(VerifiedTls { ca_file, sni, names, certificate_file, key_file: key_file.unwrap_or_default() })
+}
+
+fn target(
+    name: String,
+    (host, port): (&str, u16),
+    check: &tidegate_domain::HealthCheck,
+    verified: Option<VerifiedTls>,
+    assigned: bool,
+) -> Target {
     let to_send = |stated: &Option<String>| stated.clone().unwrap_or_else(|| host.to_owned());
     let kind = match &check.kind {
         CheckKind::Tcp => check::Kind::Tcp(TcpCheck {}),
         CheckKind::Http { path, tls, host } => {
-            check::Kind::Http(HttpCheck { path: path.clone(), tls: *tls, host: to_send(host) })
+            check::Kind::Http(HttpCheck { path: path.clone(), tls: *tls || verified.is_some(), host: to_send(host) })
         }
-        CheckKind::Grpc { service, tls, host } => {
-            check::Kind::Grpc(GrpcCheck { service: service.clone(), tls: *tls, host: to_send(host) })
-        }
+        CheckKind::Grpc { service, tls, host } => check::Kind::Grpc(GrpcCheck {
+            service: service.clone(),
+            tls: *tls || verified.is_some(),
+            host: to_send(host),
+        }),
     };
     let ms = |m: Millis| u32::try_from(m.0).unwrap_or(u32::MAX);
     let user_path = check.user_path.as_ref().map(|user| {
         let (header_name, header_value) = user.header.clone().unwrap_or_default();
         UserPath {
-            http: Some(HttpCheck { path: user.path.clone(), tls: user.tls, host: to_send(&user.host) }),
+            http: Some(HttpCheck {
+                path: user.path.clone(),
+                tls: user.tls || verified.is_some(),
+                host: to_send(&user.host),
+            }),
             header_name,
             header_value,
             interval_ms: ms(user.interval),
@@ -101,5 +126,6 @@ fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::Heal
         }),
         assigned,
         sample: Vec::new(),
+        tls: verified,
     }
 }

@@ -2,9 +2,8 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
 use tidegate_domain::{
-    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Listener,
-    Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service, UpstreamSettings,
-    UserPath, Vantage,
+    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Millis,
+    Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -14,15 +13,12 @@ record! {
 
 mirror! {
     Fleet => w::Fleet { revision, providers, areas, regions, services, classes, endpoints, vantages, references, groups,
-        apis, economics, kubernetes; rules }
+        apis, economics, kubernetes, sidecars; rules }
     ProviderApi => w::ProviderApi { provider, host, port; check }
     Area => w::Area { name, rings }
     Region => w::Region { name, provider, jurisdiction, area, zone, capacity as capacity_mrps,
         safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only, address_ranges }
-    Service => w::Service { name, domains, routes, classes, unmatched, upstream; listener, check }
-    UpstreamSettings => w::UpstreamSettings { protocol, idle_timeout as idle_timeout_ms }
-    Listener => w::Listener { name, address, port }
-    Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries }
+    Service => w::Service { name, domains, routes, classes, unmatched, upstream, jwt; listener, check }
     Class => w::Class { name, service, client_can_set, priority, demand, provider_share_max as provider_share_max_bps,
         migration_cost; permitted, matched_by }
     Demand => w::Demand { group, load as load_mrps }
@@ -40,8 +36,6 @@ mirror! {
 
 values! {
     Provider => String, |Provider { name }| name.to_wire(), |field, name| Ok(Self { name: parse(field, name)? });
-    UpstreamSettings => Option<w::UpstreamSettings>, |v| (*v != Self::default()).then(|| v.to_wire()),
-        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
 }
 
 impl Wire<w::class::Permitted> for Permitted {
@@ -77,6 +71,12 @@ impl Wire<w::class::MatchedBy> for ClassMatch {
                 MatchedBy::Header(w::HeaderMatch { name: name.clone(), value: value.clone() })
             }
             Self::Host(host) => MatchedBy::Host(host.clone()),
+            Self::PathPrefix(prefix) => MatchedBy::PathPrefix(prefix.clone()),
+            Self::ClientCertificate(name) => MatchedBy::ClientCertificate(name.clone()),
+            Self::Claim { name, value } => {
+                MatchedBy::Claim(w::HeaderMatch { name: name.clone(), value: value.clone() })
+            }
+            Self::All => MatchedBy::All(w::Nothing {}),
         }
     }
     fn from_wire(_: Field, msg: w::class::MatchedBy) -> Result<Self, RecordError> {
@@ -84,6 +84,10 @@ impl Wire<w::class::MatchedBy> for ClassMatch {
         Ok(match msg {
             MatchedBy::Header(w::HeaderMatch { name, value }) => Self::Header { name, value },
             MatchedBy::Host(host) => Self::Host(host),
+            MatchedBy::PathPrefix(prefix) => Self::PathPrefix(prefix),
+            MatchedBy::ClientCertificate(name) => Self::ClientCertificate(name),
+            MatchedBy::Claim(w::HeaderMatch { name, value }) => Self::Claim { name, value },
+            MatchedBy::All(w::Nothing {}) => Self::All,
         })
     }
 }

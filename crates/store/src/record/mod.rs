@@ -18,6 +18,7 @@ mod kubernetes;
 mod named;
 mod observed;
 mod planned;
+mod proxies;
 mod replay;
 mod report;
 mod rollout;

@@ -68,15 +68,22 @@ fn service() -> Service {
         timeout: Millis(timeout),
         per_try_timeout: Millis(per_try),
         retries,
+        options: Default::default(),
     };
     Service {
         name: name("payroll"),
-        listener: Listener { name: name("edge"), address: "127.0.0.1".to_owned(), port: 18080 },
+        listener: Listener {
+            name: name("edge"),
+            address: "127.0.0.1".to_owned(),
+            port: 18080,
+            settings: Default::default(),
+        },
         domains: vec!["payroll.example".to_owned(), "open.example".to_owned()],
         routes: vec![route("/stream", 0, 0, 0), route("/", 2000, 250, 2)],
         classes: vec![EU, US_CA, OPEN],
         unmatched: None,
         upstream: Default::default(),
+        jwt: None,
         check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),

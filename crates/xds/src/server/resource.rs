@@ -15,8 +15,8 @@ use crate::TypeUrl;
 /// Error creating a resource. Retrying with the same input fails again.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ResourceError {
-    /// The message's type is not one of the four that are served.
-    #[error("type {0} is not served (CDS, EDS, LDS and RDS are)")]
+    /// The message's type is not served.
+    #[error("type {0} is not served (CDS, EDS, LDS, RDS and SDS are)")]
     UnknownType(String),
     /// The name is empty, is `*`, or is longer than 1,024 bytes.
     #[error("resource name {0:?} is empty, `*`, or longer than 1024 bytes")]

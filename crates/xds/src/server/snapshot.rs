@@ -114,14 +114,16 @@ impl Table {
     }
 }
 
-pub(crate) type Tables = [Arc<Table>; 4];
+pub(crate) type Tables = [Arc<Table>; TypeUrl::COUNT];
+
+/// By node and the variant that it was admitted to: the variant that it is served instead.
+type Overrides = BTreeMap<Arc<str>, BTreeMap<Variant, Variant>>;
 
 /// An immutable, consistent set of resources for every variant.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     pub(crate) variants: BTreeMap<Variant, Tables>,
-    /// Nodes that are served a variant other than the one they were admitted to: the admitted and the served variant.
-    overrides: BTreeMap<Arc<str>, (Variant, Variant)>,
+    overrides: Overrides,
 }
 
 impl Snapshot {
@@ -133,7 +135,7 @@ impl Snapshot {
     /// The variant served to `node`: its override, or else `admitted`.
     #[must_use]
     pub fn served<'a>(&'a self, node: &str, admitted: &'a Variant) -> &'a Variant {
-        self.overrides.get(node).filter(|(from, _)| from == admitted).map_or(admitted, |(_, served)| served)
+        self.overrides.get(node).and_then(|served| served.get(admitted)).unwrap_or(admitted)
     }
 
     /// The resources of a variant and type, by name.
@@ -179,8 +181,8 @@ type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 /// Collects resources. Identical resources are stored once across variants.
 #[derive(Debug, Default)]
 pub struct SnapshotBuilder {
-    variants: BTreeMap<Variant, [ByName; 4]>,
-    override_node: BTreeMap<Arc<str>, (Variant, Variant)>,
+    variants: BTreeMap<Variant, [ByName; TypeUrl::COUNT]>,
+    override_node: Overrides,
     interned: BTreeMap<(TypeUrl, Arc<str>, Arc<str>), Arc<Resource>>,
 }
 
@@ -194,7 +196,7 @@ impl SnapshotBuilder {
     /// Serves `node` this `variant` instead of `admitted`, while this snapshot is active. A client chooses its own node
     /// id, so one that was admitted to another variant is unaffected.
     pub fn override_node(&mut self, node: &str, admitted: &Variant, variant: &Variant) -> &mut Self {
-        self.override_node.insert(node.into(), (admitted.clone(), variant.clone()));
+        self.override_node.entry(node.into()).or_default().insert(admitted.clone(), variant.clone());
         self.variant(variant)
     }
 
@@ -215,7 +217,7 @@ impl SnapshotBuilder {
     /// Builds the snapshot. Variants with equal tables share them.
     #[must_use]
     pub fn build(self) -> Snapshot {
-        let mut built: [Vec<Arc<Table>>; 4] = Default::default();
+        let mut built: [Vec<Arc<Table>>; TypeUrl::COUNT] = Default::default();
         let mut variants = BTreeMap::new();
         for (variant, types) in self.variants {
             let tables = std::array::from_fn(|t| {

@@ -157,7 +157,7 @@ pub(crate) struct StreamRecord {
     pub(crate) stream: u64,
     variant: Mutex<Variant>,
     since_ms: u64,
-    types: Mutex<[TypeRecord; 4]>,
+    types: Mutex<[TypeRecord; TypeUrl::COUNT]>,
     /// Weak, so that the record of a disconnected node keeps no snapshot alive.
     state: Weak<Mutex<StreamState>>,
 }
@@ -169,7 +169,7 @@ impl StreamRecord {
         state.map(|state| state.lock().unwrap_or_else(PoisonError::into_inner).resources()).unwrap_or_default()
     }
 
-    pub(crate) fn types(&self) -> MutexGuard<'_, [TypeRecord; 4]> {
+    pub(crate) fn types(&self) -> MutexGuard<'_, [TypeRecord; TypeUrl::COUNT]> {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -89,10 +89,10 @@ pub struct StreamState {
     limits: Limits,
     variant: Variant,
     published: Arc<Published>,
-    subscriptions: [Option<Subscription>; 4],
+    subscriptions: [Option<Subscription>; TypeUrl::COUNT],
     /// Set for each subscribed type of a state-of-the-world stream.
-    adapters: [Option<Box<SotwAdapter>>; 4],
-    synced: [Option<(u64, u64)>; 4],
+    adapters: [Option<Box<SotwAdapter>>; TypeUrl::COUNT],
+    synced: [Option<(u64, u64)>; TypeUrl::COUNT],
     last_nonce: u64,
     started_ms: u64,
     /// Token bucket, in thousandths of a request.
@@ -113,7 +113,7 @@ impl StreamState {
             published,
             subscriptions: Default::default(),
             adapters: Default::default(),
-            synced: [None; 4],
+            synced: [None; TypeUrl::COUNT],
             last_nonce: 0,
             started_ms: now_ms,
             tokens_milli,
@@ -134,7 +134,7 @@ impl StreamState {
         self.published = Arc::clone(published);
         if self.variant != *variant {
             // Earlier ACKs applied to a different variant.
-            (self.variant, self.synced) = (variant.clone(), [None; 4]);
+            (self.variant, self.synced) = (variant.clone(), [None; TypeUrl::COUNT]);
             for outstanding in self.subscriptions.iter_mut().flatten().filter_map(|s| s.outstanding.as_mut()) {
                 outstanding.complete = false;
             }
@@ -224,7 +224,7 @@ impl StreamState {
             let rejection = Arc::new(Rejection { message: message.clone(), at_ms: now_ms });
             // Envoy applies each cluster and listener of a response independently and reports all errors together. An
             // error in an assignment or route configuration makes it skip the ones that follow.
-            subscription.reject(&outstanding, error, &rejection, matches!(type_url, TypeUrl::Eds | TypeUrl::Rds));
+            subscription.reject(&outstanding, error, &rejection, !type_url.full_state());
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
             let resources = resources.map(|e| (Arc::clone(&e.name), Arc::clone(&e.version))).collect();
             if let Some(adapter) = &mut self.adapters[index] {
@@ -251,7 +251,7 @@ impl StreamState {
             if subscription.outstanding.is_some() {
                 continue;
             }
-            let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds);
+            let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds | TypeUrl::Sds);
             let adapter = self.adapters[index].as_deref();
             let full_state = adapter.is_some() && type_url.full_state();
             let allowed = ResponseAllowance {

@@ -58,7 +58,7 @@ impl ClientType {
 }
 
 struct Run {
-    content: [Resources; 4],
+    content: [Resources; TypeUrl::COUNT],
     published: Arc<Published>,
     state: StreamState,
     client: BTreeMap<TypeUrl, ClientType>,

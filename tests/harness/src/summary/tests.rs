@@ -67,6 +67,7 @@ fn served(at_ms: u64, endpoint: &str, id: &str, forbidden: bool) -> BackendLine 
         proxy: "envoy".into(),
         status: if forbidden { 421 } else { 200 },
         forbidden,
+        caller: String::new(),
     })
 }
 

@@ -124,6 +124,7 @@ pub(crate) fn fleet() -> Fleet {
         groups: vec![group("de", "DE", 0), group("us", "US", 1)],
         rules: SafetyRules::default(),
         kubernetes: Default::default(),
+        sidecars: Vec::new(),
     }
 }
 
@@ -133,15 +134,22 @@ fn service() -> Service {
         timeout: Millis(timeout),
         per_try_timeout: Millis(per_try),
         retries: 2,
+        options: Default::default(),
     };
     Service {
         name: name("payroll"),
-        listener: Listener { name: name("public"), address: "0.0.0.0".into(), port: 10_000 },
+        listener: Listener {
+            name: name("public"),
+            address: "0.0.0.0".into(),
+            port: 10_000,
+            settings: Default::default(),
+        },
         domains: vec!["payroll.example".into()],
         routes: vec![route("/stream", 0, 0), route("/", 2000, 250)],
         classes: (0..5_usize).map(ClassIx::from).collect(),
         unmatched: None,
         upstream: Default::default(),
+        jwt: None,
         check: HealthCheck {
             kind: CheckKind::Http { path: "/healthz".into(), tls: false, host: None },
             interval: Millis(500),

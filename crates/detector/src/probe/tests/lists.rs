@@ -22,6 +22,7 @@ fn wire() -> v1::TargetList {
             user_path: None,
         }),
         sample: Vec::new(),
+        tls: None,
     };
     v1::TargetList { format: 1, revision: vec![1; 32], targets: vec![target], references: vec![], peers: vec![] }
 }
@@ -83,7 +84,8 @@ fn name(text: &str) -> Name {
 fn service(service_name: &str, kind: CheckKind) -> Service {
     let (interval, timeout) = (Millis(500), Millis(400));
     let check = HealthCheck { kind, interval, timeout, unhealthy_after: 2, healthy_after: 3, user_path: None };
-    let listener = Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443 };
+    let listener =
+        Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443, settings: Default::default() };
     let (domains, routes, classes) = (Vec::new(), Vec::new(), Vec::new());
     Service {
         name: name(service_name),
@@ -93,6 +95,7 @@ fn service(service_name: &str, kind: CheckKind) -> Service {
         classes,
         unmatched: None,
         upstream: Default::default(),
+        jwt: None,
         check,
     }
 }

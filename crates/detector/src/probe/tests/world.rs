@@ -22,7 +22,7 @@ pub(crate) fn target(endpoint: &str, interval_ms: u64) -> Target {
     let (interval, timeout) = (Millis(interval_ms), Millis(2 * interval_ms));
     let check = HealthCheck { kind: CheckKind::Tcp, interval, timeout, unhealthy_after: 2, ..http_check() };
     let (endpoint, host) = (endpoint.to_owned(), "10.0.0.1".to_owned());
-    Target { endpoint, host, port: 80, check, assigned: true, sample: Vec::new() }
+    Target { endpoint, host, port: 80, check, assigned: true, sample: Vec::new(), tls: None }
 }
 
 pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<ProbeList> {

@@ -84,15 +84,27 @@ impl FleetBuilder {
     }
     /// A service without classes or endpoints; 500 ms probes.
     pub fn service(mut self, service: &str) -> Self {
-        let route = Route { prefix: "/".to_owned(), timeout: Millis(10_000), per_try_timeout: Millis(500), retries: 2 };
+        let route = Route {
+            prefix: "/".to_owned(),
+            timeout: Millis(10_000),
+            per_try_timeout: Millis(500),
+            retries: 2,
+            options: Default::default(),
+        };
         self.fleet.services.push(Service {
             name: name(service),
-            listener: Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443 },
+            listener: Listener {
+                name: name("public"),
+                address: "0.0.0.0".to_owned(),
+                port: 8443,
+                settings: Default::default(),
+            },
             domains: vec![format!("{service}.example")],
             routes: vec![route],
             classes: Vec::new(),
             unmatched: None,
             upstream: Default::default(),
+            jwt: None,
             check: HealthCheck {
                 kind: CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None },
                 interval: Millis(500),

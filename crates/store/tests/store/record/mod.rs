@@ -409,12 +409,38 @@ fn fuzz_corpus_is_accepted_or_rejected_as_named() {
 }
 
 #[test]
-fn address_ranges_and_upstream_settings_round_trip() {
-    use tidegate_domain::{Millis, UpstreamProtocol, UpstreamSettings};
+fn proxy_settings_round_trip() {
+    use tidegate_domain::{
+        ClassMatch, KeyPairFiles, ListenerTls, Millis, Route, RouteOptions, Sidecar, TrustedHops, UpstreamProtocol,
+        UpstreamSettings,
+    };
     let mut fleets = (0..=u8::MAX).map(|byte| draw(&[byte; 4096]).fleet());
-    let mut fleet = fleets.find(|fleet| !fleet.regions.is_empty() && !fleet.services.is_empty()).unwrap();
+    let mut fleet = fleets
+        .find(|fleet| !fleet.regions.is_empty() && !fleet.services.is_empty() && !fleet.classes.is_empty())
+        .unwrap();
     fleet.regions[0].address_ranges = ["10.0.0.0/8", "2001:db8::/32"].map(|range| range.parse().unwrap()).to_vec();
-    fleet.services[0].upstream =
-        UpstreamSettings { protocol: Some(UpstreamProtocol::Http2), idle_timeout: Some(Millis(4)) };
-    assert_eq!(decode_fleet(&encode_fleet(&fleet)), Ok(fleet));
+    fleet.services[0].upstream = UpstreamSettings {
+        protocol: Some(UpstreamProtocol::Http2),
+        idle_timeout: Some(Millis(4)),
+        // Present but empty must not read as absent.
+        tls: Some(Default::default()),
+        eject_after: Some(0),
+        ..Default::default()
+    };
+    let (service, files) =
+        (&mut fleet.services[0], KeyPairFiles { certificate_file: "/a".into(), key_file: "/b".into() });
+    service.listener.settings.trusted_hops = Some(TrustedHops::default());
+    service.listener.settings.tls = Some(ListenerTls { certificates: vec![files.clone()], ..Default::default() });
+    service.routes.push(Route {
+        options: RouteOptions { redirect: Some(Default::default()), ..Default::default() },
+        ..Default::default()
+    });
+    let name = service.name.clone();
+    fleet.sidecars.push(Sidecar { name, identity: Some(files), outbound: vec![], inbound: None, access_log: None });
+    let (claim, text) = (ClassMatch::Claim { name: "a".into(), value: "b".into() }, String::from("c"));
+    for selector in [claim, ClassMatch::PathPrefix(text.clone()), ClassMatch::ClientCertificate(text), ClassMatch::All]
+    {
+        fleet.classes[0].matched_by = selector;
+        assert_eq!(decode_fleet(&encode_fleet(&fleet)).as_ref(), Ok(&fleet));
+    }
 }

@@ -129,17 +129,24 @@ impl Draw {
     pub(crate) fn service(&mut self) -> Service {
         Service {
             name: self.name(),
-            listener: Listener { name: self.name(), address: self.text(), port: self.u16() },
+            listener: Listener {
+                name: self.name(),
+                address: self.text(),
+                port: self.u16(),
+                settings: Default::default(),
+            },
             domains: self.list(Draw::text),
             routes: self.list(|d| Route {
                 prefix: d.text(),
                 timeout: d.millis(),
                 per_try_timeout: d.millis(),
                 retries: d.byte(),
+                options: Default::default(),
             }),
             classes: self.list(Draw::class),
             unmatched: self.some(Draw::class),
             upstream: Default::default(),
+            jwt: None,
             check: self.check(),
         }
     }
@@ -211,6 +218,7 @@ impl Draw {
                 check: d.check(),
             }),
             kubernetes: Default::default(),
+            sidecars: Vec::new(),
         }
     }
     pub(crate) fn mask(&mut self) -> PolicyMask {

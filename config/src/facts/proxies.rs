@@ -1,0 +1,191 @@
+//! The optional settings of proxies, where they are set: address ranges, listeners, routes, connections to endpoints,
+//! tokens and sidecars. The revision hashes these texts, so they must not change.
+
+use super::Keys;
+use tidegate_domain::{
+    Affinity, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles, ListenerSettings, ListenerTls,
+    Millis, Redirect, RouteOptions, Service, Sidecar, SidecarInbound, SidecarOutbound, UpstreamProtocol,
+    UpstreamSettings, UpstreamTls, UrlChange,
+};
+
+pub(crate) fn facts(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
+    let regions = fleet.regions.iter().map(|region| {
+        let mut keys = SetKeys::default();
+        keys.list("addressRanges", &region.address_ranges);
+        (format!("Region {}", region.name), keys)
+    });
+    let services = fleet.services.iter().map(|own| (format!("Service {}", own.name), service(own)));
+    let sidecars = fleet.sidecars.iter().map(|own| (format!("Sidecar {}", own.name), sidecar(own, fleet)));
+    regions
+        .chain(services)
+        .chain(sidecars)
+        .map(|(object, keys)| (object, keys.keys))
+        .filter(|(_, keys)| !keys.is_empty())
+}
+
+/// Collects the keys that have a value.
+#[derive(Default)]
+struct SetKeys {
+    keys: Keys,
+    /// Put before each key.
+    prefix: String,
+}
+
+impl SetKeys {
+    fn under(&mut self, prefix: &str) -> &mut Self {
+        self.prefix = format!("{prefix}.");
+        self
+    }
+    fn value(&mut self, key: &str, value: Option<impl ToString>) -> &mut Self {
+        self.keys.extend(value.map(|value| (format!("{}{key}", self.prefix), value.to_string())));
+        self
+    }
+    fn flag(&mut self, key: &str, is_set: bool) -> &mut Self {
+        self.value(key, is_set.then_some(true))
+    }
+    fn time(&mut self, key: &str, time: Option<Millis>) -> &mut Self {
+        self.value(key, time.map(|time| format!("{} ms", time.0)))
+    }
+    /// For items that contain no comma.
+    fn list(&mut self, key: &str, items: &[impl ToString]) -> &mut Self {
+        self.value(key, items.iter().map(ToString::to_string).reduce(|all, next| all + ", " + &next))
+    }
+    fn numbered(&mut self, key: &str, items: impl Iterator<Item = String>) -> &mut Self {
+        items.enumerate().fold(self, |keys, (i, item)| keys.value(&format!("{key}[{i}]"), Some(item)))
+    }
+    fn headers(&mut self, key: &str, headers: &[Header]) -> &mut Self {
+        self.numbered(key, headers.iter().map(|Header { name, value }| format!("{name}: {value}")))
+    }
+    fn edits(&mut self, key: &str, HeaderEdits { remove, set, add }: &HeaderEdits) -> &mut Self {
+        self.list(&format!("{key}.remove"), remove)
+            .headers(&format!("{key}.set"), set)
+            .headers(&format!("{key}.add"), add)
+    }
+    fn url(&mut self, UrlChange { hostname, prefix, path }: &UrlChange) -> &mut Self {
+        self.value("hostname", hostname.as_ref()).value("path.replacePrefixMatch", prefix.as_ref());
+        self.value("path.replaceFullPath", path.as_ref())
+    }
+    fn filters(&mut self, filters: &[EnvoyFilter]) -> &mut Self {
+        let text = |EnvoyFilter { name, type_url, config }: &EnvoyFilter| format!("{name} ({type_url}) {config}");
+        self.numbered("filters", filters.iter().map(text))
+    }
+}
+
+fn key_pair(KeyPairFiles { certificate_file, key_file }: &KeyPairFiles) -> String {
+    format!("{certificate_file} | {key_file}")
+}
+
+fn service(service: &Service) -> SetKeys {
+    let mut keys = SetKeys::default();
+    listener(&service.listener.settings, keys.under("listener"));
+    upstream(&service.upstream, keys.under("upstream"));
+    for (i, own) in service.routes.iter().enumerate() {
+        route(&own.options, &format!("routes[{i}]"), &mut keys);
+    }
+    if let Some(JwtProvider { issuer, audiences, jwks }) = &service.jwt {
+        keys.under("jwt").value("issuer", Some(issuer)).value("jwks", Some(jwks));
+        keys.numbered("audiences", audiences.iter().cloned());
+    }
+    keys
+}
+
+fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
+    let ListenerSettings {
+        tcp,
+        tls,
+        trusted_hops,
+        proxy_protocol_from,
+        access_log,
+        max_header_kib,
+        headers_timeout,
+        idle_timeout,
+    } = settings;
+    keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
+    keys.value("trustedHops", trusted_hops.as_ref().map(|hops| format!("[{}]", super::listed(hops.ranges.iter()))));
+    keys.list("proxyProtocol.from", proxy_protocol_from)
+        .value("maxHeaderSize", max_header_kib.map(|kib| format!("{kib} KB")));
+    keys.time("headersTimeout", *headers_timeout).time("idleTimeout", *idle_timeout);
+    if let Some(ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }) = tls {
+        keys.numbered("tls.certificates", certificates.iter().map(key_pair)).value("tls.redirectPort", *redirect_port);
+        keys.value("tls.clientValidation.caFile", client_ca_file.as_ref());
+        keys.flag("tls.clientValidation.optional", *client_certificate_optional);
+    }
+}
+
+fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
+    let UpstreamSettings {
+        protocol,
+        idle_timeout,
+        tls,
+        affinity,
+        connect_timeout,
+        max_requests,
+        max_streams,
+        eject_after,
+        ejection_time,
+    } = settings;
+    let protocol = protocol.map(|protocol| match protocol {
+        UpstreamProtocol::Http1 => "http1",
+        UpstreamProtocol::Http2 => "http2",
+    });
+    keys.value("protocol", protocol).time("idleTimeout", *idle_timeout).time("connectTimeout", *connect_timeout);
+    keys.value("circuitBreaker.maxRequests", *max_requests).value("circuitBreaker.maxStreams", *max_streams);
+    keys.value("ejection.consecutiveFailures", *eject_after).time("ejection.duration", *ejection_time);
+    if let Some(Affinity { name, cookie_lifetime }) = affinity {
+        keys.value(
+            if cookie_lifetime.is_some() { "sessionAffinity.cookie" } else { "sessionAffinity.header" },
+            Some(name),
+        );
+        keys.time("sessionAffinity.absoluteTimeout", *cookie_lifetime);
+    }
+    if let Some(UpstreamTls { disabled, ca_file, hostname, subject_alt_names, client_certificate }) = tls {
+        keys.under("upstream.tls").value("enabled", Some(!disabled)).value("caFile", ca_file.as_ref());
+        keys.value("hostname", hostname.as_ref()).list("subjectAltNames", subject_alt_names);
+        keys.value("clientCertificate", client_certificate.as_ref().map(key_pair));
+    }
+}
+
+fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
+    let RouteOptions {
+        exact,
+        methods,
+        headers,
+        request_headers,
+        response_headers,
+        rewrite,
+        redirect,
+        max_body_bytes,
+        backend,
+    } = options;
+    keys.under(key).value("path", exact.then_some("exact")).list("methods", methods).headers("headers", headers);
+    keys.edits("requestHeaderModifier", request_headers).edits("responseHeaderModifier", response_headers);
+    keys.value("maxBodySize", max_body_bytes.map(|bytes| format!("{bytes} B"))).value("backendRef", backend.as_ref());
+    if let Some(url) = rewrite {
+        keys.under(&format!("{key}.urlRewrite")).url(url);
+    }
+    if let Some(Redirect { scheme, port, url, status }) = redirect {
+        keys.under(&format!("{key}.requestRedirect")).url(url).value("scheme", scheme.as_ref()).value("port", *port);
+        keys.value("statusCode", Some(status));
+    }
+}
+
+fn sidecar(Sidecar { name: _, identity, outbound, inbound, access_log }: &Sidecar, fleet: &Fleet) -> SetKeys {
+    let mut keys = SetKeys::default();
+    keys.value("identity", identity.as_ref().map(key_pair)).value("accessLog", access_log.as_ref());
+    for (i, SidecarOutbound { service, port, class, filters }) in outbound.iter().enumerate() {
+        keys.under(&format!("outbound[{i}]")).value("service", Some(&fleet.services[service.at()].name));
+        keys.value("port", Some(port))
+            .value("class", class.map(|class| &fleet.classes[class.at()].name))
+            .filters(filters);
+    }
+    if let Some(SidecarInbound { service, address, port, application_port, ca_file, allowed_identities, filters }) =
+        inbound
+    {
+        keys.under("inbound")
+            .value("service", Some(&fleet.services[service.at()].name))
+            .value("address", Some(address));
+        keys.value("port", Some(port)).value("applicationPort", Some(application_port)).value("caFile", Some(ca_file));
+        keys.list("allowedIdentities", allowed_identities).filters(filters);
+    }
+    keys
+}

@@ -1,0 +1,125 @@
+//! A service's listener, and the TLS files that the configuration names.
+
+use super::text::{port, positive_duration, unit};
+use super::{PartialFleet, SourcePosition, name, upstream};
+use crate::diagnostic::{Sink, Src};
+use crate::raw::{At, Doc, KeyPairSpec, ListenerProtocolSpec, ListenerSpec, ListenerTlsSpec, ServiceSpec};
+use crate::units;
+use tidegate_domain::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
+
+const KEY: &str = "spec.listener";
+
+pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut Sink) -> Listener {
+    let (src, spec) = (&doc.src, &doc.spec.listener);
+    let address = ip_address(&spec.address, src, "spec.listener.address", sink);
+    let subs = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
+    let subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
+    built.listener_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key: KEY.to_owned(), subs });
+    Listener {
+        port: port(&spec.port, src, "spec.listener.port", sink),
+        name: name(&spec.name, src, "spec.listener.name", sink),
+        address,
+        settings: settings(spec, src, sink),
+    }
+}
+
+pub(super) fn ip_address(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
+    if text.value.parse::<std::net::IpAddr>().is_err() {
+        let what = format!("`{}` is not an IP address", text.value);
+        sink.error(src, text.line, key, what, "write an IP address, or `0.0.0.0` for all interfaces");
+    }
+    text.value.clone()
+}
+
+fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings {
+    let key = |name: &str| format!("{KEY}.{name}");
+    if let Some(At { value, line }) = spec.protocol {
+        if value == ListenerProtocolSpec::Https && spec.tls.is_none() {
+            sink.error(src, line, &key("protocol"), "HTTPS needs a certificate", "add `tls.certificates`");
+        } else if value == ListenerProtocolSpec::Http && spec.tls.is_some() {
+            sink.error(src, line, &key("protocol"), "a listener with `tls` cannot speak plain HTTP", "write `HTTPS`");
+        }
+    }
+    let balancers = spec.proxy_protocol.as_ref().map(|protocol| &protocol.from);
+    if let Some(from) = balancers.filter(|from| from.value.is_empty()) {
+        sink.error(src, from.line, &key("proxyProtocol.from"), "nobody could connect", "list the load balancers");
+    }
+    let max_header_kib = spec.max_header_size.as_ref().map(|text| {
+        if units::size(&text.value.0).is_ok_and(|bytes| bytes % 1024 != 0 || !(1 << 10..=1 << 20).contains(&bytes)) {
+            let what = format!("`{}` is not supported", text.value.0);
+            sink.error(src, text.line, &key("maxHeaderSize"), what, "write a whole number of KB, from 1 KB to 1 MB");
+        }
+        (unit(text, units::size, src, &key("maxHeaderSize"), sink) / 1024) as u32
+    });
+    let hops = spec.trusted_hops.as_ref().map(|hops| upstream::address_ranges(hops, src, &key("trustedHops"), sink));
+    let balancers = balancers.map_or(&[][..], |from| &from.value);
+    ListenerSettings {
+        tcp: spec.protocol.as_ref().is_some_and(|protocol| protocol.value == ListenerProtocolSpec::Tcp),
+        tls: spec.tls.as_ref().map(|spec| tls(spec, src, sink)),
+        trusted_hops: hops.map(|ranges| TrustedHops { ranges }),
+        proxy_protocol_from: upstream::address_ranges(balancers, src, &key("proxyProtocol.from"), sink),
+        access_log: spec.access_log.as_ref().map(|path| file(path, src, &key("accessLog"), sink)),
+        max_header_kib,
+        headers_timeout: positive_duration(spec.headers_timeout.as_ref(), src, &key("headersTimeout"), sink),
+        idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
+    }
+}
+
+fn tls(spec: &At<ListenerTlsSpec>, src: &Src, sink: &mut Sink) -> ListenerTls {
+    let (At { value: spec, line }, key) = (spec, |name: &str| format!("{KEY}.tls.{name}"));
+    if spec.certificates.is_empty() {
+        sink.error(
+            src,
+            *line,
+            &key("certificates"),
+            "TLS needs a certificate",
+            "add a `certificateFile` and `keyFile`",
+        );
+    }
+    let pairs = spec.certificates.iter().enumerate();
+    let validation = spec.client_validation.as_ref();
+    ListenerTls {
+        certificates: pairs.map(|(i, pair)| key_pair(pair, src, &key(&format!("certificates[{i}]")), sink)).collect(),
+        client_ca_file: validation.map(|client| ca_file(&client.ca_file, src, &key("clientValidation.caFile"), sink)),
+        client_certificate_optional: validation.is_some_and(|client| client.optional),
+        redirect_port: spec.redirect_port.as_ref().map(|number| port(number, src, &key("redirectPort"), sink)),
+    }
+}
+
+pub(super) fn key_pair(spec: &KeyPairSpec, src: &Src, key: &str, sink: &mut Sink) -> KeyPairFiles {
+    let certificate_file = file(&spec.certificate_file, src, &format!("{key}.certificateFile"), sink);
+    let key_file = spec.key_file.as_ref().map(|path| file(path, src, &format!("{key}.keyFile"), sink));
+    let key_file = key_file.unwrap_or_else(|| certificate_file.clone());
+    sink.tls_file(src, spec.certificate_file.line, key, &certificate_file, Some(&key_file));
+    KeyPairFiles { certificate_file, key_file }
+}
+
+pub(super) fn ca_file(path: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
+    sink.tls_file(src, path.line, key, &path.value, None);
+    file(path, src, key, sink)
+}
+
+/// A path on another host. The error does not repeat the value, which may be a pasted private key.
+pub(super) fn file(path: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
+    let text = &path.value;
+    // `|` separates the paths in the name of an SDS secret.
+    if !text.starts_with('/')
+        || text.ends_with('/')
+        || text.len() > 400
+        || text.contains(|c: char| c.is_control() || c == '|')
+    {
+        let hint = "write the file's absolute path on the hosts that use it, in at most 400 bytes and without `|`";
+        sink.error(src, path.line, key, "the value is not an absolute path", hint);
+    }
+    text.clone()
+}
+
+/// Whether two services describe their shared listener alike. Each may bring its own certificates.
+pub(super) fn agree(first: &Listener, second: &Listener) -> bool {
+    let shared = |listener: &Listener| {
+        let mut listener = listener.clone();
+        listener.settings.tls.iter_mut().for_each(|tls| tls.certificates.clear());
+        listener
+    };
+    shared(first) == shared(second)
+}

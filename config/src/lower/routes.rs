@@ -1,0 +1,280 @@
+//! A service's routes, and the checks that keep a route from changing a request's class.
+
+use super::service::{host, path};
+use super::text::{covers, port, unit};
+use super::{PartialFleet, name, selectors};
+use crate::diagnostic::{Sink, Src};
+use crate::raw::{At, HeaderModifierSpec, HeaderSpec, PathModifierSpec, Raw, RedirectSpec, RouteSpec};
+use crate::units;
+use tidegate_domain::{
+    ClassMatch, Fleet, Header, HeaderEdits, HealthCheck, Millis, Permitted, Redirect, Route, RouteOptions, Service,
+    UrlChange,
+};
+
+/// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
+const RETRIES_MAX: u8 = 8;
+/// Largest `maxBodySize`. Proxies hold such bodies in memory.
+const BODY_MAX: u64 = 100 << 20;
+
+pub(super) fn lower(specs: &At<Vec<At<RouteSpec>>>, src: &Src, sink: &mut Sink) -> Vec<Route> {
+    if specs.value.is_empty() {
+        sink.error(src, specs.line, "spec.routes", "a service needs a route", "add one with `prefix: /`");
+    }
+    let mut routes: Vec<Route> = Vec::new();
+    for (i, At { value: spec, line }) in specs.value.iter().enumerate() {
+        let key = format!("spec.routes[{i}]");
+        let (matched, match_key) = match (&spec.prefix, &spec.path) {
+            (Some(prefix), None) => (prefix, format!("{key}.prefix")),
+            (None, Some(path)) => (path, format!("{key}.path")),
+            _ => {
+                sink.error(src, *line, &key, "a route matches by `prefix` or by `path`", "set exactly one of them");
+                continue;
+            }
+        };
+        let (route, prefix) = (route(spec, &matched.value, src, &key, sink), &matched.value);
+        if !prefix.starts_with('/') || prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
+            let what = format!("`{prefix}` is not a valid path prefix");
+            sink.error(src, matched.line, &match_key, what, "start with `/` and use no whitespace");
+        } else if let Some(before) = routes.iter().find(|before| before.covers(&route)) {
+            let what = format!("unreachable: the earlier prefix `{}` matches all such requests", before.prefix);
+            sink.error(src, matched.line, &match_key, what, "put the more specific prefix first");
+        }
+        routes.push(route);
+    }
+    routes
+}
+
+fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut Sink) -> Route {
+    let key = |name: &str| format!("{route_key}.{name}");
+    let mut time =
+        |text: &Option<At<_>>, name| text.as_ref().map(|t| unit(t, units::duration_or_none, src, &key(name), sink));
+    let timeout = time(&spec.timeout, "timeout").unwrap_or(Millis(15_000));
+    let per_try = time(&spec.per_try_timeout, "perTryTimeout").unwrap_or_default();
+    if let Some(text) = spec.per_try_timeout.as_ref().filter(|_| timeout.0 > 0 && per_try > timeout) {
+        let what = format!("the per-try timeout ({per_try}) exceeds the request timeout ({timeout})");
+        sink.error(src, text.line, &key("perTryTimeout"), what, "lower it to `timeout` or less");
+    }
+    if let Some(retries) = spec.retries.as_ref().filter(|retries| retries.value > RETRIES_MAX) {
+        let hint = format!("write at most {RETRIES_MAX}");
+        sink.error(src, retries.line, &key("retries"), "this many retries can cause a retry storm", &hint);
+    }
+    let retries = spec.retries.as_ref().map_or(2, |retries| retries.value);
+    let options = options(spec, timeout, src, route_key, sink);
+    Route { prefix: prefix.to_owned(), timeout, per_try_timeout: per_try, retries, options }
+}
+
+fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: &mut Sink) -> RouteOptions {
+    let key = |name: &str| format!("{route_key}.{name}");
+    let is_method = |text: &str| (1..=20).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_uppercase());
+    for method in spec.methods.iter().filter(|method| !is_method(&method.value)) {
+        let what = format!("`{}` is not an HTTP method", method.value);
+        sink.error(src, method.line, &key("methods"), what, "write it in upper case, such as `GET`");
+    }
+    let max_body_bytes = spec.max_body_size.as_ref().map(|text| {
+        if units::size(&text.value.0).is_ok_and(|bytes| !(1..=BODY_MAX).contains(&bytes)) {
+            sink.error(src, text.line, &key("maxBodySize"), "the size is out of range", "write from 1 B to 100 MB");
+        } else if timeout.0 == 0 {
+            let what = "a body with a limit is held until it is complete, so the route cannot stream";
+            sink.error(src, text.line, &key("maxBodySize"), what, "remove it, or set a `timeout`");
+        }
+        unit(text, units::size, src, &key("maxBodySize"), sink) as u32
+    });
+    let forwards = spec.url_rewrite.is_some() || spec.backend_ref.is_some() || spec.request_header_modifier.is_some();
+    if let Some(redirect) = spec.request_redirect.as_ref().filter(|_| forwards || max_body_bytes.is_some()) {
+        let hint = "remove `urlRewrite`, `backendRef`, `requestHeaderModifier` and `maxBodySize` from this route";
+        sink.error(src, redirect.line, &key("requestRedirect"), "a redirect never reaches a backend", hint);
+    }
+    let rewrite = spec.url_rewrite.as_ref().map(|rewrite| &rewrite.value);
+    RouteOptions {
+        exact: spec.path.is_some(),
+        methods: spec.methods.iter().map(|method| method.value.clone()).collect(),
+        headers: headers(&spec.headers, src, &key("headers"), sink),
+        request_headers: edits(spec.request_header_modifier.as_ref(), src, &key("requestHeaderModifier"), sink),
+        response_headers: edits(spec.response_header_modifier.as_ref(), src, &key("responseHeaderModifier"), sink),
+        rewrite: rewrite.map(|to| url(to.hostname.as_ref(), to.path.as_ref(), src, &key("urlRewrite"), sink)),
+        redirect: spec.request_redirect.as_ref().map(|to| redirect(to, src, &key("requestRedirect"), sink)),
+        max_body_bytes,
+        backend: spec.backend_ref.as_ref().map(|to| name(&to.name, src, &key("backendRef.name"), sink)),
+    }
+}
+
+/// Lowers the case of a header name, and refuses one that proxies manage themselves.
+pub(super) fn header_name(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
+    let name = text.value.to_ascii_lowercase();
+    if !HealthCheck::is_header(&name) {
+        sink.error(src, text.line, key, format!("`{}` is not a valid header name", text.value), "write an HTTP token");
+    } else if selectors::is_proxy_header(&name)
+        || name.starts_with("x-tidegate-")
+        || ["host", "content-length"].contains(&&*name)
+    {
+        let hint = "use another header; `domains` matches the host, and `urlRewrite.hostname` changes it";
+        sink.error(src, text.line, key, format!("proxies manage `{name}` themselves"), hint);
+    }
+    name
+}
+
+fn headers(specs: &[HeaderSpec], src: &Src, key: &str, sink: &mut Sink) -> Vec<Header> {
+    let header = |(i, HeaderSpec { name, value }): (usize, &HeaderSpec)| {
+        let text = &value.value;
+        if !(1..=4_096).contains(&text.len()) || text.trim() != text || text.chars().any(char::is_control) {
+            let what = "the value is empty or over 4,096 bytes, or has surrounding whitespace or control characters";
+            sink.error(src, value.line, &format!("{key}[{i}].value"), what, "write the exact value");
+        }
+        Header { name: header_name(name, src, &format!("{key}[{i}].name"), sink), value: text.clone() }
+    };
+    specs.iter().enumerate().map(header).collect()
+}
+
+fn edits(spec: Option<&HeaderModifierSpec>, src: &Src, key: &str, sink: &mut Sink) -> HeaderEdits {
+    let Some(spec) = spec else { return HeaderEdits::default() };
+    HeaderEdits {
+        remove: spec.remove.iter().map(|name| header_name(name, src, &format!("{key}.remove"), sink)).collect(),
+        set: headers(&spec.set, src, &format!("{key}.set"), sink),
+        add: headers(&spec.add, src, &format!("{key}.add"), sink),
+    }
+}
+
+fn url(
+    hostname: Option<&At<String>>,
+    new: Option<&At<PathModifierSpec>>,
+    src: &Src,
+    key: &str,
+    sink: &mut Sink,
+) -> UrlChange {
+    let hostname = host(hostname, &format!("{key}.hostname"), src, sink).map(|name| name.to_ascii_lowercase());
+    let (Some(At { value: new, line }), key) = (new, format!("{key}.path")) else {
+        return UrlChange { hostname, ..UrlChange::default() };
+    };
+    if new.replace_prefix_match.is_some() == new.replace_full_path.is_some() {
+        let hint = "set exactly one of `replacePrefixMatch` and `replaceFullPath`";
+        sink.error(src, *line, &key, "the new path is ambiguous", hint);
+    }
+    let mut checked = |text: &At<String>| {
+        path(text, &key, src, sink);
+        if text.value.contains(['?', '#', '\\']) {
+            sink.error(src, text.line, &key, "a path cannot contain `?`, `#` or `\\`", "write it percent-encoded");
+        }
+        text.value.clone()
+    };
+    let prefix = new.replace_prefix_match.as_ref().map(&mut checked);
+    UrlChange { hostname, prefix, path: new.replace_full_path.as_ref().map(checked) }
+}
+
+fn redirect(spec: &At<RedirectSpec>, src: &Src, key: &str, sink: &mut Sink) -> Redirect {
+    let At { value: spec, line } = spec;
+    if spec.scheme.is_none() && spec.hostname.is_none() && spec.port.is_none() && spec.path.is_none() {
+        sink.error(src, *line, key, "the redirect leads to the same URL", "set `scheme`, `hostname`, `port` or `path`");
+    }
+    if let Some(scheme) = spec.scheme.as_ref().filter(|scheme| !["http", "https"].contains(&scheme.value.as_str())) {
+        let what = format!("unknown scheme `{}`", scheme.value);
+        sink.error(src, scheme.line, &format!("{key}.scheme"), what, "write `http` or `https`");
+    }
+    if let Some(code) = spec.status_code.as_ref().filter(|code| ![301, 302, 303, 307, 308].contains(&code.value)) {
+        let what = format!("{} is not a redirect", code.value);
+        sink.error(src, code.line, &format!("{key}.statusCode"), what, "write 301, 302, 303, 307 or 308");
+    }
+    Redirect {
+        scheme: spec.scheme.as_ref().map(|scheme| scheme.value.clone()),
+        port: spec.port.as_ref().map(|number| port(number, src, &format!("{key}.port"), sink)),
+        url: url(spec.hostname.as_ref(), spec.path.as_ref(), src, key, sink),
+        status: spec.status_code.as_ref().map_or(302, |code| code.value),
+    }
+}
+
+/// Checks that no route makes a request look like one of another class, or sends it where its class is forbidden.
+pub(super) fn check_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
+    let fleet = &built.fleet;
+    for (doc, service) in raw.services.iter().zip(&fleet.services) {
+        let specs = doc.spec.routes.iter().flat_map(|routes| &routes.value);
+        for (i, (spec, route)) in specs.zip(&service.routes).enumerate() {
+            if let Some((key, what, hint)) =
+                class_change(fleet, service, route).or_else(|| bad_backend(fleet, service, route))
+            {
+                sink.error(&doc.src, spec.line, &format!("spec.routes[{i}].{key}"), what, hint);
+            }
+        }
+    }
+}
+
+/// A route's key, its problem, and the fix.
+type Problem = (&'static str, String, &'static str);
+
+fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
+    let RouteOptions { request_headers: HeaderEdits { remove, set, add }, rewrite, .. } = &route.options;
+    let edited = || remove.iter().chain(set.iter().chain(add).map(|header| &header.name));
+    let classes = || service.classes.iter().map(|class| &fleet.classes[class.at()]);
+    let is_class_path = |path: &str| {
+        classes().any(
+            |class| matches!(&class.matched_by, ClassMatch::PathPrefix(prefix) if selectors::is_below(path, prefix)),
+        )
+    };
+    let UrlChange { hostname, prefix: new_prefix, path: new_path } = rewrite.clone().unwrap_or_default();
+    classes().find_map(|class| {
+        let what = |how: &str| format!("{how} would change what selects class `{}`", class.name);
+        match &class.matched_by {
+            ClassMatch::Header { name, .. }
+                if edited().any(|other| other.replace('_', "-") == name.replace('_', "-")) =>
+            {
+                Some(("requestHeaderModifier", what(&format!("editing `{name}`")), "edit only other headers"))
+            }
+            ClassMatch::Host(host)
+                if service.classes.len() > 1 && hostname.as_ref().is_some_and(|new| new.eq_ignore_ascii_case(host)) =>
+            {
+                Some(("urlRewrite", what("this host"), "rewrite to a host that selects no class"))
+            }
+            ClassMatch::PathPrefix(prefix) => {
+                // With the replacement `/`, the client supplies the rest of the path, so it could spell any prefix.
+                // That is harmless only if the backend never sees this class's own prefix either.
+                let is_stripped = is_class_path(&route.prefix)
+                    && service.routes.iter().any(|other| {
+                        other.prefix.trim_end_matches('/') == prefix
+                            && other.options.rewrite.as_ref().is_some_and(|to| to.prefix.is_some())
+                    });
+                let completes = |new: &String| prefix.starts_with(&new.to_ascii_lowercase()) && !is_stripped;
+                let enters =
+                    |new: &String| selectors::is_below(new, prefix) && !selectors::is_below(&route.prefix, prefix);
+                let changes =
+                    new_prefix.as_ref().is_some_and(completes) || new_prefix.iter().chain(&new_path).any(enters);
+                changes.then(|| {
+                    ("urlRewrite", what("this path"), "rewrite to a path that cannot start with a class's prefix")
+                })
+            }
+            _ => None,
+        }
+    })
+}
+
+fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
+    let name = route.options.backend.as_ref()?;
+    let Some(target) = fleet.service(name).filter(|target| !fleet.services[target.at()].listener.settings.tcp) else {
+        return Some(("backendRef", format!("there is no HTTP service `{name}`"), "declare it, or correct the name"));
+    };
+    let backend = &fleet.services[target.at()];
+    // Only this service's selectors are evaluated, so it must recognise every restricted class that the backend would.
+    let is_ignored = |theirs: &&tidegate_domain::Class| {
+        let can_arrive = match &theirs.matched_by {
+            ClassMatch::Host(host) => service.domains.iter().any(|domain| covers(domain, host)),
+            selector => *selector != ClassMatch::All,
+        };
+        let mut own = service.classes.iter().map(|class| &fleet.classes[class.at()]);
+        let is_same = |own: &tidegate_domain::Class| {
+            (&own.name, &own.matched_by, &own.permitted) == (&theirs.name, &theirs.matched_by, &theirs.permitted)
+        };
+        can_arrive && theirs.permitted != Permitted::Anywhere && !own.any(is_same)
+    };
+    if let Some(class) = backend.classes.iter().map(|class| &fleet.classes[class.at()]).find(is_ignored) {
+        let what = format!("requests of class `{name}/{}` would lose their class on this route", class.name);
+        return Some(("backendRef", what, "give this service a class with the same name, match and countries"));
+    }
+    if let Some(problem) = class_change(fleet, backend, route) {
+        return Some(problem);
+    }
+    let is_covered = |class: &&tidegate_domain::Class| {
+        let theirs = fleet.class_of(target, class.name.as_str());
+        theirs.is_some_and(|theirs| fleet.classes[theirs.at()].permitted.is_within(&class.permitted))
+    };
+    let class = service.classes.iter().map(|class| &fleet.classes[class.at()]).find(|class| !is_covered(class))?;
+    let what =
+        format!("service `{name}` has no class `{}` that stays within this one's permitted countries", class.name);
+    Some(("backendRef", what, "give it a class of that name, with the same countries or fewer"))
+}

@@ -1,0 +1,58 @@
+//! How proxies accept a service's connections: TLS, trusted hops, limits and the access log.
+
+use crate::{IpNet, Millis, Name};
+
+/// The address on which edges listen for a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listener {
+    /// Name of the listener; services that share it share the port.
+    pub name: Name,
+    /// IP address or `0.0.0.0`.
+    pub address: String,
+    /// TCP port, not 0.
+    pub port: u16,
+    pub settings: ListenerSettings,
+}
+
+/// A listener's optional settings. Services that share the listener have the same ones, except for certificates.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListenerSettings {
+    /// Connections are relayed without reading them as HTTP.
+    pub tcp: bool,
+    pub tls: Option<ListenerTls>,
+    /// If `None`, every client may set a class header.
+    pub trusted_hops: Option<TrustedHops>,
+    /// If not empty, only these addresses may connect, and they must send a PROXY protocol header.
+    pub proxy_protocol_from: Vec<IpNet>,
+    /// Absolute path of the JSON access log on each proxy.
+    pub access_log: Option<String>,
+    /// Largest request line and headers, in KiB.
+    pub max_header_kib: Option<u32>,
+    pub headers_timeout: Option<Millis>,
+    pub idle_timeout: Option<Millis>,
+}
+
+/// The gateways whose class header and `X-Forwarded-*` headers are trusted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TrustedHops {
+    /// Sorted, and possibly empty.
+    pub ranges: Vec<IpNet>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListenerTls {
+    /// At least one. The client's SNI selects among them, and the first is the default.
+    pub certificates: Vec<KeyPairFiles>,
+    /// The CA bundle that client certificates must chain to. If `None`, none is requested.
+    pub client_ca_file: Option<String>,
+    pub client_certificate_optional: bool,
+    /// A port on which plain HTTP requests are redirected to this listener.
+    pub redirect_port: Option<u16>,
+}
+
+/// Absolute paths of a certificate chain and its key, on the host that uses them. The control plane never reads them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyPairFiles {
+    pub certificate_file: String,
+    pub key_file: String,
+}

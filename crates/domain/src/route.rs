@@ -1,0 +1,96 @@
+//! How proxies handle a service's HTTP requests: routes, rewrites, redirects and token verification.
+
+use crate::{Millis, Name};
+
+/// One route of a service: the requests that it matches, and their timeouts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Route {
+    /// Path prefix, or the whole path if [`RouteOptions::exact`]. Starts with `/`.
+    pub prefix: String,
+    /// Timeout for the whole request. 0 disables it, for long streams.
+    pub timeout: Millis,
+    /// Timeout for one attempt.
+    pub per_try_timeout: Millis,
+    /// Retries after the first attempt, for requests that are safe to repeat.
+    pub retries: u8,
+    pub options: RouteOptions,
+}
+
+impl Route {
+    /// Whether this route matches every request that `other` does.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        let (own, theirs) = (&self.options, &other.options);
+        let path = if own.exact {
+            theirs.exact && other.prefix == self.prefix
+        } else {
+            other.prefix.starts_with(&self.prefix)
+        };
+        let methods = !theirs.methods.is_empty() && theirs.methods.iter().all(|method| own.methods.contains(method));
+        path && (own.methods.is_empty() || methods) && own.headers.iter().all(|header| theirs.headers.contains(header))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RouteOptions {
+    /// The path must equal the prefix.
+    pub exact: bool,
+    /// If not empty, the request must have one of these methods.
+    pub methods: Vec<String>,
+    /// The request must have all of these.
+    pub headers: Vec<Header>,
+    pub request_headers: HeaderEdits,
+    pub response_headers: HeaderEdits,
+    /// Changes the URL that the backend sees.
+    pub rewrite: Option<UrlChange>,
+    /// Responds with a redirect instead of forwarding.
+    pub redirect: Option<Redirect>,
+    pub max_body_bytes: Option<u32>,
+    /// Another service that serves these requests, with its class of the same name.
+    pub backend: Option<Name>,
+}
+
+/// A header's lower-case name and its value.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Header {
+    pub name: String,
+    pub value: String,
+}
+
+/// Changes to headers, applied in the order of the fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HeaderEdits {
+    pub remove: Vec<String>,
+    pub set: Vec<Header>,
+    pub add: Vec<Header>,
+}
+
+/// At most one of `prefix` and `path` is set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UrlChange {
+    pub hostname: Option<String>,
+    /// Replaces the part of the path that the route matched.
+    pub prefix: Option<String>,
+    /// Replaces the whole path.
+    pub path: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Redirect {
+    /// `http` or `https`.
+    pub scheme: Option<String>,
+    pub port: Option<u16>,
+    pub url: UrlChange,
+    /// 301, 302, 303, 307 or 308.
+    pub status: u16,
+}
+
+/// The issuer of the bearer tokens whose claims select a service's classes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct JwtProvider {
+    pub issuer: String,
+    /// If not empty, a token must name one of these.
+    pub audiences: Vec<String>,
+    /// The issuer's public keys, as a JSON Web Key Set.
+    pub jwks: String,
+}

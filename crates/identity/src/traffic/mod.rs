@@ -1,0 +1,49 @@
+//! TLS for users' traffic: from clients to an edge, and from edges and probers to backends.
+//!
+//! The fleet's configuration names PEM files, and each host reads its own. Keys therefore never pass through the control
+//! plane. A handshake uses the latest usable content of the files, so a rotation needs no restart.
+
+mod client;
+mod files;
+mod server;
+#[cfg(test)]
+mod tests;
+
+pub use client::{BackendSettings, BackendTls};
+pub use files::{KeyPairPaths, check_ca_file, check_key_pair};
+pub use server::{ListenerSettings, ListenerTls};
+
+use rustls::crypto::CryptoProvider;
+use std::sync::{Arc, LazyLock};
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+
+/// Implements the handshake signature methods that rustls's two verifier traits share.
+macro_rules! standard_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = &super::PROVIDER.signature_verification_algorithms;
+            rustls::crypto::verify_tls12_signature(message, certificate, signed, algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = &super::PROVIDER.signature_verification_algorithms;
+            rustls::crypto::verify_tls13_signature(message, certificate, signed, algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            super::PROVIDER.signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+use standard_signatures;

@@ -1,0 +1,45 @@
+//! Encodes the parts of the fleet that configure proxies: listeners, routes, upstream settings and sidecars.
+
+use crate::record::codec::{mirror, parse, values};
+use tidegate_domain::{
+    Affinity, EnvoyFilter, Header, HeaderEdits, JwtProvider, KeyPairFiles, Listener, ListenerSettings, ListenerTls,
+    Redirect, Route, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamSettings,
+    UpstreamTls, UrlChange,
+};
+use tidegate_proto::record as w;
+
+mirror! {
+    Listener => w::Listener { name, address, port, settings }
+    ListenerSettings => w::ListenerSettings { tcp, tls, trusted_hops, proxy_protocol_from, access_log, max_header_kib,
+        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms }
+    ListenerTls => w::ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }
+    TrustedHops => w::TrustedHops { ranges }
+    KeyPairFiles => w::KeyPairFiles { certificate_file, key_file }
+    Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries, options }
+    RouteOptions => w::RouteOptions { exact, methods, headers, rewrite, redirect, max_body_bytes, backend;
+        request_headers, response_headers }
+    Header => w::HeaderMatch { name, value }
+    HeaderEdits => w::HeaderEdits { remove, set, add }
+    UrlChange => w::UrlChange { hostname, prefix, path }
+    Redirect => w::Redirect { scheme, port, status; url }
+    JwtProvider => w::JwtProvider { issuer, audiences, jwks }
+    UpstreamSettings => w::UpstreamSettings { protocol, idle_timeout as idle_timeout_ms, tls, affinity,
+        connect_timeout as connect_timeout_ms, max_requests, max_streams, eject_after,
+        ejection_time as ejection_time_ms }
+    UpstreamTls => w::UpstreamTls { disabled, ca_file, hostname, subject_alt_names, client_certificate }
+    Affinity => w::Affinity { name, cookie_lifetime as cookie_lifetime_ms }
+    Sidecar => w::Sidecar { name, identity, outbound, inbound, access_log }
+    SidecarOutbound => w::SidecarOutbound { service, port, class, filters }
+    SidecarInbound => w::SidecarInbound { service, address, port, application_port, ca_file, allowed_identities,
+        filters }
+    EnvoyFilter => w::EnvoyFilter { name, type_url, config }
+}
+
+/// Encodes a default value as an unset field, so that a fleet which does not use it keeps its bytes.
+macro_rules! unset_if_default {
+    ($($name:ident),*) => {
+        values! { $($name => Option<w::$name>, |v| (*v != Self::default()).then(|| v.to_wire()),
+            |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));)* }
+    };
+}
+unset_if_default!(ListenerSettings, RouteOptions, UpstreamSettings);

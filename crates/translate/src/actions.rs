@@ -1,0 +1,209 @@
+//! What happens to a request whose class is known: forwarding with its timeouts, retries and rewrites, or a redirect.
+//!
+//! GET, HEAD and OPTIONS are retried after any upstream failure. Other methods are retried only if no byte can have
+//! reached a backend: the connection failed or the stream was refused. Envoy's `reset-before-request` is not used,
+//! because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try timeout:
+//! they cannot be repeated, so giving up early only loses them.
+
+use crate::filters;
+use crate::matchers;
+use crate::selection::Conditions;
+use crate::values::{any, header, millis, text, tidegate, uint};
+use envoy_types::pb::envoy::config::core::v3::{
+    HeaderValueOption, RoutingPriority, header_value_option::HeaderAppendAction,
+};
+use envoy_types::pb::envoy::config::route::v3::{
+    RedirectAction, RetryPolicy, Route, RouteAction, RouteMatch,
+    redirect_action::{PathRewriteSpecifier, RedirectResponseCode, SchemeRewriteSpecifier},
+    retry_policy::{RetryBackOff, RetryHostPredicate, RetryPriority, retry_host_predicate, retry_priority},
+    route::Action,
+    route_action::{ClusterSpecifier, HashPolicy, HostRewriteSpecifier, UpgradeConfig, hash_policy},
+    route_match::PathSpecifier,
+};
+use envoy_types::pb::envoy::extensions::retry::host::previous_hosts::v3::PreviousHostsPredicate;
+use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3::PreviousPrioritiesConfig;
+use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatchAndSubstitute, RegexMatcher};
+use tidegate_domain::{Affinity, ClassIx, Fleet, Header, HeaderEdits, Redirect, Route as FleetRoute, UrlChange};
+use tidegate_proto::{metadata, request::WHOLE_PATH};
+
+/// The matches of `route` among the requests that meet `conditions`, each with the replacement of its matched prefix.
+///
+/// A prefix that is replaced matches whole path segments only, as in the Gateway API. Otherwise `/api..` could be
+/// rewritten to `/..`.
+pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<(RouteMatch, Option<String>)> {
+    let (options, prefix) = (&route.options, route.prefix.clone());
+    let url = options.redirect.as_ref().map(|redirect| &redirect.url).or(options.rewrite.as_ref());
+    let paths = match url.and_then(|url| url.prefix.clone()) {
+        new if options.exact => vec![(PathSpecifier::Path(prefix), new)],
+        None => vec![(PathSpecifier::Prefix(prefix), None)],
+        Some(new) => {
+            let directory = |path: &str| format!("{}/", path.trim_end_matches('/'));
+            let below = (PathSpecifier::Prefix(directory(&prefix)), Some(directory(&new)));
+            let itself = (!prefix.ends_with('/')).then_some((PathSpecifier::Path(prefix), Some(new)));
+            itself.into_iter().chain([below]).collect()
+        }
+    };
+    let mut headers = conditions.headers.clone();
+    headers.extend((!options.methods.is_empty()).then(|| matchers::methods(&options.methods.join("|"))));
+    headers.extend(options.headers.iter().map(|Header { name, value }| matchers::exact(name, value)));
+    let with_path = |path| RouteMatch {
+        path_specifier: Some(path),
+        headers: headers.clone(),
+        dynamic_metadata: conditions.claims.clone(),
+        ..RouteMatch::default()
+    };
+    paths.into_iter().map(|(path, new)| (with_path(path), new)).collect()
+}
+
+/// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`.
+pub(crate) fn routes(
+    fleet: &Fleet,
+    class: ClassIx,
+    route: &FleetRoute,
+    name: &str,
+    (matched, new_prefix): (RouteMatch, Option<String>),
+) -> Vec<Route> {
+    let options = &route.options;
+    let common = Route {
+        metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),
+        request_headers_to_add: additions(&options.request_headers),
+        request_headers_to_remove: options.request_headers.remove.clone(),
+        response_headers_to_add: additions(&options.response_headers),
+        response_headers_to_remove: options.response_headers.remove.clone(),
+        typed_per_filter_config: options.max_body_bytes.map(filters::body_limit).into_iter().collect(),
+        ..Route::default()
+    };
+    if let Some(to) = &options.redirect {
+        let action = Some(Action::Redirect(redirect(to, new_prefix)));
+        return vec![Route { name: format!("{name}.redirect"), r#match: Some(matched), action, ..common }];
+    }
+    let spec = &fleet.classes[class.at()];
+    let of_kind = |(kind, retries): (&str, Retries)| {
+        let mut matched = matched.clone();
+        matched.headers.extend((retries == Retries::AnyFailure).then(|| matchers::methods("GET|HEAD|OPTIONS")));
+        let action = RouteAction {
+            prefix_rewrite: new_prefix.clone().unwrap_or_default(),
+            ..forward(fleet, class, route, retries)
+        };
+        Route {
+            name: format!("{name}.{kind}"),
+            r#match: Some(matched),
+            // Envoy counts the route's requests in `vhost.HOST.route.PREFIX.upstream_rq_*`.
+            stat_prefix: format!("{}.{}.{kind}", fleet.services[spec.service.at()].name, spec.name),
+            action: Some(Action::Route(action)),
+            ..common.clone()
+        }
+    };
+    [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)].map(of_kind).into()
+}
+
+fn additions(edits: &HeaderEdits) -> Vec<HeaderValueOption> {
+    // Envoy would read `%` as the start of a variable.
+    let set = |Header { name, value }: &Header| header(name, &value.replace('%', "%%"));
+    let add =
+        |new: &Header| HeaderValueOption { append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32, ..set(new) };
+    edits.set.iter().map(set).chain(edits.add.iter().map(add)).collect()
+}
+
+pub(crate) fn redirect(to: &Redirect, new_prefix: Option<String>) -> RedirectAction {
+    let whole_path = to.url.path.clone().map(PathRewriteSpecifier::PathRedirect);
+    RedirectAction {
+        scheme_rewrite_specifier: to.scheme.clone().map(SchemeRewriteSpecifier::SchemeRedirect),
+        host_redirect: to.url.hostname.clone().unwrap_or_default(),
+        port_redirect: to.port.map_or(0, u32::from),
+        path_rewrite_specifier: new_prefix.map(PathRewriteSpecifier::PrefixRewrite).or(whole_path),
+        response_code: match to.status {
+            301 => RedirectResponseCode::MovedPermanently,
+            303 => RedirectResponseCode::SeeOther,
+            307 => RedirectResponseCode::TemporaryRedirect,
+            308 => RedirectResponseCode::PermanentRedirect,
+            _ => RedirectResponseCode::Found,
+        } as i32,
+        ..RedirectAction::default()
+    }
+}
+
+fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) -> RouteAction {
+    let service = &fleet.services[fleet.classes[class.at()].service.at()];
+    let UrlChange { hostname, path, prefix: _ } = route.options.rewrite.clone().unwrap_or_default();
+    let whole_path = RegexMatcher { regex: WHOLE_PATH.to_owned(), ..RegexMatcher::default() };
+    let is_stream = route.timeout.0 == 0;
+    let websocket = UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() };
+    RouteAction {
+        cluster_specifier: Some(ClusterSpecifier::Cluster(crate::names::cluster(fleet, class))),
+        // 0 disables the timeout, in Envoy as in Tidegate.
+        timeout: millis(route.timeout.0),
+        // A stream with no timeout may also be idle indefinitely.
+        idle_timeout: if is_stream { millis(0) } else { None },
+        // Streams have their own circuit breaker.
+        priority: if is_stream { RoutingPriority::High } else { RoutingPriority::Default } as i32,
+        // The policy also holds the per-try timeout, which applies without retries too.
+        retry_policy: Some(retry_policy(route, retries))
+            .filter(|policy| route.retries > 0 || policy.per_try_timeout.is_some()),
+        // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for other
+        // upgrade protocols, Envoy returns 403.
+        upgrade_configs: Vec::from_iter(is_stream.then_some(websocket)),
+        host_rewrite_specifier: hostname.map(HostRewriteSpecifier::HostRewriteLiteral),
+        regex_rewrite: path.map(|substitution| RegexMatchAndSubstitute { pattern: Some(whole_path), substitution }),
+        hash_policy: service.upstream.affinity.iter().map(hash_policy).collect(),
+        ..RouteAction::default()
+    }
+}
+
+fn hash_policy(Affinity { name, cookie_lifetime }: &Affinity) -> HashPolicy {
+    let source = match cookie_lifetime {
+        Some(lifetime) => hash_policy::PolicySpecifier::Cookie(hash_policy::Cookie {
+            name: name.clone(),
+            ttl: millis(lifetime.0),
+            path: "/".to_owned(),
+            ..hash_policy::Cookie::default()
+        }),
+        None => {
+            hash_policy::PolicySpecifier::Header(hash_policy::Header { header_name: name.clone(), regex_rewrite: None })
+        }
+    };
+    HashPolicy { policy_specifier: Some(source), terminal: false }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Retries {
+    AnyFailure,
+    NeverSent,
+}
+
+fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
+    let predicate = RetryHostPredicate {
+        name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
+        config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&PreviousHostsPredicate {}))),
+    };
+    // A cloud outage takes all its hosts, so another host in the split is likely dead too, while a location outside the
+    // split rarely is. Each retry therefore goes to another priority: the split, then the spill rings in their
+    // authorized order, then the split again. All of these are permitted locations.
+    let every_retry = PreviousPrioritiesConfig { update_frequency: 1 };
+    let elsewhere = RetryPriority {
+        name: "envoy.retry_priorities.previous_priorities".to_owned(),
+        config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
+    };
+    let (retry_on, per_try_timeout) = match retries {
+        // Includes 500: a gray location returns it for some requests while other locations do not. If all do, the retry
+        // budget bounds the wasted attempts.
+        Retries::AnyFailure => {
+            ("connect-failure,refused-stream,reset,5xx", Some(route.per_try_timeout.0).filter(|ms| *ms > 0))
+        }
+        Retries::NeverSent => ("connect-failure,refused-stream", None),
+    };
+    RetryPolicy {
+        retry_on: retry_on.to_owned(),
+        num_retries: uint(u32::from(route.retries)),
+        per_try_timeout: per_try_timeout.and_then(millis),
+        retry_host_predicate: vec![predicate],
+        retry_priority: Some(elsewhere),
+        // Number of draws to find a host that has not been tried. Draws follow the weights, so finding a healthy
+        // location with a few percent of the traffic takes many. A draw costs under a microsecond and happens only on
+        // retries.
+        host_selection_retry_max_attempts: 64,
+        // The retry goes to another location, so waiting gains nothing.
+        retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
+        ..RetryPolicy::default()
+    }
+}

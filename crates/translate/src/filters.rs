@@ -1,0 +1,138 @@
+//! Envoy's HTTP filters and other extensions: the router, token verification, body limits and access logs.
+
+use crate::values::{any, string_matcher, uint};
+use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
+use envoy_types::pb::envoy::config::common::mutation_rules::v3::{
+    HeaderMutation, header_mutation, header_mutation::RemoveOnMatch,
+};
+use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
+use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::{Buffer, BufferPerRoute, buffer_per_route};
+use envoy_types::pb::envoy::extensions::filters::http::header_mutation::v3::{
+    HeaderMutation as HeaderMutationFilter, Mutations,
+};
+use envoy_types::pb::envoy::extensions::filters::http::jwt_authn::v3::{
+    PerRouteConfig, per_route_config::RequirementSpecifier,
+};
+use envoy_types::pb::envoy::extensions::filters::http::router::v3::Router;
+use envoy_types::pb::envoy::extensions::filters::http::upstream_codec::v3::UpstreamCodec;
+use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{HttpFilter, http_filter};
+use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
+use envoy_types::pb::google::protobuf::Any;
+use serde_json::json;
+use tidegate_domain::{EnvoyFilter, JwtProvider, Service};
+use tidegate_proto::extensions::{ACCESS_LOG_TYPE, BUFFER, CLAIMS, CLIENT_NAMES, JWT, JWT_TYPE, ROUTER};
+use tidegate_proto::request::{CLIENT_NAMES_HEADER, RESERVED_HEADER_PREFIXES};
+use tidegate_xds::typed_struct;
+
+pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
+    HttpFilter {
+        name: name.to_owned(),
+        config_type: Some(http_filter::ConfigType::TypedConfig(config)),
+        ..HttpFilter::default()
+    }
+}
+
+/// The filters of a listener that serves `services`. The user's own come first, and the router last.
+pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilter> {
+    let raw = |filter: &EnvoyFilter| {
+        // `config` wrote this JSON.
+        let config = serde_json::from_str(&filter.config).unwrap_or_default();
+        http_filter(&filter.name, typed_struct::encode(&filter.type_url, &config))
+    };
+    let mut routes = services.iter().flat_map(|service| &service.routes);
+    let buffer = routes.any(|route| route.options.max_body_bytes.is_some()).then(|| HttpFilter {
+        // Each route with a limit turns it on.
+        disabled: true,
+        ..http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }))
+    });
+    own.iter().map(raw).chain(jwt(services)).chain(buffer).chain([http_filter(ROUTER, any(&router()))]).collect()
+}
+
+/// A router that removes reserved headers. It does so after routing, because one of them may be a class header.
+fn router() -> Router {
+    let remove = |prefix: &str| {
+        let key_matcher = Some(string_matcher(MatchPattern::Prefix(prefix.to_owned()), false));
+        HeaderMutation { action: Some(header_mutation::Action::RemoveOnMatch(RemoveOnMatch { key_matcher })) }
+    };
+    let mutations =
+        Mutations { request_mutations: RESERVED_HEADER_PREFIXES.map(remove).to_vec(), ..Mutations::default() };
+    let removal = HeaderMutationFilter { mutations: Some(mutations), ..HeaderMutationFilter::default() };
+    let upstream_http_filters = vec![
+        http_filter("envoy.filters.http.header_mutation", any(&removal)),
+        http_filter("envoy.filters.http.upstream_codec", any(&UpstreamCodec {})),
+    ];
+    Router { upstream_http_filters, ..Router::default() }
+}
+
+/// Verifies a bearer token if there is one, and routes the request again with its claims.
+fn jwt(services: &[&Service]) -> Option<HttpFilter> {
+    let mut config = json!({});
+    for service in services {
+        let (Some(JwtProvider { issuer, audiences, jwks }), name) = (&service.jwt, service.name.as_str()) else {
+            continue;
+        };
+        config["providers"][name] = json!({
+            "issuer": issuer,
+            "audiences": audiences,
+            "local_jwks": { "inline_string": jwks },
+            "from_headers": (["Bearer ", "bearer "].map(|prefix| json!({ "name": "authorization", "value_prefix": prefix }))),
+            "forward": true,
+            "payload_in_metadata": CLAIMS,
+            "clear_route_cache": true,
+        });
+        let requirements = json!([{ "provider_name": name }, { "allow_missing": {} }]);
+        config["requirement_map"][name] = json!({ "requires_any": { "requirements": requirements } });
+    }
+    config.get("providers").map(|_| http_filter(JWT, typed_struct::encode(JWT_TYPE, &config)))
+}
+
+/// The entry of a virtual host's `typed_per_filter_config` that applies the token verification of `service`.
+pub(crate) fn token_requirement(service: &Service) -> Option<(String, Any)> {
+    let requirement_specifier = Some(RequirementSpecifier::RequirementName(service.name.to_string()));
+    service.jwt.as_ref().map(|_| (JWT.to_owned(), any(&PerRouteConfig { requirement_specifier })))
+}
+
+/// The entry of a route's `typed_per_filter_config` that limits the request body.
+pub(crate) fn body_limit(bytes: u32) -> (String, Any) {
+    let limit = buffer_per_route::Override::Buffer(Buffer { max_request_bytes: uint(bytes) });
+    (BUFFER.to_owned(), any(&BufferPerRoute { r#override: Some(limit) }))
+}
+
+/// Puts the names of the client's certificate into a header before routing, replacing whatever the client sent.
+pub(crate) fn client_names() -> TypedExtensionConfig {
+    let header =
+        json!({ "key": CLIENT_NAMES_HEADER, "value": ",%DOWNSTREAM_PEER_URI_SAN%,%DOWNSTREAM_PEER_DNS_SAN%," });
+    let config =
+        json!({ "mutations": [{ "append": { "header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" } }] });
+    let type_url = "type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation";
+    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(typed_struct::encode(type_url, &config)) }
+}
+
+/// One line of JSON per request, or per connection if `tcp_class` names the class of a TCP service.
+pub(crate) fn access_log(path: &str, listener: &str, tcp_class: Option<&str>) -> AccessLog {
+    let mut format = json!({
+        "time": "%START_TIME(%Y-%m-%dT%H:%M:%S.%3fZ)%",
+        "listener": listener,
+        "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
+        "class": tcp_class.unwrap_or("%METADATA(ROUTE:tidegate:class)%"),
+        "region": "%UPSTREAM_METADATA(tidegate:region)%",
+        "country": "%UPSTREAM_METADATA(tidegate:jurisdiction)%",
+        "endpoint": "%UPSTREAM_REMOTE_ADDRESS%",
+        "duration_ms": "%DURATION%",
+    });
+    let http = [
+        ("method", "%REQ(:METHOD)%"),
+        ("host", "%REQ(:AUTHORITY)%"),
+        ("path", "%PATH(NQ:PATH)%"),
+        ("status", "%RESPONSE_CODE%"),
+        ("request_id", "%REQ(X-REQUEST-ID)%"),
+        ("traceparent", "%REQ(TRACEPARENT)%"),
+    ];
+    for (key, value) in http.into_iter().filter(|_| tcp_class.is_none()) {
+        format[key] = value.into();
+    }
+    let config =
+        typed_struct::encode(ACCESS_LOG_TYPE, &json!({ "path": path, "log_format": { "json_format": format } }));
+    let config_type = Some(access_log::ConfigType::TypedConfig(config));
+    AccessLog { name: "envoy.access_loggers.file".to_owned(), config_type, filter: None }
+}

@@ -1,0 +1,186 @@
+//! Turns a service's class selectors into an ordered list of matchers, each with the class that it selects.
+//!
+//! A request can select a class by its certificate, token, host, header and path at once. The class that is within all
+//! the others wins; if there is none, the request is refused. A class header or token that selects no class is refused
+//! too, so only a request that claims nothing gets the fallback ([`crate::names::unmatched`]).
+
+use crate::matchers::{self, ClassHeader};
+use crate::names;
+use envoy_types::pb::envoy::config::route::v3::HeaderMatcher;
+use envoy_types::pb::envoy::r#type::matcher::v3::MetadataMatcher;
+use tidegate_domain::{ClassIx, ClassMatch, Fleet, ServiceIx};
+
+/// Conditions that must all hold.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Conditions {
+    pub(crate) headers: Vec<HeaderMatcher>,
+    pub(crate) claims: Vec<MetadataMatcher>,
+}
+
+impl From<Vec<HeaderMatcher>> for Conditions {
+    fn from(headers: Vec<HeaderMatcher>) -> Self {
+        Self { headers, claims: Vec::new() }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Selected {
+    Class(ClassIx),
+    /// The fallback class.
+    Unmatched(ClassIx),
+    /// 451.
+    NoClass,
+    /// 400, because a backend might read the path as that of another class.
+    AmbiguousPath,
+}
+
+/// What one kind of selector, or a combination of kinds, says about a request.
+#[derive(Clone, Default)]
+struct Choice {
+    conditions: Conditions,
+    classes: Vec<ClassIx>,
+    /// A certificate, token or host selects a class.
+    overrides_header: bool,
+    has_untrusted_header: bool,
+}
+
+impl Choice {
+    fn new(conditions: impl Into<Conditions>, class: Option<ClassIx>, overrides_header: bool) -> Self {
+        Self {
+            conditions: conditions.into(),
+            classes: Vec::from_iter(class),
+            overrides_header,
+            has_untrusted_header: false,
+        }
+    }
+
+    fn and(&self, other: &Self) -> Self {
+        let mut both = self.clone();
+        both.conditions.headers.extend_from_slice(&other.conditions.headers);
+        both.conditions.claims.extend_from_slice(&other.conditions.claims);
+        both.classes.extend(&other.classes);
+        both.overrides_header |= other.overrides_header;
+        both.has_untrusted_header |= other.has_untrusted_header;
+        both
+    }
+}
+
+/// The selectors of one service, by kind.
+#[derive(Default)]
+struct Selectors<'a> {
+    certificates: Vec<(ClassIx, &'a str)>,
+    claims: Vec<(ClassIx, &'a str, &'a str)>,
+    headers: Vec<(ClassIx, ClassHeader<'a>)>,
+    paths: Vec<(ClassIx, &'a str)>,
+}
+
+/// The rules of one virtual host, of which the first that matches applies. The last matches every request.
+///
+/// `fixed` are the classes that the host and the listener select. `trusted` is whether the peer may set a class header.
+pub(crate) fn rules(
+    fleet: &Fleet,
+    service: ServiceIx,
+    fixed: &[ClassIx],
+    trusted: bool,
+) -> Vec<(Conditions, Selected)> {
+    let mut selectors = Selectors::default();
+    let mut always = Choice { classes: fixed.to_vec(), overrides_header: !fixed.is_empty(), ..Choice::default() };
+    for &class in &fleet.services[service.at()].classes {
+        match &fleet.classes[class.at()].matched_by {
+            ClassMatch::Header { name, value } => selectors.headers.push((class, (name, value))),
+            ClassMatch::PathPrefix(prefix) => selectors.paths.push((class, prefix)),
+            ClassMatch::ClientCertificate(name) => selectors.certificates.push((class, name)),
+            ClassMatch::Claim { name, value } => selectors.claims.push((class, name, value)),
+            ClassMatch::All => always.classes.push(class),
+            ClassMatch::Host(_) => {}
+        }
+    }
+    let kinds = [
+        selectors.by_certificate(),
+        selectors.by_claim(),
+        vec![always],
+        selectors.by_header(trusted),
+        selectors.by_path(),
+    ];
+    let combine =
+        |all: Vec<Choice>, kind: &Vec<Choice>| all.iter().flat_map(|a| kind.iter().map(|b| a.and(b))).collect();
+    let combinations = kinds.iter().fold(vec![Choice::default()], combine);
+
+    let alone = |selected: Selected| move |matcher: HeaderMatcher| (Conditions::from(vec![matcher]), selected);
+    let prefixes: Vec<&str> = selectors.paths.iter().map(|(_, prefix)| *prefix).collect();
+    let mut rules: Vec<_> =
+        matchers::ambiguous_paths(&prefixes).into_iter().map(alone(Selected::AmbiguousPath)).collect();
+    rules.extend(
+        matchers::misspelled_class_headers(&selectors.class_headers()).into_iter().map(alone(Selected::NoClass)),
+    );
+    let fallback = names::unmatched(fleet, service);
+    for choice in combinations {
+        let selected = resolve(fleet, &choice, fallback);
+        // The last rule refuses these too, unless the rule for "any other path" would match first.
+        if selected != Selected::NoClass || !prefixes.is_empty() {
+            rules.push((choice.conditions, selected));
+        }
+    }
+    if rules.last().is_none_or(|(conditions, _)| *conditions != Conditions::default()) {
+        rules.push((Conditions::default(), Selected::NoClass));
+    }
+    rules
+}
+
+fn resolve(fleet: &Fleet, choice: &Choice, fallback: Option<ClassIx>) -> Selected {
+    let permitted = |class: &ClassIx| &fleet.classes[class.at()].permitted;
+    let is_strictest = |own: &&ClassIx| choice.classes.iter().all(|other| permitted(own).is_within(permitted(other)));
+    if choice.has_untrusted_header && !choice.overrides_header {
+        Selected::NoClass
+    } else if choice.classes.is_empty() {
+        fallback.map_or(Selected::NoClass, Selected::Unmatched)
+    } else {
+        choice.classes.iter().find(is_strictest).map_or(Selected::NoClass, |class| Selected::Class(*class))
+    }
+}
+
+/// Each method lists the choices of one kind, ending with the one that selects nothing.
+impl Selectors<'_> {
+    fn class_headers(&self) -> Vec<ClassHeader<'_>> {
+        self.headers.iter().map(|(_, header)| *header).collect()
+    }
+
+    fn by_certificate(&self) -> Vec<Choice> {
+        let only = |own: Option<ClassIx>| {
+            let each = self.certificates.iter().map(|(class, name)| matchers::client_name(name, Some(*class) == own));
+            Choice::new(each.collect::<Vec<_>>(), own, own.is_some())
+        };
+        self.certificates.iter().map(|(class, _)| only(Some(*class))).chain([only(None)]).collect()
+    }
+
+    fn by_claim(&self) -> Vec<Choice> {
+        let with = |&(class, name, value): &(ClassIx, &str, &str)| {
+            let conditions =
+                Conditions { headers: vec![matchers::single_token()], claims: vec![matchers::claim(name, value)] };
+            Choice::new(conditions, Some(class), true)
+        };
+        let no_token = Vec::from_iter((!self.claims.is_empty()).then(|| matchers::presence("authorization", false)));
+        self.claims.iter().map(with).chain([Choice::new(no_token, None, false)]).collect()
+    }
+
+    fn by_header(&self, trusted: bool) -> Vec<Choice> {
+        let all = self.class_headers();
+        let absent = Choice::new(matchers::no_class_header(&all), None, false);
+        if trusted {
+            let with = |(class, header): &(ClassIx, ClassHeader<'_>)| {
+                Choice::new(matchers::only_class(*header, &all), Some(*class), false)
+            };
+            return self.headers.iter().map(with).chain([absent]).collect();
+        }
+        // A service's classes all use one header name.
+        let present = all.first().map(|(name, _)| Choice::new(vec![matchers::presence(name, true)], None, false));
+        present.map(|choice| Choice { has_untrusted_header: true, ..choice }).into_iter().chain([absent]).collect()
+    }
+
+    fn by_path(&self) -> Vec<Choice> {
+        let below = |&(class, prefix): &(ClassIx, &str)| {
+            matchers::paths_below(prefix).map(|matcher| Choice::new(vec![matcher], Some(class), false))
+        };
+        self.paths.iter().flat_map(below).chain([Choice::default()]).collect()
+    }
+}

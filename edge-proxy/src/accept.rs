@@ -1,0 +1,88 @@
+//! The start of a client's connection: the PROXY protocol header and the TLS handshake.
+
+use crate::model::ServiceListener;
+use crate::transport::Transport;
+use http::HeaderValue;
+use ppp::{HeaderResult, PartialResult, v1, v2};
+use std::net::IpAddr;
+use std::time::Duration;
+use tidegate_identity::Certificate;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+/// Largest PROXY protocol header. Cloud load balancers add less than 100 bytes to the addresses.
+const PROXY_HEADER_MAX: usize = 4_096;
+
+/// What is known about the other end of a connection.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    /// With the PROXY protocol, the address that the load balancer reported.
+    pub(crate) address: IpAddr,
+    /// The address as text, for `X-Forwarded-For`.
+    pub(crate) address_text: HeaderValue,
+    pub(crate) uses_tls: bool,
+    /// The URIs and DNS names of its verified certificate, with a comma before and after each.
+    pub(crate) names: String,
+}
+
+/// Returns `None` if the client may not connect, or fails the handshake.
+pub(crate) async fn accept(mut socket: TcpStream, listener: &ServiceListener) -> Option<(Transport, Peer)> {
+    let mut address = socket.peer_addr().ok()?.ip().to_canonical();
+    let _ = socket.set_nodelay(true);
+    if !listener.load_balancers.is_empty() {
+        listener.load_balancers.iter().find(|range| range.contains(&address))?;
+        address = read_proxy_header(&mut socket).await?.unwrap_or(address).to_canonical();
+    }
+    let address_text = HeaderValue::try_from(address.to_string()).ok()?;
+    let peer = Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new() };
+    let Some(tls) = &listener.tls else { return Some((Transport::plain(socket), peer)) };
+    let stream = tls
+        .acceptor()
+        .accept(socket)
+        .await
+        .inspect_err(|error| tracing::debug!(%address, %error, "TLS handshake failed"))
+        .ok()?;
+    let names = match stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+        Some(leaf) => {
+            Certificate::read(leaf).map(|leaf| format!(",{},{},", leaf.ids.join(","), leaf.hosts.join(",")))?
+        }
+        None => String::new(),
+    };
+    Some((Transport::tls(stream), Peer { names, ..peer }))
+}
+
+/// Consumes exactly the header. Returns the client's address, which a load balancer's own health check does not have.
+async fn read_proxy_header(socket: &mut TcpStream) -> Option<Option<IpAddr>> {
+    let mut start = vec![0; PROXY_HEADER_MAX];
+    let (length, source) = loop {
+        let count = socket.peek(&mut start).await.ok().filter(|count| *count > 0)?;
+        match HeaderResult::parse(&start[..count]) {
+            HeaderResult::V1(Ok(header)) => {
+                break (
+                    header.header.len(),
+                    match header.addresses {
+                        v1::Addresses::Tcp4(both) => Some(both.source_address.into()),
+                        v1::Addresses::Tcp6(both) => Some(both.source_address.into()),
+                        v1::Addresses::Unknown => None,
+                    },
+                );
+            }
+            HeaderResult::V2(Ok(header)) => {
+                break (
+                    header.len(),
+                    match (header.command, header.addresses) {
+                        (v2::Command::Proxy, v2::Addresses::IPv4(both)) => Some(both.source_address.into()),
+                        (v2::Command::Proxy, v2::Addresses::IPv6(both)) => Some(both.source_address.into()),
+                        _ => None,
+                    },
+                );
+            }
+            // A peek cannot wait for more bytes than have already arrived.
+            partial if partial.is_incomplete() && count < PROXY_HEADER_MAX => {
+                tokio::time::sleep(Duration::from_millis(10)).await
+            }
+            _ => return None,
+        }
+    };
+    socket.read_exact(&mut start[..length]).await.ok().map(|_| source)
+}

@@ -1,0 +1,88 @@
+//! Checks the parts of a configuration change that depend on this host: ports, files, and the backends' certificates.
+//! Rejecting them rolls the change back while the previous configuration keeps serving.
+//!
+//! A server's first response is not checked. It is no change, and rejecting it would leave the edge with nothing. The
+//! edge then retries ports and files until they are usable.
+
+use crate::listen::Listeners;
+use crate::model::{self, InvalidResourceError, ListenerSpec};
+use crate::shared::Shared;
+use crate::state::State;
+use crate::{access_log, pool};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_identity::traffic::BackendTls;
+use tidegate_xds::client::AddedResource;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// Endpoints per cluster with which new TLS settings are tried.
+const HANDSHAKES_MAX: usize = 8;
+/// Other updates wait for the handshakes, so they get little time. An endpoint that does not answer proves nothing.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The reasons for rejecting resources, by name.
+pub(crate) type Rejections = BTreeMap<String, InvalidResourceError>;
+
+pub(crate) fn listeners(added: &[AddedResource], state: &State, sockets: &Listeners) -> Rejections {
+    let problem = |spec: &ListenerSpec| {
+        let (new, old) = (spec.service()?, state.listeners.get(&spec.name).and_then(ListenerSpec::service));
+        let tls = new.tls.as_ref().filter(|_| old.is_none_or(|old| old.tls != new.tls));
+        let log = new.access_log.as_ref().filter(|_| old.is_none_or(|old| old.access_log != new.access_log));
+        let unwritable = log.and_then(|path| {
+            Some(format!("the access log {path} cannot be written: {}", access_log::open(path).err()?))
+        });
+        let bad_file = tls.and_then(|tls| Some(tls.check_files().err()?.to_string())).or(unwritable);
+        bad_file
+            .map(|why| format!("listener `{}`: {why}", spec.name))
+            .or_else(|| sockets.unavailable(spec, &state.listeners))
+    };
+    let specs = added.iter().filter_map(|resource| model::listener(&resource.name, &resource.value).ok());
+    specs.filter_map(|spec| Some((spec.name.clone(), InvalidResourceError(problem(&spec)?)))).collect()
+}
+
+/// Rejects a cluster whose new TLS settings have unusable files, or accept none of the endpoints that answer.
+pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Rejections {
+    let (mut problems, mut handshakes) = (BTreeMap::new(), JoinSet::new());
+    for spec in added.iter().filter_map(|resource| model::cluster(&resource.name, &resource.value).ok()).map(Arc::new) {
+        let old = shared.cluster(&spec.name);
+        let Some(tls) = spec.tls.as_ref().filter(|_| old.as_ref().is_none_or(|old| old.spec.tls != spec.tls)) else {
+            continue;
+        };
+        if let Err(error) = tls.check_files() {
+            problems.insert(spec.name.clone(), error.to_string());
+            continue;
+        }
+        let permitted = old.iter().flat_map(|old| old.localities.iter().map(move |locality| (old, locality)));
+        let permitted = permitted.filter(|(_, locality)| spec.permits(&locality.jurisdiction));
+        let hosts = permitted.flat_map(|(old, locality)| {
+            locality.hosts.iter().map(|host| (host.address, old.hostname(host).to_owned()))
+        });
+        // The same change may replace the endpoints, and the new settings need not accept the old ones.
+        let stays = |(address, hostname): &(SocketAddr, String)| {
+            let host = if hostname.is_empty() { address.ip().to_string() } else { hostname.clone() };
+            spec.tls_endpoints.is_empty() || spec.tls_endpoints.contains(&format!("{host}:{}", address.port()))
+        };
+        for (address, hostname) in hosts.filter(stays).take(HANDSHAKES_MAX) {
+            let spec = Arc::clone(&spec);
+            handshakes.spawn(async move {
+                let connected = timeout(HANDSHAKE_TIMEOUT, pool::connect(address, &hostname, &spec)).await;
+                (spec.name.clone(), address, connected.ok().map(|connected| connected.map(drop)))
+            });
+        }
+    }
+    let results = handshakes.join_all().await;
+    for (name, address, result) in &results {
+        let any_accepted = results.iter().any(|(other, _, result)| other == name && matches!(result, Some(Ok(()))));
+        if let (Some(Err(error)), false) = (result, any_accepted) {
+            problems
+                .extend(BackendTls::rejection(error).map(|why| (name.clone(), format!("endpoint {address}: {why}"))));
+        }
+    }
+    problems
+        .into_iter()
+        .map(|(name, why)| (name.clone(), InvalidResourceError(format!("cluster `{name}`: {why}"))))
+        .collect()
+}

@@ -1,0 +1,214 @@
+//! A plain or TLS connection, in the form that Pingora's sessions need.
+//!
+//! Pingora's own stream holds a 64 KiB read buffer for its whole life, and its TLS cannot verify SPIFFE IDs or reload
+//! CAs. This one holds no buffer while it is idle.
+
+use async_trait::async_trait;
+use bytes::{Buf, Bytes, BytesMut};
+use pingora::protocols::raw_connect::ProxyDigest;
+use pingora::protocols::{
+    ALPN, GetProxyDigest, GetSocketDigest, GetTimingDigest, Peek, Shutdown, SocketDigest, Ssl, TimingDigest, UniqueID,
+};
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsStream;
+
+/// Small writes are collected up to this size, which is also the largest TLS record.
+const COLLECT_MAX: usize = 16 * 1024;
+/// How long a peer that reads nothing can delay the close of its connection.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+enum Socket {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// Calls a poll method on whichever stream a [`Socket`] holds.
+macro_rules! on_socket {
+    ($socket:expr, $method:ident($($argument:expr),*)) => {
+        match &mut $socket {
+            Socket::Plain(stream) => Pin::new(stream).$method($($argument),*),
+            Socket::Tls(stream) => Pin::new(&mut **stream).$method($($argument),*),
+        }
+    };
+}
+
+#[derive(Debug)]
+pub(crate) struct Transport {
+    socket: Socket,
+    /// Written, but not yet sent, so that a response's head and body need one system call.
+    collected: BytesMut,
+    /// Something was written since the last flush. TLS has a buffer of its own.
+    needs_flush: bool,
+    /// The start of an HTTP/2 connection, which was read to detect the protocol.
+    http2_start: Option<Bytes>,
+    /// On HTTP/2: whether other tasks have had their turn since the last flush.
+    has_yielded: bool,
+}
+
+impl Transport {
+    pub(crate) fn plain(socket: TcpStream) -> Self {
+        Self {
+            socket: Socket::Plain(socket),
+            collected: BytesMut::new(),
+            needs_flush: false,
+            http2_start: None,
+            has_yielded: false,
+        }
+    }
+
+    pub(crate) fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Self {
+        Self {
+            socket: Socket::Tls(Box::new(stream.into())),
+            collected: BytesMut::new(),
+            needs_flush: false,
+            http2_start: None,
+            has_yielded: false,
+        }
+    }
+
+    /// Marks this connection as HTTP/2. `start` is read again first.
+    pub(crate) fn into_http2(self, start: Bytes) -> Self {
+        Self { http2_start: Some(start), ..self }
+    }
+
+    fn send_collected(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.collected.is_empty() {
+            match ready!(on_socket!(self.socket, poll_write(cx, &self.collected)))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count if count == self.collected.len() => self.collected = BytesMut::new(),
+                count => self.collected.advance(count),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Appends the next bytes to `buffer` and returns their number. Nothing is allocated during the wait.
+pub(crate) async fn read_more(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> io::Result<usize> {
+    std::future::poll_fn(|cx| {
+        let mut space = [MaybeUninit::uninit(); COLLECT_MAX];
+        let mut read = ReadBuf::uninit(&mut space);
+        ready!(Pin::new(&mut *stream).poll_read(cx, &mut read))?;
+        buffer.extend_from_slice(read.filled());
+        Poll::Ready(Ok(read.filled().len()))
+    })
+    .await
+}
+
+/// Sends what a relay has written to both sides. When one side fails, its last bytes may still wait for the other.
+pub(crate) async fn flush_both(first: &mut (impl AsyncWrite + Unpin), second: &mut (impl AsyncWrite + Unpin)) {
+    let _ = tokio::time::timeout(CLOSE_MAX, async { tokio::join!(first.flush(), second.flush()) }).await;
+}
+
+/// Whether the peer has neither closed an unused connection nor sent anything on it.
+pub(crate) fn is_quiet(stream: &mut (impl AsyncRead + Unpin)) -> bool {
+    Pin::new(stream).poll_read(&mut Context::from_waker(Waker::noop()), &mut ReadBuf::new(&mut [0])).is_pending()
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(start) = self.http2_start.as_mut().filter(|start| !start.is_empty()) {
+            into.put_slice(&start.split_to(start.len().min(into.remaining())));
+            return Poll::Ready(Ok(()));
+        }
+        // Pingora does not flush a body of known length before its end, but the peer must not wait for a slow one. The
+        // next write reports any error.
+        if self.needs_flush && self.http2_start.is_none() {
+            let _ = self.as_mut().poll_flush(cx);
+        }
+        match on_socket!(self.socket, poll_read(cx, into)) {
+            // Many servers end TLS without announcing it. As in plain text, a truncated body is then detected only if
+            // it has a length or is chunked.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            other => other,
+        }
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.needs_flush = true;
+        if self.collected.len() + data.len() > COLLECT_MAX {
+            ready!(self.send_collected(cx))?;
+        }
+        if data.len() >= COLLECT_MAX {
+            return on_socket!(self.socket, poll_write(cx, data));
+        }
+        if self.collected.is_empty() {
+            self.collected.reserve(data.len().max(2048));
+        }
+        self.collected.extend_from_slice(data);
+        Poll::Ready(Ok(data.len()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The runtime runs an HTTP/2 connection right after the stream that woke it. Letting the other ready streams
+        // go first sends all their frames with one system call.
+        if self.http2_start.is_some() && !self.collected.is_empty() && !self.has_yielded {
+            self.has_yielded = true;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        ready!(self.send_collected(cx))?;
+        self.has_yielded = false;
+        let flushed = ready!(on_socket!(self.socket, poll_flush(cx)));
+        self.needs_flush = false;
+        Poll::Ready(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.send_collected(cx))?;
+        on_socket!(self.socket, poll_shutdown(cx))
+    }
+}
+
+#[async_trait]
+impl Shutdown for Transport {
+    async fn shutdown(&mut self) {
+        let _ = tokio::time::timeout(CLOSE_MAX, AsyncWriteExt::shutdown(self)).await;
+    }
+}
+
+impl UniqueID for Transport {
+    fn id(&self) -> i32 {
+        match &self.socket {
+            Socket::Plain(socket) => socket.as_raw_fd(),
+            Socket::Tls(stream) => stream.get_ref().0.as_raw_fd(),
+        }
+    }
+}
+
+impl Ssl for Transport {
+    fn selected_alpn_proto(&self) -> Option<ALPN> {
+        self.http2_start.as_ref().map(|_| ALPN::H2)
+    }
+}
+
+impl GetTimingDigest for Transport {
+    fn get_timing_digest(&self) -> Vec<Option<TimingDigest>> {
+        Vec::new()
+    }
+}
+
+impl GetProxyDigest for Transport {
+    fn get_proxy_digest(&self) -> Option<Arc<ProxyDigest>> {
+        None
+    }
+}
+
+impl GetSocketDigest for Transport {
+    fn get_socket_digest(&self) -> Option<Arc<SocketDigest>> {
+        None
+    }
+}
+
+impl Peek for Transport {}

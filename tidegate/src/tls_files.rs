@@ -1,0 +1,45 @@
+//! Checks the certificates that a configuration names, if this machine has them. They are usually only on the proxies,
+//! which check them again during a rollout.
+
+use std::path::Path;
+use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, TlsFile};
+use tidegate_identity::traffic::{KeyPairPaths, check_ca_file, check_key_pair};
+
+/// Fails if a file that is readable here is unusable. Otherwise returns a warning for each file that is not.
+pub(crate) fn check(loaded: &Loaded) -> Result<Vec<Diagnostic>, Diagnostics> {
+    let mut all: Vec<Diagnostic> = Vec::new();
+    for found in loaded.tls_files.iter().filter_map(check_file) {
+        // Services often share files.
+        if all.iter().all(|earlier| earlier.what != found.what) {
+            all.push(found);
+        }
+    }
+    if all.iter().any(|found| found.severity == Severity::Error) {
+        Err(Diagnostics { diagnostics: all })
+    } else {
+        Ok(all)
+    }
+}
+
+fn check_file(TlsFile { path, key_path, position }: &TlsFile) -> Option<Diagnostic> {
+    let report = |severity, what: &str, hint: &str| Diagnostic {
+        what: what.to_owned(),
+        hint: hint.to_owned(),
+        severity,
+        ..position.clone()
+    };
+    let is_readable = |path: &str| std::fs::File::open(Path::new(path)).is_ok();
+    // Without the key, the certificate's dates can still be checked.
+    let checked = match key_path.clone().filter(|key| is_readable(key)) {
+        _ if !is_readable(path) => Ok(()),
+        Some(key) => check_key_pair(&KeyPairPaths { certificate: path.clone(), key }).map(drop),
+        None => check_ca_file(path),
+    };
+    if let Err(error) = checked.map_err(|error| error.to_string()) {
+        let (what, hint) = error.split_once("; ").unwrap_or((&error, "replace the file"));
+        return Some(report(Severity::Error, what, hint));
+    }
+    let unread = [Some(path), key_path.as_ref()].into_iter().flatten().find(|path| !is_readable(path))?;
+    let what = format!("{unread} is not readable on this machine, so it was not checked");
+    Some(report(Severity::Warning, &what, "make sure that every proxy and prober that uses it has it"))
+}
