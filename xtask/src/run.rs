@@ -101,8 +101,7 @@ pub(crate) fn test(filter: Option<&str>) -> Result<()> {
     if filter.is_none() { doc_tests() } else { Ok(()) }
 }
 
-/// Builds all programs and tests. Returns the flags with which nextest runs them without calling cargo again, so that
-/// it does not wait for the lints to release the build directory.
+/// Builds all programs and tests. Returns the flags with which nextest runs them without calling cargo again.
 fn build_tests() -> Result<[String; 2]> {
     cargo("build", &["--bins", "--tests"]).context("the workspace does not build")?;
     let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
@@ -137,24 +136,23 @@ pub(crate) fn ci() -> Result<()> {
     run("cargo", &["fmt", "--all", "--", "--check"])?;
     tidy::tidy()?;
     let binaries = build_tests()?;
-    // Tests with real services mostly wait, so the lints run beside them.
-    let lints = std::thread::spawn(lint);
+    // The lints do not run beside the tests. Even at idle priority they slow the tests that assert on time.
     let tested = run_tests(&binaries, None).and_then(|()| doc_tests());
-    let linted = lints.join().unwrap_or_else(|_| bail!("the lint thread panicked"));
+    let linted = lint();
     if let (Err(_), Err(too)) = (&tested, &linted) {
         eprintln!("xtask: {too:#}");
     }
     tested.and(linted.map(|()| eprintln!("clippy and rustdoc: no warnings")))
 }
 
-/// Runs clippy and rustdoc at idle priority, and shows their output only if they fail.
+/// Runs clippy and rustdoc, and shows their output only if they fail.
 fn lint() -> Result<()> {
-    let idle = |verb: &str, rest: &[&str]| {
-        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet"];
+    let check = |verb: &str, rest: &[&str]| {
+        let cargo = ["RUSTDOCFLAGS=-D warnings", "cargo", verb, "--quiet"];
         output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
     };
-    idle("clippy", &["--all-targets", "--", "-D", "warnings"])?;
-    idle("doc", &["--no-deps"])
+    check("clippy", &["--all-targets", "--", "-D", "warnings"])?;
+    check("doc", &["--no-deps"])
 }
 
 /// The commit whose server `bench xds` compares with.
