@@ -38,7 +38,7 @@ impl Authority {
     }
 
     pub(super) fn issue_until(&self, name: &str, names: &[&str], year: i32) -> Result<CertificateDer<'static>> {
-        // Envoy accepts Ed25519 from clients only if it is told to.
+        // Envoy does not accept Ed25519 from clients by default.
         let algorithm = if name == "client" { &rcgen::PKCS_ED25519 } else { &rcgen::PKCS_ECDSA_P256_SHA256 };
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate_for(algorithm)?);
         params.distinguished_name.push(DnType::CommonName, name);
