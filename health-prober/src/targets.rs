@@ -100,8 +100,10 @@ pub(crate) fn from_cache_bytes(path: &Path, bytes: &[u8]) -> Result<ProbeList, T
 
 /// Reads a list from a file: JSON if the name ends in `.json`, otherwise the cache format.
 pub(crate) fn read(path: &Path) -> Result<ProbeList, TargetFileError> {
-    let bytes = std::fs::read(path).map_err(io(path))?;
-    if path.extension().is_some_and(|end| end == "json") { from_json(&bytes) } else { from_cache_bytes(path, &bytes) }
+    if path.extension().is_some_and(|end| end.eq_ignore_ascii_case("json")) {
+        return from_json(tidegate_process::text::read(path).map_err(io(path))?.as_bytes());
+    }
+    from_cache_bytes(path, &std::fs::read(path).map_err(io(path))?)
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {

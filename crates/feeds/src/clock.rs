@@ -3,7 +3,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_domain::{Millis, Wall};
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Tolerance in milliseconds: `Date` has whole seconds, and servers update it once a second.
 const DATE_TOLERANCE_MS: i64 = 2000;
@@ -21,7 +20,7 @@ pub(crate) fn from_http(text: &str) -> Option<Wall> {
 }
 
 pub(crate) fn from_iso(text: &str) -> Option<Wall> {
-    OffsetDateTime::parse(text, &Rfc3339).ok().map(|t| Wall((t.unix_timestamp_nanos() / 1_000_000) as i64))
+    tidegate_process::timestamp::parse_millis(text).map(Wall)
 }
 
 pub(crate) fn civil(at: Wall) -> OffsetDateTime {

@@ -8,7 +8,7 @@ use tidegate_process::secret::{self, SecretError};
 
 pub(crate) fn read(path: &Path) -> Result<String, FeedError> {
     let shown = path.display();
-    let text = secret::read_owner_only(path).map_err(|error| match error {
+    let text = secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error: e, .. } => {
             FeedErrorKind::Key.error(format!("{shown} cannot be read ({e})"), "put the key there, with mode 600")
         }

@@ -89,7 +89,7 @@ impl Settings {
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
         let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
         let text =
-            std::fs::read_to_string(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
+            tidegate_process::text::read(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
         // Omit the snippet, because the offending line may contain a key.
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();

@@ -81,5 +81,5 @@ impl TlsArgs {
 }
 
 fn open(path: &Path) -> Result<String, IdentityError> {
-    std::fs::read_to_string(path).map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
+    tidegate_process::text::read_lossy(path).map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
 }

@@ -147,7 +147,7 @@ impl CertificateAuthority {
         let key = KeyPair::from_pem(&secret::read(&key_file)?)
             .map_err(|e| IdentityError(format!("{} holds no usable key: {e}", key_file.display())))?;
         let broken = |why: &str| IdentityError(format!("{} {why}: restore both files from a copy", ca.display()));
-        let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
+        let text = tidegate_process::text::read_lossy(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
         let mut trusted = split_pem(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
         let signing = trusted.iter().position(|(_, der)| matches_key(der, &key));
         let signing =
@@ -318,8 +318,8 @@ impl CertificateAuthority {
 /// Reads the first certificate in a file.
 pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
     let shown = file.display();
-    let text = fs::read(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
-    let der = CertificateDer::from_pem_slice(&text)
+    let text = tidegate_process::text::read_lossy(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
+    let der = CertificateDer::from_pem_slice(text.as_bytes())
         .map_err(|e| IdentityError(format!("{shown} holds no certificate: {e}")))?;
     Certificate::read(&der).ok_or_else(|| IdentityError(format!("the certificate in {shown} cannot be read")))
 }

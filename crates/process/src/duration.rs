@@ -1,10 +1,21 @@
-//! The duration syntax of flags and files: a decimal number and one of the units `us`, `ms`, `s`, `m` or `min`, `h`, `d`.
+//! The duration syntax of flags and files: decimal numbers with units, largest first, such as `1.5s` or `1h 30min`.
 
 use std::time::Duration;
 
+/// The spellings of each unit, and its length in microseconds. Upper case is refused, because `1M` may mean a month.
+pub const UNITS: [(&[&str], u128); 7] = [
+    (&["us", "µs"], 1),
+    (&["ms", "msec", "millisecond", "milliseconds"], 1_000),
+    (&["s", "sec", "secs", "second", "seconds"], 1_000_000),
+    (&["m", "min", "mins", "minute", "minutes"], 60_000_000),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000_000),
+    (&["d", "day", "days"], 86_400_000_000),
+    (&["w", "week", "weeks"], 604_800_000_000),
+];
+
 /// The text is not a duration, or cannot be represented without rounding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a duration: write 500ms, 90s, 30m, 2h or 1d")]
+#[error("`{0}` is not a duration: write 500ms, 90s, 30m, 1h30m or 1d")]
 pub struct DurationError(String);
 
 /// Parses a duration that is a whole number of nanoseconds.
@@ -22,18 +33,21 @@ fn in_units(text: &str, unit_nanos: u128) -> Result<u64, DurationError> {
     exact.and_then(|nanos| u64::try_from(nanos / unit_nanos).ok()).ok_or_else(|| DurationError(text.to_owned()))
 }
 
-fn nanos(text: &str) -> Option<u128> {
-    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
-    let micros: u128 = match unit {
-        "us" => 1,
-        "ms" => 1_000,
-        "s" => 1_000_000,
-        "m" | "min" => 60_000_000,
-        "h" => 3_600_000_000,
-        "d" => 86_400_000_000,
-        _ => return None,
-    };
-    let number = number.trim_end();
+fn nanos(mut text: &str) -> Option<u128> {
+    let (mut sum, mut previous_unit) = (0_u128, u128::MAX);
+    loop {
+        let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
+        let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));
+        let &(_, micros) = UNITS.iter().find(|(names, micros)| names.contains(&unit) && *micros < previous_unit)?;
+        sum = sum.checked_add(term_nanos(number.trim(), micros)?)?;
+        if rest.is_empty() {
+            return Some(sum);
+        }
+        (text, previous_unit) = (rest, micros);
+    }
+}
+
+fn term_nanos(number: &str, micros: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if ![whole, fraction].iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit())) {
         return None;
@@ -58,8 +72,16 @@ mod tests {
     }
 
     #[test]
+    fn compound_and_spelled_out_durations_are_summed() {
+        for text in ["1h30m", "1h30m0s", "1h 30min", "1 hour 30 minutes", "1.25hr 900sec", " 90 mins "] {
+            assert_eq!(parse_millis(text), Ok(5_400_000), "{text}");
+        }
+        assert_eq!(parse_millis("1w1d1ms"), Ok(8 * 86_400_000 + 1));
+    }
+
+    #[test]
     fn malformed_rounded_and_huge_durations_are_refused() {
-        for text in ["", "5", "h", "2w", "-1s", "1e3s", "0.5ms", "1.s", ".5s", "½s", "999999999999999999999999999999d"]
+        for text in ["", "5", "h", "1M", "1h30", "30m1h", "1m1m", "-1s", "1e3s", "0.5ms", "1.s", ".5s", "½s", "999999999999999999999999999999d"]
         {
             assert!(parse_millis(text).is_err(), "{text}");
         }

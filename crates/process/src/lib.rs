@@ -1,8 +1,11 @@
-//! Process set-up shared by every program: logging, shutdown signals, secret files and the syntax of durations.
+//! Process set-up shared by every program: logging, shutdown signals, text and secret files, and the syntax of
+//! durations and times.
 
 pub mod duration;
 pub mod log;
 pub mod secret;
+pub mod text;
+pub mod timestamp;
 
 use std::io;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,12 +1,11 @@
 //! Reads files that hold keys, tokens and passwords, and refuses those that other users can access.
 
+use crate::text;
 use nix::unistd::{Gid, getegid, getgroups};
-use std::fs::{File, Metadata};
-use std::io::{self, Read};
+use std::fs::File;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-const SIZE_MAX: u64 = 16 << 20;
 
 /// A secret file cannot be used. The message never contains the file's content.
 #[derive(Debug, thiserror::Error)]
@@ -19,35 +18,23 @@ pub enum SecretError {
     Exposed { path: PathBuf, mode: u32 },
 }
 
-/// Reads a file that only its owner can access, or that root shares read-only with a group of this process.
+/// Reads a text file that only its owner can access, or that is deliberately shared with its group for reading.
 pub fn read(path: &Path) -> Result<String, SecretError> {
-    read_checked(path, |metadata| is_private(metadata.mode(), metadata.uid() == 0, is_own_group(metadata.gid().into())))
-}
-
-/// Like [`read`], but without the exception for root's files.
-pub fn read_owner_only(path: &Path) -> Result<String, SecretError> {
-    read_checked(path, |metadata| is_private(metadata.mode(), false, false))
-}
-
-fn read_checked(path: &Path, is_allowed: fn(&Metadata) -> bool) -> Result<String, SecretError> {
     let unreadable = |error| SecretError::Unreadable { path: path.to_owned(), error };
     // Checking the open file, not the path, leaves no gap in which the file could be replaced.
     let file = File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
-    if !is_allowed(&metadata) {
+    if !is_private(metadata.mode(), metadata.uid() == 0 && is_own_group(metadata.gid().into())) {
         return Err(SecretError::Exposed { path: path.to_owned(), mode: metadata.mode() & 0o777 });
     }
-    let mut text = String::new();
-    if file.take(SIZE_MAX + 1).read_to_string(&mut text).map_err(unreadable)? as u64 > SIZE_MAX {
-        return Err(unreadable(io::Error::other("it is larger than 16 MiB")));
-    }
-    Ok(text)
+    text::read_limited(file, text::SIZE_MAX).and_then(|bytes| text::decode(&bytes)).map_err(unreadable)
 }
 
-/// Whether only the owner has access. As in PostgreSQL, a file of root may also be readable by its group, if this
-/// process belongs to that group: Kubernetes mounts Secrets that way for a pod with `fsGroup`.
-fn is_private(mode: u32, owned_by_root: bool, in_own_group: bool) -> bool {
-    let forbidden = if owned_by_root && in_own_group { 0o037 } else { 0o077 };
+/// Whether the mode is at most 0700 or 0440, which Kubernetes Secrets and systemd credentials use. Mode 0640 is what a
+/// umask leaves by accident. As in PostgreSQL, it is allowed only if root shares the file with a group of this process.
+fn is_private(mode: u32, shared_by_root: bool) -> bool {
+    let is_read_only = mode & 0o200 == 0;
+    let forbidden = if is_read_only || shared_by_root { 0o037 } else { 0o077 };
     mode & forbidden == 0
 }
 
@@ -62,10 +49,18 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn only_root_may_share_a_secret_with_a_group_of_the_process() {
-        assert!(is_private(0o600, false, false) && is_private(0o440, true, true) && is_private(0o640, true, true));
-        assert!(!is_private(0o440, false, true) && !is_private(0o440, true, false));
-        assert!([0o660, 0o650, 0o644, 0o602].iter().all(|mode| !is_private(*mode, true, true)));
+    fn group_may_read_a_read_only_secret_or_one_that_root_shares() {
+        assert!(is_private(0o600, false) && is_private(0o440, false) && is_private(0o640, true));
+        assert!(!is_private(0o640, false));
+        assert!([0o660, 0o460, 0o650, 0o644, 0o444, 0o602].iter().all(|mode| !is_private(*mode, true)));
+    }
+
+    #[test]
+    fn mounted_secret_with_a_byte_order_mark_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "\u{feff}one\rtwo\r").unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o440)).unwrap();
+        assert_eq!(read(file.path()).unwrap(), "one\ntwo\n");
     }
 
     #[test]
@@ -73,8 +68,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "key\n").unwrap();
         assert_eq!(read(file.path()).unwrap(), "key\n");
-        file.as_file().set_len(SIZE_MAX + 1).unwrap();
-        assert!(matches!(read(file.path()), Err(SecretError::Unreadable { .. })));
+        file.as_file().set_len(text::SIZE_MAX as u64 + 1).unwrap();
+        assert!(read(file.path()).unwrap_err().to_string().ends_with("it exceeds the limit of 16 MiB"));
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
         assert!(matches!(read(file.path()), Err(SecretError::Exposed { mode: 0o644, .. })));
     }

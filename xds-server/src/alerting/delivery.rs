@@ -76,8 +76,8 @@ impl AlertmanagerFlags {
         let cas = match &self.alertmanager_ca {
             Some(file) => {
                 let shown = format!("--alertmanager-ca {}", file.display());
-                let text = std::fs::read(file).with_context(|| shown.clone())?;
-                let found = Certificate::from_pem_bundle(&text).with_context(|| shown.clone())?;
+                let text = tidegate_process::text::read_lossy(file).with_context(|| shown.clone())?;
+                let found = Certificate::from_pem_bundle(text.as_bytes()).with_context(|| shown.clone())?;
                 ensure!(!found.is_empty(), "{shown} holds no certificate");
                 Some(found)
             }

@@ -74,7 +74,7 @@ async fn rotated_key_is_used_unless_readable_by_others() {
         fixture.fake.rotate_keys();
         fixture.fails(FeedErrorKind::Key).await;
         fixture.fake.write_keys(fixture.directory.path()).unwrap();
-        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
         until("chmod", async || fixture.fails(FeedErrorKind::Key).await.fix.starts_with("chmod 600").then_some(()))
             .await;
         std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();

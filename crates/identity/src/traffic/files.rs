@@ -92,7 +92,8 @@ impl Source for CaPath {
 }
 
 fn read(path: &str) -> Result<Vec<u8>, IdentityError> {
-    std::fs::read(path)
+    tidegate_process::text::read_lossy(path.as_ref())
+        .map(String::into_bytes)
         .map_err(|error| IdentityError(format!("{path} cannot be read: {error}; check the path and its permissions")))
 }
 
