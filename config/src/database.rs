@@ -1,10 +1,11 @@
 //! The file shared by a database's agents and the servers: a single document of kind `Database`. It is kept outside the
 //! fleet's directory (`docs/how-to/databases.md`).
 
-use crate::diagnostic::{Diagnostics, Sink, Src};
+use crate::diagnostic::{Diagnostic, Diagnostics, Sink, Src};
 use crate::parse;
 use crate::raw::{At, Doc};
-use crate::{API_VERSION, FILE_MAX_BYTES, units};
+use crate::{API_VERSION, units};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -83,7 +84,7 @@ impl Database {
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Spec {
     /// Number of standbys that must have a write before it is acknowledged.
@@ -95,14 +96,14 @@ struct Spec {
     routes: Option<Routes>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Routes {
     writer: Option<At<String>>,
     reader: Option<At<String>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Member {
     name: At<String>,
@@ -118,27 +119,25 @@ struct Member {
 /// Loads the database file at `path`, reporting all errors in it.
 pub fn load_database(path: &Path) -> Result<Database, Diagnostics> {
     let mut sink = Sink::default();
-    let database = file(path, &mut sink);
+    let shown = path.display().to_string();
+    let database = crate::read::read(path, &shown, &mut sink).and_then(|text| read(&shown, &text, &mut sink));
     sink.finish()?;
     database.ok_or_else(|| Diagnostics { diagnostics: Vec::new() })
 }
 
-/// Loads every `.yaml` file in a directory for a server, which also requires `class` and each member's `region`.
-pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
+/// Loads every YAML and JSON file in a directory for a server, which also requires `class` and each member's `region`.
+/// Also returns warnings about the other files.
+pub fn load_databases(dir: &Path) -> Result<(Vec<Database>, Vec<Diagnostic>), Diagnostics> {
     let (mut sink, mut all) = (Sink::default(), Vec::<Database>::new());
-    let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
-    let mut paths: Vec<_> = match entries {
-        Ok(entries) => entries.into_iter().map(|entry| entry.path()).collect(),
-        Err(error) => {
-            sink.unreadable(&dir.display().to_string(), &error);
-            Vec::new()
+    for name in crate::read::list(dir, &dir.display().to_string(), &mut sink) {
+        // A mounted ConfigMap keeps its versions under such names.
+        if name.starts_with("..") {
+            continue;
         }
-    };
-    paths.retain(|path| path.extension().is_some_and(|kind| kind == "yaml"));
-    paths.sort();
-    for path in paths {
-        let Some(database) = file(&path, &mut sink) else { continue };
+        let path = dir.join(name);
         let shown = path.display().to_string();
+        let text = crate::read::select(&path, &shown, &mut sink);
+        let Some(database) = text.and_then(|text| read(&shown, &text, &mut sink)) else { continue };
         if database.class.is_none() {
             let hint = "name the class whose residency rules apply, such as `payroll/eu`";
             sink.file(&shown, "spec.class is missing", hint);
@@ -159,19 +158,7 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
         }
         all.push(database);
     }
-    sink.finish()?;
-    Ok(all)
-}
-
-fn file(path: &Path, sink: &mut Sink) -> Option<Database> {
-    let shown = path.display().to_string();
-    let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
-    if size > FILE_MAX_BYTES as u64 {
-        sink.file(&shown, format!("the file is too large ({size} bytes)"), "check that this is a database file");
-        return None;
-    }
-    let text = std::fs::read_to_string(path).map_err(|error| sink.unreadable(&shown, &error)).ok()?;
-    read(&shown, &text, sink)
+    Ok((all, sink.finish()?))
 }
 
 fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
@@ -182,7 +169,7 @@ fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
     };
     let src = Src { file: Arc::from(file), offset: *offset };
     for (key, wanted) in [("apiVersion", API_VERSION), ("kind", "Database")] {
-        let (line, found) = parse::top_level(text, key).unwrap_or((1, "nothing"));
+        let (line, found) = parse::top_level(text, key).unwrap_or((1, "nothing".to_owned()));
         if found != wanted {
             sink.error(&src, line, key, format!("found `{found}`"), &format!("write `{wanted}`"));
             return None;
@@ -366,9 +353,11 @@ mod tests {
             .replace("writesWaitFor: 1", "writesWaitFor: 1\n  class: payroll/eu\n  load: 10 rps")
             .replace("  load:", "  routes: { writer: \"127.0.0.1:6432\" }\n  load:")
             .replace("{ name:", "{ region: aws/eu-central-1, capacity: 20 rps, name:");
-        put("a.yaml", &whole);
+        put("a.YML", &whole);
         put("notes.txt", "not a database file");
-        let [database] = load_databases(dir.path()).unwrap().try_into().unwrap();
+        let (all, skipped) = load_databases(dir.path()).unwrap();
+        assert!(skipped.len() == 1 && skipped[0].file.ends_with("notes.txt"), "{skipped:?}");
+        let [database] = all.try_into().unwrap();
         assert_eq!((database.class.as_deref(), database.load), (Some("payroll/eu"), Some(MilliRps(10_000))));
         let region = RegionName::new("aws/eu-central-1").ok();
         assert!(database.members.iter().all(|m| m.region == region && m.capacity == Some(MilliRps(20_000))));

@@ -125,6 +125,15 @@ impl Sink {
     pub(crate) fn unreadable(&mut self, path: &str, error: &std::io::Error) {
         self.file(path, format!("cannot be read: {error}"), "check the path and its permissions");
     }
+    /// Adds an error about a file of `size` bytes.
+    pub(crate) fn too_large(&mut self, file: &str, size: u64) {
+        let what = format!("the file is too large: {size} bytes exceed the limit of {} MiB", crate::FILE_MAX_BYTES >> 20);
+        self.file(file, what, "split it into several files");
+    }
+    /// Adds a warning about a file that is not part of the configuration.
+    pub(crate) fn skipped(&mut self, file: &str, why: &str, hint: &str) {
+        self.warn(&Src { file: Arc::from(file), offset: 0 }, 0, "", format!("not read, because {why}"), hint);
+    }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line > 0).then_some(src.offset + line);
         let (file, key, hint) = (src.file.to_string(), key.to_owned(), hint.to_owned());

@@ -1,4 +1,4 @@
-//! Loads a directory of YAML and Rego files into a validated [`Fleet`], all or nothing.
+//! Loads a directory of YAML, JSON and Rego files into a validated [`Fleet`], all or nothing.
 //!
 //! This crate defines the file format (`apiVersion: tidegate/v1`), validation, the revision hash, fleet comparison and
 //! the shipped example. Unknown keys and values that would need rounding are rejected. Policy files are passed on
@@ -14,8 +14,10 @@ mod parse;
 mod raw;
 mod read;
 mod schema;
+mod structure;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod units;
 
 pub use compare::{Change, compare, guard};
@@ -49,6 +51,9 @@ pub struct Loaded {
     pub fleet: Fleet,
     /// Warnings for the operator.
     pub warnings: Vec<Diagnostic>,
+    /// Those of `warnings` that are about files that were not read. A server cannot repeat them, because it never gets
+    /// the files.
+    pub skipped: Vec<Diagnostic>,
     /// Warnings about plain text and unprotected class headers. A gateway or an encrypted network may already cover
     /// them, so only `config check` shows them.
     pub exposures: Vec<Diagnostic>,
@@ -63,17 +68,17 @@ pub struct Loaded {
     pub sources: Vec<(String, Vec<u8>)>,
 }
 
-/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML. Reports the first
-/// structural error of each document and all semantic errors.
+/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML or JSON. Reports all
+/// structural errors, and all semantic errors of the documents that have none.
 pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
     documents.sort();
     let (mut raw, mut sink) = (Raw::default(), Sink::default());
     for (path, text) in &documents {
         if text.len() > FILE_MAX_BYTES {
-            sink.file(path, format!("the file is too large ({} bytes)", text.len()), "split the file");
+            sink.too_large(path, text.len() as u64);
             raw.broken.insert((String::new(), String::new()));
-        } else if path.ends_with(".rego") {
-            raw.texts.insert(path.clone(), text.clone());
+        } else if read::has_extension(path, "rego") {
+            raw.texts.insert(path.clone(), tidegate_process::text::normalise(text));
         } else {
             parse::file(path, text, &mut raw, &mut sink);
         }
@@ -87,6 +92,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
     Ok(Loaded {
         fleet,
         warnings,
+        skipped: Vec::new(),
         exposures,
         tls_files,
         policy: policy.files,

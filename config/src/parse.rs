@@ -1,9 +1,12 @@
-//! Splits files into documents and reports the first structural error of each. A broken document is skipped, but its
+//! Splits files into documents and reports their structural errors. A broken document is skipped, but its
 //! name is kept so that references to it are not reported as dangling.
 
 use crate::diagnostic::{Sink, Src};
-use crate::raw::{Body, Doc, Raw};
-use serde::de::DeserializeOwned;
+use crate::raw::{At, Body, Doc, Raw};
+use crate::structure;
+use crate::tree::{NESTING_MAX, NODES_MAX, Node};
+use schemars::JsonSchema;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
 
 /// Every kind of document.
@@ -46,8 +49,7 @@ pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
 pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     let mut documents = Vec::new();
     let (mut offset, mut current) = (0, String::new());
-    // YAML also ends a line at a lone carriage return.
-    for (i, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
+    for (i, line) in tidegate_process::text::normalise(text).lines().enumerate() {
         let marker = line.get(..3).filter(|m| matches!(*m, "---" | "..."));
         let marker = marker.filter(|_| line[3..].is_empty() || line[3..].starts_with([' ', '\t']));
         if marker.is_some() {
@@ -61,63 +63,69 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
         current.push('\n');
     }
     documents.push((offset, current));
-    documents.retain(|(_, t)| t.lines().any(|l| !l.trim().is_empty() && !l.trim_start().starts_with('#')));
+    documents.retain(|(_, t)| t.lines().any(|l| !l.trim().is_empty() && !l.trim_start().starts_with(['#', '%'])));
     documents
 }
 
-/// Finds a top-level key, returning its line and value.
-pub(crate) fn top_level<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
-    text.lines().enumerate().find_map(|(i, line)| {
+/// Finds a top-level key, returning its line and value. In block style this works even if the rest fails to parse.
+pub(crate) fn top_level(text: &str, key: &str) -> Option<(usize, String)> {
+    let in_first_column = text.lines().enumerate().find_map(|(i, line)| {
         let rest = line.strip_prefix(key)?.strip_prefix(':')?;
         let value = rest.split(" #").next().unwrap_or(rest).trim().trim_matches(['"', '\'']);
-        Some((i + 1, value))
+        Some((i + 1, value.to_owned())).filter(|_| !value.is_empty() && !value.ends_with([',', '}']))
+    });
+    in_first_column.or_else(|| {
+        let document = Node::parse(text)?;
+        Some((document.get(key)?.at.0, document.get(key)?.text()?.to_owned()))
     })
 }
 
-/// Returns the first line of a document written as one flow mapping, `{ apiVersion: … }`. That is valid YAML but
-/// unsupported, because kind and name must be readable from the first column even if the rest fails to parse.
-fn flow_mapping_line(text: &str) -> Option<usize> {
-    let (i, first) =
-        text.lines().enumerate().find(|(_, l)| !l.trim().is_empty() && !l.trim_start().starts_with(['#', '%']))?;
-    first.trim_start().starts_with('{').then_some(i + 1)
-}
-
 fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
-    let kind = top_level(text, "kind");
-    let name = top_level(text, "name").map_or("", |n| n.1);
-    let parsed = match (top_level(text, "apiVersion"), kind) {
-        (None, _) if flow_mapping_line(text).is_some() => {
-            let line = flow_mapping_line(text).unwrap_or(1);
-            let hint = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
-            sink.error(src, line, "", "the document is a single flow mapping", hint);
-            false
-        }
-        (None, _) => {
-            let first = text.lines().position(|l| !l.trim().is_empty()).unwrap_or(0) + 1;
-            let hint = format!("start every document with `apiVersion: {}`", crate::API_VERSION);
-            sink.error(src, first, "apiVersion", "missing", &hint);
-            false
-        }
+    let (version, kind) = (top_level(text, "apiVersion"), top_level(text, "kind"));
+    let parsed = match (&version, &kind) {
         (Some((line, version)), _) if version != crate::API_VERSION => {
             let hint = format!("write `{}`, the version that this program supports", crate::API_VERSION);
-            sink.error(src, line, "apiVersion", format!("unknown version `{version}`"), &hint);
+            sink.error(src, *line, "apiVersion", format!("unknown version `{version}`"), &hint);
             false
         }
-        (Some((line, _)), None) => {
-            sink.error(src, line, "kind", "missing", &format!("add `kind:`, one of {}", KINDS.join(", ")));
+        (_, Some((_, kind))) if KINDS.contains(&kind.as_str()) => parse_kind(kind, src, text, raw, sink),
+        (_, Some((line, kind))) => {
+            sink.error(src, *line, "kind", format!("unknown kind `{kind}`"), &suggestion(kind, &KINDS));
             false
         }
-        (Some(_), Some((_, kind))) if KINDS.contains(&kind) => parse_kind(kind, src, text, raw, sink),
-        (Some(_), Some((line, kind))) => {
-            let hint = suggestion(kind, &KINDS);
-            sink.error(src, line, "kind", format!("unknown kind `{kind}`"), &hint);
+        (_, None) => {
+            missing_kind(src, text, version.is_some(), sink);
             false
         }
     };
     if !parsed {
-        let kind = kind.map(|k| k.1).filter(|k| KINDS.contains(k)).unwrap_or_default();
-        raw.broken.insert((kind.to_owned(), name.to_owned()));
+        let kind = kind.map(|k| k.1).filter(|k| KINDS.contains(&k.as_str())).unwrap_or_default();
+        let (line, name) = top_level(text, "name").unwrap_or_default();
+        let has_endpoints = |document: Node| document.get("spec").is_some_and(|spec| spec.get("endpoints").is_some());
+        if kind == "Service" && !Node::parse(text).is_none_or(has_endpoints) {
+            raw.broken_without_endpoints.push((src.clone(), At { value: name.clone(), line }));
+        }
+        raw.broken.insert((kind, name));
     }
+}
+
+fn missing_kind(src: &Src, text: &str, has_version: bool, sink: &mut Sink) {
+    let Some(document) = Node::parse(text) else {
+        let error = serde_saphyr::from_str::<IgnoredAny>(text).err();
+        return match error {
+            Some(error) => parser_error(src, &error, "", sink),
+            None => sink.error(src, 1, "", "cannot parse the document", "write a mapping with unique, plain keys"),
+        };
+    };
+    let line = document.at.0;
+    if !document.items().is_empty() {
+        return sink.error(src, line, "", "the document is a list", "separate documents with a line of `---`");
+    }
+    if !has_version {
+        let hint = format!("start every document with `apiVersion: {}`", crate::API_VERSION);
+        sink.error(src, line, "apiVersion", "missing", &hint);
+    }
+    sink.error(src, line, "kind", "missing", &format!("add `kind:`, one of {}", KINDS.join(", ")));
 }
 
 fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) -> bool {
@@ -143,72 +151,59 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
     }
 }
 
-pub(crate) fn take<S: DeserializeOwned>(src: &Src, text: &str, into: &mut Vec<Doc<S>>, sink: &mut Sink) -> bool {
-    match serde_saphyr::from_str::<Body<S>>(text) {
-        Ok(Body { name, spec, _api_version: _, _kind: _ }) => {
-            into.push(Doc { src: src.clone(), name, spec });
-            true
-        }
-        Err(error) => {
-            structural_error(src, text, &error, sink);
-            false
-        }
+/// Parses a document into `into`, or reports all of its structural errors. An omitted `spec` counts as empty.
+pub(crate) fn take<S>(src: &Src, text: &str, into: &mut Vec<Doc<S>>, sink: &mut Sink) -> bool
+where
+    S: DeserializeOwned + JsonSchema,
+{
+    use serde_saphyr::Error as E;
+    let parsed = serde_saphyr::from_str::<Body<S>>(text).and_then(|Body { name, spec, .. }| {
+        Ok(Doc { src: src.clone(), name, spec: spec.map_or_else(|| serde_saphyr::from_str("{}"), Ok)? })
+    });
+    let Err(error) = parsed.map(|document| into.push(document)) else { return true };
+    let document = Node::parse(text);
+    let errors = document.as_ref().map(structure::check::<S>).unwrap_or_default();
+    for error in &errors {
+        sink.error(src, error.line, error.path.trim_start_matches('.'), &error.what, &error.hint);
     }
+    let path = document.map(|document| document.path_at(position(&error))).unwrap_or_default();
+    let is_about_a_value = matches!(error.without_snippet(), E::InvalidScalar { .. } | E::Budget { .. });
+    if errors.is_empty() || (is_about_a_value && errors.iter().all(|error| error.path != path)) {
+        parser_error(src, &error, path.trim_start_matches('.'), sink);
+    }
+    false
 }
 
-/// Reports a structural error in readable form.
-fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
+/// The one-based line and column of an error, or zeros.
+fn position(error: &serde_saphyr::Error) -> (usize, usize) {
+    error.without_snippet().location().map_or((0, 0), |at| (at.line() as usize, at.column() as usize))
+}
+
+/// Reports an error of the typed parser in readable form.
+fn parser_error(src: &Src, error: &serde_saphyr::Error, key: &str, sink: &mut Sink) {
     use serde_saphyr::Error as E;
-    let error = error.without_snippet();
-    if let Some((line, key, old)) = both_spellings(text, &error.to_string()) {
-        let what = format!("duplicate key: `{old}` is the older spelling of `{key}`");
-        return sink.error(src, line, &key_path(text, line), what, &format!("remove `{old}`"));
-    }
-    let line = error.location().map_or(0, |l| usize::try_from(l.line()).unwrap_or(0));
-    let mut key = key_path(text, line);
-    // For a missing key, the position is the mapping's and not one of its keys'.
-    if !matches!(error, E::SerdeMissingField { .. }) {
-        let column = error.location().map_or(0, |l| usize::try_from(l.column()).unwrap_or(0));
-        let within = flow_path(text.lines().nth(line.saturating_sub(1)).unwrap_or_default(), column);
-        if !within.is_empty() && !key.is_empty() {
-            key = format!("{key}{within}");
-        }
-    }
-    let (what, hint) = match error {
-        E::SerdeUnknownField { field, expected, .. } => {
-            if !key.ends_with(field.as_str()) {
-                key = if key.is_empty() { field.clone() } else { format!("{key}.{field}") };
-            }
-            let current: Vec<&str> =
-                expected.iter().copied().filter(|key| KEY_ALIASES.iter().all(|(_, _, old)| old != key)).collect();
-            (format!("unknown key `{field}`"), suggestion(field, &current))
-        }
-        E::SerdeMissingField { field, .. } => {
-            (format!("`{field}` is missing"), format!("add `{field}:` to the mapping that starts here"))
-        }
+    use serde_saphyr::budget::BudgetBreach;
+    let (what, hint) = match error.without_snippet() {
         E::DuplicateMappingKey { key, .. } => {
             (format!("duplicate key `{}`", key.as_deref().unwrap_or("?")), "remove one of them".to_owned())
         }
         E::SerdeInvalidType { unexpected, expected, .. } | E::SerdeInvalidValue { unexpected, expected, .. } => {
             (format!("{unexpected} is not allowed here"), format!("write {expected}"))
         }
-        E::InvalidScalar { ty, .. } => ("invalid value".to_owned(), format!("write {}", describe_type(ty, &key))),
+        E::InvalidScalar { ty, .. } => ("invalid value".to_owned(), format!("write {}", describe_type(ty, key))),
+        E::Budget { breach: BudgetBreach::Nodes { .. } | BudgetBreach::Events { .. }, .. } => {
+            (format!("the document exceeds the limit of {NODES_MAX} keys and values"), "split it".to_owned())
+        }
+        E::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
+            (format!("the document exceeds the limit of {NESTING_MAX} levels of nesting"), "flatten it".to_owned())
+        }
         other => {
             let text = other.to_string();
             let first = text.lines().next().unwrap_or_default().to_owned();
             (format!("cannot parse: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
         }
     };
-    sink.error(src, line, &key, what, &hint);
-}
-
-/// If `message` is about a key that `text` sets in both spellings, returns the later line and the two spellings. The
-/// parser's own position for this error is wrong.
-fn both_spellings(text: &str, message: &str) -> Option<(usize, &'static str, &'static str)> {
-    let is_duplicate = |key: &str| message.contains("duplicate") && message.contains(key);
-    let (_, key, old) = KEY_ALIASES.into_iter().find(|(_, key, _)| is_duplicate(key))?;
-    let index_of = |key: &str| text.lines().position(|line| line.split('#').next().unwrap_or(line).contains(key));
-    Some((index_of(key)?.max(index_of(old)?) + 1, key, old))
+    sink.error(src, position(error).0, key, what, &hint);
 }
 
 /// Describes an expected Rust type in readable form.
@@ -220,95 +215,6 @@ fn describe_type(ty: &str, key: &str) -> String {
         "bool" => "true or false".to_owned(),
         other => format!("a value of type {other}"),
     }
-}
-
-/// The path through one line's flow collections to the one-based `column`: `.port` in `{ host: a, port: 1 }`, or `[1]`
-/// in `[a, b]`. Text before the first bracket belongs to the enclosing block.
-fn flow_path(line: &str, column: usize) -> String {
-    let mut frames: Vec<Frame> = Vec::new();
-    let mut word = String::new();
-    let mut quote = None;
-    for c in line.chars().take(column.saturating_sub(1)) {
-        match (quote, c) {
-            (Some(q), c) if c == q => quote = None,
-            (None, '"' | '\'') if word.trim().is_empty() => quote = Some(c),
-            (None, '{') => frames.push(Frame::Mapping(None)),
-            (None, '[') => frames.push(Frame::List(0)),
-            (None, '}' | ']') => {
-                frames.pop();
-            }
-            (None, ',') => match frames.last_mut() {
-                Some(Frame::Mapping(key)) => *key = None,
-                Some(Frame::List(n)) => *n += 1,
-                None => {}
-            },
-            (None, ':') => {
-                if let Some(Frame::Mapping(key @ None)) = frames.last_mut() {
-                    *key = Some(word.trim().to_owned());
-                }
-            }
-            (_, c) => {
-                word.push(c);
-                continue;
-            }
-        }
-        word.clear();
-    }
-    let part = |frame: &Frame| match frame {
-        Frame::Mapping(key) => key.as_ref().map_or(String::new(), |k| format!(".{k}")),
-        Frame::List(n) => format!("[{n}]"),
-    };
-    frames.iter().map(part).collect()
-}
-
-/// One open bracket of a line.
-enum Frame {
-    Mapping(Option<String>),
-    List(usize),
-}
-
-/// The key path of `line`, derived from indentation. Exact for block style, approximate for flow style.
-fn key_path(text: &str, line: usize) -> String {
-    let lines: Vec<&str> = text.lines().take(line).collect();
-    let mut parts: Vec<String> = Vec::new();
-    let mut limit = usize::MAX;
-    let mut index = 0_usize;
-    let mut in_list: Option<usize> = None;
-    for text in lines.iter().rev() {
-        let trimmed = text.trim_start();
-        if trimmed.is_empty() || trimmed.starts_with('#') {
-            continue;
-        }
-        let mut indent = text.len() - trimmed.len();
-        let item = trimmed.strip_prefix("- ");
-        if let Some(rest) = item {
-            match in_list {
-                Some(column) if column == indent => index += 1,
-                None if indent < limit => (in_list, index) = (Some(indent), 0),
-                _ => {}
-            }
-            indent += 2;
-            if indent >= limit {
-                continue;
-            }
-            parts.extend(key_of(rest));
-            limit = indent - 1;
-        } else if indent < limit
-            && let Some(key) = key_of(trimmed)
-        {
-            let owns_list = in_list.take_if(|column| indent <= *column).is_some();
-            parts.push(if owns_list { format!("{key}[{index}]") } else { key });
-            limit = indent;
-        }
-    }
-    parts.reverse();
-    parts.join(".")
-}
-
-fn key_of(text: &str) -> Option<String> {
-    let (key, rest) = text.split_once(':')?;
-    let plain = !key.is_empty() && key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-    (plain && (rest.is_empty() || rest.starts_with(' '))).then(|| key.to_owned())
 }
 
 /// Suggests the closest known name, or lists them if none is close.
@@ -352,25 +258,6 @@ mod tests {
         let lines: Vec<usize> = got.iter().map(|d| d.0).collect();
         assert_eq!(lines, [1, 5]);
         assert!(got[1].1.contains("c: 2"));
-    }
-
-    #[test]
-    fn key_path_follows_indentation() {
-        let text = "kind: Service\nspec:\n  classes:\n    - name: eu\n      match:\n        header:\n          nome: x\n    - name: us\n      prio: 1\n";
-        assert_eq!(key_path(text, 7), "spec.classes[0].match.header.nome");
-        assert_eq!(key_path(text, 9), "spec.classes[1].prio");
-        assert_eq!(key_path(text, 8), "spec.classes[1].name");
-    }
-
-    #[test]
-    fn flow_path_follows_brackets() {
-        let line = "    - { region: aws/us-east-1, host: \"a:b\", port: 100000, tags: [x, { y: 1 }] }";
-        let at = |what: &str| flow_path(line, line.find(what).unwrap() + 1);
-        assert_eq!(at("aws/us"), ".region");
-        assert_eq!(at("100000"), ".port");
-        assert_eq!(at("x,"), ".tags[0]");
-        assert_eq!(at("1 }"), ".tags[1].y");
-        assert_eq!(flow_path("  port: 100000", 9), "");
     }
 
     #[test]

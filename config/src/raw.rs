@@ -49,7 +49,7 @@ impl<T: JsonSchema> JsonSchema for At<T> {
 }
 
 macro_rules! text_units {
-    ($($name:ident $pattern:literal $about:literal;)*) => {$(
+    ($($name:ident $pattern:expr, $about:literal;)*) => {$(
         /// A value with a unit, kept as text and parsed later by `units` so that all such errors are reported at once.
         #[derive(Debug, Clone, Deserialize)]
         #[serde(transparent)]
@@ -73,17 +73,27 @@ macro_rules! text_units {
     )*};
 }
 text_units! {
-    DurationText r"^[0-9]+(\.[0-9]+)? ?(us|ms|s|m|min|h|d)$" "A duration, such as 500ms, 1.5s, 30min, 2h or 7d.";
-    TimeoutText r"^(none|[0-9]+(\.[0-9]+)? ?(us|ms|s|m|min|h|d))$" "A duration (500ms, 1.5s, 30min), or none for no limit.";
-    ShareText r"^[0-9]+(\.[0-9]{1,2})? ?%$" "A share from 0 % to 100 %.";
-    LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$" "Requests per second, such as 200 rps.";
-    MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$" "US dollars, such as $0.35.";
-    SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$" "A size in powers of 1024, as providers bill it, such as 300 B, 4 KB or 1.5 TB.";
-    StartRateText r"^[0-9]+ ?/s$" "Pods per second, such as 20/s.";
-    PowerText r"^[0-9]+ ?W$" "Watts, such as 120 W.";
-    CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$" "Grams of CO2e per kilowatt-hour, such as 350 g/kWh.";
-    DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$" "A date, such as 2026-09-20.";
-    MomentText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z$" "A UTC timestamp, such as 2026-12-24T00:00:00Z.";
+    DurationText format!("^{}$", duration_pattern()), "A duration, such as 500ms, 1.5s, 30min, 1h30m or 7d.";
+    TimeoutText format!("^(none|{})$", duration_pattern()), "A duration (500ms, 1.5s, 30min), or none for no limit.";
+    ShareText r"^[0-9]+(\.[0-9]{1,2})? ?%$", "A share from 0 % to 100 %.";
+    LoadText r"^[0-9]+(\.[0-9]{1,3})? ?rps$", "Requests per second, such as 200 rps.";
+    MoneyText r"^\$ ?[0-9]+(\.[0-9]{1,12})?$", "US dollars, such as $0.35.";
+    SizeText r"^[0-9]+(\.[0-9]{1,3})? ?([KMGT]i?)?B$", "A size in powers of 1024, as providers bill it, such as 300 B, 4 KB or 1.5 TB.";
+    StartRateText r"^[0-9]+ ?/s$", "Pods per second, such as 20/s.";
+    PowerText r"^[0-9]+ ?W$", "Watts, such as 120 W.";
+    CarbonText r"^[0-9]+(\.[0-9]{1,3})? ?g/kWh$", "Grams of CO2e per kilowatt-hour, such as 350 g/kWh.";
+    DayText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$", "A date, such as 2026-09-20.";
+    MomentText r"^[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt ][0-9:.]+ ?([Zz]|UTC|[+-][0-9:]+)$", "A time with a zone, such as 2026-12-24T00:00:00Z.";
+}
+
+fn duration_pattern() -> String {
+    let units: Vec<String> = tidegate_process::duration::UNITS.iter().map(|(names, _)| names.join("|")).collect();
+    format!(r"([0-9]+(\.[0-9]+)? ?({}) ?)+", units.join("|"))
+}
+
+/// Deserialises an optional key for which an empty value must not mean the default.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 /// A structurally valid document.
@@ -103,7 +113,7 @@ pub(crate) struct Body<S> {
     #[serde(rename = "kind")]
     pub(crate) _kind: String,
     pub(crate) name: At<String>,
-    pub(crate) spec: S,
+    pub(crate) spec: Option<S>,
 }
 
 /// All parsed documents and policy files.
@@ -128,6 +138,8 @@ pub(crate) struct Raw {
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
     pub(crate) broken: BTreeSet<(String, String)>,
+    /// Services that failed to parse and list no endpoints.
+    pub(crate) broken_without_endpoints: Vec<(Src, At<String>)>,
     /// Rego texts by path.
     pub(crate) texts: BTreeMap<String, String>,
 }
@@ -203,14 +215,15 @@ pub(crate) struct RegionSpec {
 pub(crate) struct ServiceSpec {
     /// The address on which edges listen.
     pub(crate) listener: ListenerSpec,
-    /// Lower-case host names. As in Envoy, `*` and a leading `*.` are wildcards. Required for HTTP.
+    /// Lower-case host names. As in Envoy, `*` and a leading `*.` are wildcards. Defaults to `*`.
     pub(crate) domains: Option<At<Vec<At<String>>>>,
-    /// Routes, with the most specific first. Required for HTTP.
+    /// Routes, with the most specific first. Defaults to one route with `prefix: /`.
     pub(crate) routes: Option<At<Vec<At<RouteSpec>>>>,
-    /// Health check for the endpoints.
-    pub(crate) health_check: HealthCheckSpec,
-    /// Residency classes.
-    pub(crate) classes: At<Vec<ClassSpec>>,
+    /// Health check for the endpoints. Defaults to a TCP check.
+    pub(crate) health_check: Option<At<HealthCheckSpec>>,
+    /// Residency classes. If omitted, the service has one class, `default`, that may be served anywhere.
+    #[serde(default, deserialize_with = "present")]
+    pub(crate) classes: Option<At<Vec<ClassSpec>>>,
     /// Class for requests that select none. If omitted, they are served only in countries that every class permits.
     pub(crate) unmatched: Option<At<String>>,
     /// Static addresses of the service. Optional if its classes have Placements.
@@ -221,8 +234,14 @@ pub(crate) struct ServiceSpec {
     pub(crate) jwt: Option<JwtSpec>,
 }
 
+impl ServiceSpec {
+    pub(crate) fn declared_classes(&self) -> &[ClassSpec] {
+        self.classes.as_ref().map_or(&[], |classes| &classes.value)
+    }
+}
+
 /// Health check for endpoints. Set exactly one of `tcp`, `http` and `grpc`.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct HealthCheckSpec {
     /// Passes if a TCP connection opens.
@@ -231,14 +250,14 @@ pub(crate) struct HealthCheckSpec {
     pub(crate) http: Option<At<HttpSpec>>,
     /// Passes if `grpc.health.v1.Health/Check` returns SERVING.
     pub(crate) grpc: Option<At<GrpcSpec>>,
-    /// Interval between probes.
-    pub(crate) interval: At<DurationText>,
-    /// Probe timeout.
-    pub(crate) timeout: At<DurationText>,
-    /// Consecutive failures before a vantage reports the endpoint as failing.
-    pub(crate) unhealthy_after: At<u8>,
-    /// Consecutive successes before a vantage reports the endpoint as healthy again.
-    pub(crate) healthy_after: At<u8>,
+    /// Interval between probes. Defaults to 500ms, or to half of `timeout` if that is longer.
+    pub(crate) interval: Option<At<DurationText>>,
+    /// Probe timeout. Defaults to 1s, or to twice the `interval` if that is shorter.
+    pub(crate) timeout: Option<At<DurationText>>,
+    /// Consecutive failures before a vantage reports the endpoint as failing. Defaults to 2.
+    pub(crate) unhealthy_after: Option<At<u8>>,
+    /// Consecutive successes before a vantage reports the endpoint as healthy again. Defaults to 3.
+    pub(crate) healthy_after: Option<At<u8>>,
     /// An additional probe that imitates a user request. If it fails while the health check passes, the endpoint is
     /// degraded but never down.
     pub(crate) user_path: Option<At<UserPathSpec>>,
@@ -307,8 +326,8 @@ pub(crate) struct ClassSpec {
     /// Whether a client can choose the class itself. Required for a header match, unless the listener has
     /// `trustedHops`.
     pub(crate) client_can_set: Option<At<bool>>,
-    /// Priority under overload. 0 is the highest; the largest number is shed first.
-    pub(crate) priority: At<u8>,
+    /// Priority under overload. 0 is the highest; the largest number is shed first. Defaults to 0.
+    pub(crate) priority: Option<At<u8>>,
     /// Expected load by client group.
     #[serde(default)]
     pub(crate) demand: BTreeMap<String, At<LoadText>>,

@@ -1,78 +1,122 @@
-//! Reads a configuration directory, with limits on file count, depth and size.
+//! Reads a configuration directory, with limits on file count, depth and size. Every file is read or reported.
 
-use crate::diagnostic::{Diagnostics, Sink};
+use crate::diagnostic::{Diagnostic, Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents};
+use std::fs::File;
 use std::path::Path;
+use tidegate_process::text;
 
 /// Maximum number of files in a configuration.
 const FILES_MAX: usize = 10_000;
 /// Maximum directory depth.
 const DEPTH_MAX: usize = 8;
 
-/// Reads and validates the `*.yaml`, `*.yml` and `*.rego` files under `path`, reporting all diagnostics. Names starting
-/// with `.` are skipped, because mounted Secrets and ConfigMaps keep their versions there.
+/// Reads and validates the YAML, JSON and Rego files under `path`, or the single file `path`, reporting all
+/// diagnostics. Other files get a warning.
 pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();
-    walk(path, "", 0, &mut documents, &mut sink);
+    match path.file_name().filter(|_| path.is_file()) {
+        Some(name) => {
+            let name = name.to_string_lossy().into_owned();
+            documents.extend(read(path, &name, &mut sink).map(|text| (name, text)));
+        }
+        None => walk(path, "", 0, &mut documents, &mut sink),
+    }
     if documents.is_empty() {
-        let hint = "use a directory with .yaml files; `config/examples/payroll` is an example to copy";
+        let hint = "use a directory with .yaml files; `config/examples/minimal` is an example to copy";
         sink.file(&path.display().to_string(), "there is no configuration here", hint);
     }
-    match sink.finish() {
-        Ok(_) => load_documents(documents),
-        Err(mut unread) => {
-            // An unreadable file must not hide errors in the others.
-            if let (Err(more), false) = (load_documents(documents.clone()), documents.is_empty()) {
-                unread.diagnostics.extend(more.diagnostics);
-            }
-            Err(unread)
+    // An unreadable file must not hide errors in the others.
+    let loaded = (!documents.is_empty()).then(|| load_documents(documents));
+    let join = |first: Vec<Diagnostic>, more: Vec<Diagnostic>| Diagnostics { diagnostics: [first, more].concat() };
+    match (sink.finish(), loaded) {
+        (Ok(skipped), Some(Ok(loaded))) => Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, ..loaded }),
+        (Ok(first) | Err(Diagnostics { diagnostics: first }), more) => {
+            Err(join(first, more.and_then(Result::err).map(|more| more.diagnostics).unwrap_or_default()))
         }
     }
+}
+
+/// Whether `name` has this extension, in any case.
+pub(crate) fn has_extension(name: &str, extension: &str) -> bool {
+    name.rsplit_once('.').is_some_and(|(_, found)| found.eq_ignore_ascii_case(extension))
+}
+
+/// The names in a directory, sorted.
+pub(crate) fn list(dir: &Path, shown: &str, sink: &mut Sink) -> Vec<String> {
+    let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
+    let entries = entries.map_err(|error| sink.unreadable(shown, &error)).unwrap_or_default();
+    let mut names = Vec::new();
+    for entry in entries {
+        match entry.file_name().into_string() {
+            Ok(name) => names.push(name),
+            Err(_) => sink.file(&entry.path().display().to_string(), "the name is not UTF-8", "rename the file"),
+        }
+    }
+    names.sort();
+    names
 }
 
 fn walk(dir: &Path, prefix: &str, depth: usize, into: &mut Vec<(String, String)>, sink: &mut Sink) {
     let shown = if prefix.is_empty() { dir.display().to_string() } else { prefix.to_owned() };
-    let entries = match std::fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) => return sink.unreadable(&shown, &error),
-    };
-    let mut names: Vec<_> = entries.filter_map(Result::ok).map(|e| e.file_name()).collect();
-    names.sort();
-    for name in names {
+    for name in list(dir, &shown, sink) {
         let path = dir.join(&name);
-        let Some(name) = name.to_str() else {
-            sink.file(&path.display().to_string(), "the name is not UTF-8", "rename the file");
-            continue;
-        };
+        let shown = if prefix.is_empty() { name.clone() } else { format!("{prefix}/{name}") };
         if name.starts_with('.') {
-            continue;
-        }
-        let shown = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}/{name}") };
-        let wanted = [".yaml", ".yml", ".rego"].iter().any(|end| name.ends_with(end));
-        if path.is_dir() {
-            if depth == DEPTH_MAX {
-                sink.file(&shown, "the directory is nested too deeply", "move it up");
-            } else {
-                walk(&path, &shown, depth + 1, into, sink);
+            // Git, editors and mounted ConfigMaps keep their own files under such names.
+            let is_document = ["yaml", "yml", "json"].iter().any(|end| has_extension(&name, end)) && path.is_file();
+            if is_document && text::read(&path).is_ok_and(|text| text.contains(crate::API_VERSION)) {
+                sink.skipped(&shown, "its name starts with `.`", "rename it, or move it out of the directory");
             }
-        } else if wanted && into.len() == FILES_MAX {
-            return sink.file(&shown, format!("more than {FILES_MAX} files"), "put several documents into one file");
-        } else if wanted {
-            file(&path, shown, into, sink);
+        } else if !path.is_dir() {
+            let Some(text) = select(&path, &shown, sink) else { continue };
+            if into.len() == FILES_MAX {
+                let what = format!("the configuration exceeds the limit of {FILES_MAX} files");
+                return sink.file(&shown, what, "put several documents into one file");
+            }
+            into.push((shown, text));
+        } else if depth == DEPTH_MAX {
+            sink.file(&shown, format!("the directory exceeds the limit of {DEPTH_MAX} levels"), "move it up");
+        } else {
+            walk(&path, &shown, depth + 1, into, sink);
         }
     }
 }
 
-fn file(path: &Path, shown: String, into: &mut Vec<(String, String)>, sink: &mut Sink) {
-    let size = std::fs::metadata(path).map_or(0, |m| m.len());
-    if size > FILE_MAX_BYTES as u64 {
-        return sink.file(&shown, format!("the file is too large ({size} bytes)"), "split the file");
+/// Reads a file that is part of the configuration, and warns about any other.
+pub(crate) fn select(path: &Path, shown: &str, sink: &mut Sink) -> Option<String> {
+    if !["yaml", "yml", "json", "rego"].iter().any(|extension| has_extension(shown, extension)) {
+        let hint = "if it holds documents, rename it; otherwise move it out of the directory";
+        sink.skipped(shown, "its name does not end in .yaml, .yml, .json or .rego", hint);
+        return None;
     }
-    match std::fs::read_to_string(path) {
-        Ok(text) => into.push((shown, text)),
-        Err(error) => {
-            sink.file(&shown, format!("cannot be read: {error}"), "check permissions; the text must be UTF-8")
-        }
+    let text = read(path, shown, sink)?;
+    // Other JSON, such as a schema for the editor, may lie beside the documents.
+    let is_other = |json: serde_json::Value| {
+        let first = json.get(0).unwrap_or(&json);
+        !first["apiVersion"].as_str().map_or(first["kind"].is_string(), |version| version.starts_with("tidegate"))
+    };
+    if has_extension(shown, "json") && serde_json::from_str(&text).map_or(!text.contains("tidegate/"), is_other) {
+        let why = format!("it has no `apiVersion: {}`", crate::API_VERSION);
+        sink.skipped(shown, &why, "add that key, or move the file out of the directory");
+        return None;
     }
+    Some(text)
+}
+
+/// Reads one text file.
+pub(crate) fn read(path: &Path, shown: &str, sink: &mut Sink) -> Option<String> {
+    let metadata = std::fs::metadata(path).map_err(|error| sink.unreadable(shown, &error)).ok()?;
+    if metadata.len() > FILE_MAX_BYTES as u64 {
+        sink.too_large(shown, metadata.len());
+        return None;
+    }
+    if !metadata.is_file() {
+        sink.file(shown, "it is not a regular file", "replace it with one");
+        return None;
+    }
+    let bytes = File::open(path).and_then(|file| text::read_limited(file, FILE_MAX_BYTES));
+    let bytes = bytes.map_err(|error| sink.unreadable(shown, &error)).ok()?;
+    text::decode(&bytes).map_err(|error| sink.file(shown, format!("cannot be read: {error}"), "save it as UTF-8")).ok()
 }

@@ -32,8 +32,8 @@ pub fn json_schema() -> Value {
         ("Placement", generator.subschema_for::<PlacementSpec>()),
         ("Sidecar", generator.subschema_for::<SidecarSpec>()),
     ];
-    let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
     let mut definitions = Value::Object(generator.take_definitions(true));
+    let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value(), &definitions)).collect();
     for (spec, key, old) in crate::parse::KEY_ALIASES {
         add_alias(&mut definitions[spec], key, old);
     }
@@ -60,7 +60,9 @@ fn add_alias(spec: &mut Value, key: &str, old: &str) {
     }
 }
 
-fn document(kind: &str, spec: &Value) -> Value {
+fn document(kind: &str, spec: &Value, definitions: &Value) -> Value {
+    let mut required = vec!["apiVersion", "kind", "name"];
+    required.extend(definitions[format!("{kind}Spec")].get("required").map(|_| "spec"));
     let part = "[a-z0-9][a-z0-9._-]{0,62}";
     let name = match kind {
         "Region" | "Pool" | "Workload" => format!("^{part}/{part}$"),
@@ -71,7 +73,7 @@ fn document(kind: &str, spec: &Value) -> Value {
     json!({
         "type": "object",
         "additionalProperties": false,
-        "required": ["apiVersion", "kind", "name", "spec"],
+        "required": required,
         "properties": {
             "apiVersion": { "const": crate::API_VERSION },
             "kind": { "const": kind },

@@ -1,7 +1,9 @@
 //! Tests of whole configurations: the example, error reporting, revisions, the reload guard and the schema.
 
 mod aliases;
+mod defaults;
 mod economics;
+mod files;
 mod kubernetes;
 mod proxies;
 mod upstream;
@@ -280,19 +282,13 @@ fn single_reference_in_second_network_warns() {
 }
 
 #[test]
-fn number_and_flow_mapping_errors_are_readable() {
+fn number_errors_are_readable() {
     let expected = "spec.endpoints[1].port: invalid value; write a number from 1 to 65535";
     assert_one_diagnostic(&[(SERVICE, "host: 127.0.11.12, port: 8080", "host: 127.0.11.12, port: 100000")], expected);
     let expected = "spec.routes[1].retries: invalid value; write a whole number from 0 to 255";
     assert_one_diagnostic(&[(SERVICE, "retries: 7", "retries: 400")], expected);
     let edit = (SERVICE, "clientCanSet: false\n      priority: 2", "clientCanSet: maybe\n      priority: 2");
     assert_one_diagnostic(&[edit], "spec.classes[4].clientCanSet: ");
-    let mut files = example_payroll();
-    let flow = "# one line\n{ apiVersion: tidegate/v1, kind: Provider, name: x, spec: {} }\n";
-    files.push(("flow.yaml".to_owned(), flow.to_owned()));
-    let got = load_documents(files).expect_err("flow style").to_string();
-    let hint = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
-    assert_eq!(got, format!("error: flow.yaml:2: the document is a single flow mapping; {hint}\n"));
 }
 
 #[test]
@@ -342,10 +338,9 @@ fn a_directory_is_read_and_an_empty_one_refused() {
         std::fs::create_dir_all(path.parent().expect("parent")).expect("folder");
         std::fs::write(path, text).expect("file");
     }
-    std::fs::write(dir.path().join("README.md"), "not read").expect("file");
     let loaded = load_dir(dir.path()).unwrap_or_else(|f| panic!("{f}"));
     assert_eq!(loaded, load(example_payroll()));
-    std::fs::write(dir.path().join("bad.yaml"), [0xff_u8, 0xfe]).expect("file");
+    std::fs::write(dir.path().join("bad.yaml"), [0xff_u8]).expect("file");
     assert!(load_dir(dir.path()).expect_err("not UTF-8").to_string().contains("bad.yaml: cannot be read"));
 }
 
@@ -558,7 +553,7 @@ fn schema_lists_every_duration_unit_that_the_parser_accepts() {
     let definitions = &json_schema()["$defs"];
     for (spec, key) in [("HealthCheckSpec", "interval"), ("RouteSpec", "timeout")] {
         let pattern = definitions[spec]["properties"][key]["pattern"].as_str().unwrap();
-        assert!(pattern.contains("(us|ms|s|m|min|h|d)"), "{pattern}");
+        assert!(["(us|", "|min|", "|hours|", "|w|"].iter().all(|unit| pattern.contains(unit)), "{pattern}");
     }
 }
 

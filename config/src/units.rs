@@ -6,11 +6,11 @@ use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
 /// A description of the valid format, used in the error's hint.
 pub(crate) type Expected = &'static str;
 
-pub(crate) const DURATION: Expected = "a duration such as `500ms`, `1.5s`, `30min`, `2h` or `7d`";
+pub(crate) const DURATION: Expected = "a duration such as `500ms`, `1.5s`, `30min`, `1h30m` or `7d`, in whole milliseconds, up to `3660d`";
 pub(crate) const SHARE: Expected = "a share from `0 %` to `100 %`, two decimals at most";
-pub(crate) const LOAD: Expected = "a load such as `200 rps`, three decimals at most";
-pub(crate) const MONEY: Expected = "an amount such as `$0.35`, not negative, twelve decimals at most";
-pub(crate) const MOMENT: Expected = "a UTC timestamp such as `2026-12-24T00:00:00Z`";
+pub(crate) const LOAD: Expected = "a load such as `200 rps`, three decimals at most, up to 10^9";
+pub(crate) const MONEY: Expected = "an amount such as `$0.35`, not negative, twelve decimals at most, up to 10^9";
+pub(crate) const MOMENT: Expected = "a time with its zone, such as `2026-12-24T00:00:00Z` or `2026-12-24T01:00:00+01:00`";
 const SIZE: Expected = "a whole number of bytes such as `300 B`, `4 KB` or `1.5 TB` (powers of 1024), up to `10240 TB`";
 const GIGABYTES: Expected = "whole gigabytes such as `100 GB` or `10 TB`";
 const POWER: Expected = "whole watts such as `120 W`, up to `100000 W`";
@@ -110,33 +110,10 @@ pub(crate) fn day(text: &str) -> Result<Wall, Expected> {
     moment(&format!("{}T00:00:00Z", text.trim())).map_err(|_| DAY)
 }
 
-/// Parses a UTC timestamp such as `2026-12-24T00:00:00Z`, in whole seconds and the years 1970 to 9999.
+/// Parses a time such as `2026-12-24T00:00:00Z`, in whole milliseconds and not before 1970.
 pub(crate) fn moment(text: &str) -> Result<Wall, Expected> {
-    let bytes = text.trim().as_bytes();
-    let shape = b"dddd-dd-ddTdd:dd:ddZ";
-    let fits = |(c, s): (&u8, &u8)| if *s == b'd' { c.is_ascii_digit() } else { c == s };
-    if bytes.len() != shape.len() || !bytes.iter().zip(shape).all(fits) {
-        return Err(MOMENT);
-    }
-    let number =
-        |from: usize, len: usize| bytes[from..from + len].iter().fold(0_i64, |n, d| n * 10 + i64::from(d - b'0'));
-    let (year, month, day) = (number(0, 4), number(5, 2), number(8, 2));
-    let (hour, minute, second) = (number(11, 2), number(14, 2), number(17, 2));
-    let leap = (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
-    let length = match month {
-        4 | 6 | 9 | 11 => 30,
-        2 if leap => 29,
-        2 => 28,
-        _ => 31,
-    };
-    let is_valid_date = year >= 1970 && (1..=12).contains(&month) && (1..=length).contains(&day);
-    if !is_valid_date || hour > 23 || minute > 59 || second > 59 {
-        return Err(MOMENT);
-    }
-    // Count days since 1970, starting the year in March so that the leap day comes last.
-    let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = y * 365 + y / 4 - y / 100 + y / 400 + (m * 153 + 2) / 5 + day - 1 - 719_468;
-    Ok(Wall(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1_000))
+    let nanos = tidegate_process::timestamp::parse(text).map(|time| time.unix_timestamp_nanos());
+    nanos.filter(|nanos| *nanos >= 0 && nanos % 1_000_000 == 0).map(|nanos| Wall((nanos / 1_000_000) as i64)).ok_or(MOMENT)
 }
 
 #[cfg(test)]
@@ -210,7 +187,7 @@ mod tests {
         for text in ["0.35", "$-1", "$0.0000000000001", "€1"] {
             assert_eq!(money(text), Err(MONEY), "{text}");
         }
-        for text in ["2026-02-29T00:00:00Z", "2026-13-01T00:00:00Z", "2026-12-24", "2026-12-24T24:00:00Z"] {
+        for text in ["2026-02-29T00:00:00Z", "2026-13-01T00:00:00Z", "2026-12-24", "2026-12-24T25:00:00Z", "2026-12-24T00:00:00.0001Z"] {
             assert_eq!(moment(text), Err(MOMENT), "{text}");
         }
         assert_eq!(duration_or_none("none"), Ok(Millis(0)));

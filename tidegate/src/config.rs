@@ -16,14 +16,21 @@ use tidegate_domain::{Fleet, PolicyMask, Subject};
 use tidegate_planner::health::detectability;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
+/// The server's limit for a request body.
+const SENT_MAX: usize = 32 << 20;
+
 /// Loads and validates a directory, reporting all errors.
 pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
-    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
+    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
 }
 
 /// Like [`load`], but also refuses certificates that are unusable.
 pub(crate) fn load_to_apply(dir: &Path) -> Result<Loaded, Failure> {
-    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
+    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
+}
+
+fn warn_about_skipped_files(loaded: &Loaded) {
+    loaded.skipped.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
 /// Also checks the certificates, and adds the warnings that only `config check` shows.
@@ -218,5 +225,11 @@ pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document
             .map_err(|_| Failure::new(format!("{name} is not UTF-8"), "save it as UTF-8"))?;
         Ok(Document { name: name.clone(), text })
     };
-    loaded.sources.iter().map(text).collect()
+    let documents = loaded.sources.iter().map(text).collect::<Result<Vec<_>, _>>()?;
+    let size = serde_json::to_vec(&documents).map_or(0, |json| json.len());
+    if size > SENT_MAX {
+        let what = format!("the files are too large to send: {size} bytes exceed the limit of {} MiB", SENT_MAX >> 20);
+        return Err(Failure::new(what, "copy them to the server's --config directory and run `tidegate config reload`"));
+    }
+    Ok(documents)
 }

@@ -201,7 +201,7 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
 }
 
 fn bounds(raw: &Raw, sink: &mut Sink) {
-    let classes = raw.services.iter().map(|s| s.spec.classes.value.len()).sum();
+    let classes = raw.services.iter().map(|s| s.spec.declared_classes().len().max(1)).sum();
     let endpoints = raw.services.iter().filter_map(|s| Some(s.spec.endpoints.as_ref()?.value.len())).sum();
     let counts: [(&str, usize, usize); 10] = [
         ("Provider", raw.providers.len(), DOCUMENTS_MAX),

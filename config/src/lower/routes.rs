@@ -16,7 +16,8 @@ const RETRIES_MAX: u8 = 8;
 /// Largest `maxBodySize`. Proxies hold such bodies in memory.
 const BODY_MAX: u64 = 100 << 20;
 
-pub(super) fn lower(specs: &At<Vec<At<RouteSpec>>>, src: &Src, sink: &mut Sink) -> Vec<Route> {
+pub(super) fn lower(specs: Option<&At<Vec<At<RouteSpec>>>>, src: &Src, sink: &mut Sink) -> Vec<Route> {
+    let Some(specs) = specs else { return vec![route(&RouteSpec::default(), "/", src, "spec.routes", sink)] };
     if specs.value.is_empty() {
         sink.error(src, specs.line, "spec.routes", "a service needs a route", "add one with `prefix: /`");
     }

@@ -27,7 +27,7 @@ pub(super) fn is_below(path: &str, prefix: &str) -> bool {
 pub(super) fn lower(class: &ClassSpec, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
     let (src, key) = (&doc.src, format!("{key}.match"));
     let Some(At { value: spec, line }) = &class.matched_by else {
-        if doc.spec.classes.value.len() > 1 {
+        if doc.spec.declared_classes().len() > 1 {
             sink.error(src, class.name.line, &key, "missing", "add it; only a service's single class needs none");
         }
         return ClassMatch::All;
@@ -78,7 +78,7 @@ fn by_header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, key: &str, sink
 }
 
 fn by_host(host: &At<String>, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
-    let covered = doc.spec.domains.iter().flat_map(|all| &all.value).any(|d| covers(&d.value, &host.value));
+    let covered = doc.spec.domains.as_ref().is_none_or(|all| all.value.iter().any(|d| covers(&d.value, &host.value)));
     if !is_host(&host.value) {
         let what = format!("`{}` is not a single host", host.value);
         sink.error(&doc.src, host.line, &format!("{key}.host"), what, "write one host name, without `*`");

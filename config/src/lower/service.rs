@@ -5,7 +5,7 @@ use super::{PartialFleet, SourcePosition, Tables, listener, name, routes, select
 use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
-    At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, Raw, ServiceSpec,
+    At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, Raw, ServiceSpec, TcpSpec,
 };
 use crate::units;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,23 +14,29 @@ use tidegate_domain::{
     RegionIx, Route, Service, ServiceIx,
 };
 
+/// Health check defaults. They detect a dead endpoint in about a second.
+const INTERVAL: Millis = Millis(500);
+const TIMEOUT: Millis = Millis(1_000);
+const UNHEALTHY_AFTER: u8 = 2;
+const HEALTHY_AFTER: u8 = 3;
+
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
+    for (src, name) in &raw.broken_without_endpoints {
+        require_placement(raw, &name.value, src, name.line, sink);
+    }
     for (i, doc) in raw.services.iter().enumerate() {
         let at = ServiceIx::from(i);
         let (src, spec) = (&doc.src, &doc.spec);
         let listener = listener::lower(doc, built, sink);
         let (domains, routes) = if listener.settings.tcp { tcp(doc, sink) } else { http_routing(doc, sink) };
-        let check = check(&spec.health_check, src, sink);
+        let check = check(spec.health_check.as_ref(), src, sink);
         let classes = classes(doc, at, tables, built, sink);
         let unmatched = unmatched(spec, &classes, src, built, sink);
-        let placed = |name: &str| name.split_once('/').is_some_and(|(service, _)| service == doc.name.value);
         match spec.endpoints.as_ref().filter(|listed| !listed.value.is_empty()) {
             Some(listed) => endpoints(doc, listed, at, tables, built, sink),
-            None if raw.may_be_missing("Placement") || raw.placements.iter().any(|p| placed(&p.name.value)) => {}
             None => {
                 let line = spec.endpoints.as_ref().map_or(doc.name.line, |listed| listed.line);
-                let fix = "add endpoints, or a Placement for each class";
-                sink.error(src, line, "spec.endpoints", "the service has no endpoints", fix);
+                require_placement(raw, &doc.name.value, src, line, sink);
             }
         }
         built.fleet.services.push(Service {
@@ -47,13 +53,20 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     }
 }
 
+/// Reports a service that lists no endpoints, unless a Placement provides them.
+fn require_placement(raw: &Raw, service: &str, src: &Src, line: usize, sink: &mut Sink) {
+    let placed = |name: &str| name.split_once('/').is_some_and(|(owner, _)| owner == service);
+    if !raw.may_be_missing("Placement") && !raw.placements.iter().any(|p| placed(&p.name.value)) {
+        let fix = "add endpoints, or a Placement for each class";
+        sink.error(src, line, "spec.endpoints", "the service has no endpoints", fix);
+    }
+}
+
 /// The domains and routes of an HTTP service.
 fn http_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
-    let (src, line) = (&doc.src, doc.name.line);
-    let (no_domains, no_routes) = (At { value: Vec::new(), line }, At { value: Vec::new(), line });
-    let hosts = doc.spec.domains.as_ref().unwrap_or(&no_domains);
-    domains(hosts, src, sink);
-    let routes = routes::lower(doc.spec.routes.as_ref().unwrap_or(&no_routes), src, sink);
+    let routes = routes::lower(doc.spec.routes.as_ref(), &doc.src, sink);
+    let Some(hosts) = &doc.spec.domains else { return (vec!["*".to_owned()], routes) };
+    domains(hosts, &doc.src, sink);
     (hosts.value.iter().map(|domain| domain.value.clone()).collect(), routes)
 }
 
@@ -64,7 +77,7 @@ fn tcp(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
         ("domains", spec.domains.is_some()),
         ("routes", spec.routes.is_some()),
         ("jwt", spec.jwt.is_some()),
-        ("classes[0].match", spec.classes.value.iter().any(|class| class.matched_by.is_some())),
+        ("classes[0].match", spec.declared_classes().iter().any(|class| class.matched_by.is_some())),
         ("listener.trustedHops", listener.trusted_hops.is_some()),
         ("listener.maxHeaderSize", listener.max_header_size.is_some()),
         ("listener.headersTimeout", listener.headers_timeout.is_some()),
@@ -97,23 +110,32 @@ fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
     }
 }
 
-/// Enforces the probers' timing limits. If one check breaks them, probers reject their whole target list.
-fn check_probe_timing(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
-    let (interval_text, line) = (&spec.interval, spec.timeout.line);
-    let parse = |text: &At<DurationText>| units::duration(&text.value.0);
-    if parse(interval_text).is_ok_and(|t| t < HealthCheck::INTERVAL_MIN) {
+/// Returns the interval and timeout. Enforces the probers' limits: if one check breaks them, probers reject their whole
+/// target list.
+fn probe_timing(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> (Millis, Millis) {
+    let mut parse = |text: &Option<At<DurationText>>, key| {
+        let text = text.as_ref()?;
+        unit(text, |text| units::duration(text).map(Some), src, key, sink)
+    };
+    let stated_interval = parse(&spec.interval, "spec.healthCheck.interval");
+    let stated_timeout = parse(&spec.timeout, "spec.healthCheck.timeout");
+    let half_timeout = Millis(stated_timeout.map_or(0, |timeout| timeout.0.div_ceil(2)));
+    let interval = stated_interval.unwrap_or(half_timeout.clamp(INTERVAL, HealthCheck::INTERVAL_MAX));
+    let timeout = stated_timeout.unwrap_or(TIMEOUT.min(Millis(interval.0 * 2)));
+    let [interval_line, line] = [&spec.interval, &spec.timeout].map(|text| text.as_ref().map_or(0, |text| text.line));
+    if stated_interval.is_some_and(|t| t < HealthCheck::INTERVAL_MIN) {
         let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
         let what = format!("an interval of {interval} would flood the endpoint with probes");
-        sink.error(src, interval_text.line, "spec.healthCheck.interval", what, &hint);
+        sink.error(src, interval_line, "spec.healthCheck.interval", what, &hint);
     } else if interval > HealthCheck::INTERVAL_MAX {
         let hint = format!("write {} or less", HealthCheck::INTERVAL_MAX);
         let what = format!("an interval of {interval} is too long to detect an outage");
-        sink.error(src, interval_text.line, "spec.healthCheck.interval", what, &hint);
+        sink.error(src, interval_line, "spec.healthCheck.interval", what, &hint);
     }
     let key = "spec.healthCheck.timeout";
-    if parse(&spec.timeout) == Ok(Millis(0)) {
+    if stated_timeout == Some(Millis(0)) {
         sink.error(src, line, key, "a timeout of 0 fails every probe", "write a duration above 0");
-    } else if parse(&spec.timeout).is_ok_and(|t| t < HealthCheck::TIMEOUT_MIN) {
+    } else if stated_timeout.is_some_and(|t| t < HealthCheck::TIMEOUT_MIN) {
         let hint = format!("write {} or more", HealthCheck::TIMEOUT_MIN);
         sink.error(src, line, key, format!("{timeout} is too short for any network"), &hint);
     } else if timeout > HealthCheck::TIMEOUT_MAX {
@@ -123,6 +145,7 @@ fn check_probe_timing(spec: &HealthCheckSpec, interval: Millis, timeout: Millis,
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
         sink.error(src, line, key, what, "lower the timeout or raise the interval");
     }
+    (interval, timeout)
 }
 
 fn http(spec: &HttpSpec, src: &Src, sink: &mut Sink) -> CheckKind {
@@ -161,16 +184,20 @@ pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut
     stated.map(|host| host.value.clone())
 }
 
-fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
+fn check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink) -> HealthCheck {
+    let default = At { value: HealthCheckSpec { tcp: Some(At { value: TcpSpec {}, line: 0 }), ..Default::default() }, line: 0 };
+    let At { value: spec, line } = stated.unwrap_or(&default);
     let key = |k: &str| format!("spec.healthCheck.{k}");
-    let interval = unit(&spec.interval, units::duration, src, &key("interval"), sink);
-    let timeout = unit(&spec.timeout, units::duration, src, &key("timeout"), sink);
-    check_probe_timing(spec, interval, timeout, src, sink);
-    for (count, k) in [(&spec.unhealthy_after, "unhealthyAfter"), (&spec.healthy_after, "healthyAfter")] {
+    let (interval, timeout) = probe_timing(spec, src, sink);
+    let mut count = |stated: &Option<At<u8>>, k| {
+        let count = stated.as_ref()?;
         if count.value == 0 {
             sink.error(src, count.line, &key(k), "the count must not be 0", "write 1 or more");
         }
-    }
+        Some(count.value)
+    };
+    let unhealthy_after = count(&spec.unhealthy_after, "unhealthyAfter").unwrap_or(UNHEALTHY_AFTER);
+    let healthy_after = count(&spec.healthy_after, "healthyAfter").unwrap_or(HEALTHY_AFTER);
     let kind = match (&spec.tcp, &spec.http, &spec.grpc) {
         (Some(_), None, None) => CheckKind::Tcp,
         (None, Some(spec), None) => http(&spec.value, src, sink),
@@ -178,7 +205,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
         (None, None, None) => {
             let what = "none of `tcp`, `http` or `grpc` is set";
             let hint = "add `tcp: {}`, `http:` with a path or `grpc: {}`";
-            sink.error(src, spec.interval.line, "spec.healthCheck", what, hint);
+            sink.error(src, *line, "spec.healthCheck", what, hint);
             CheckKind::Tcp
         }
         (tcp, http, grpc) => {
@@ -188,12 +215,11 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
             let stated: Vec<(usize, &str)> = [tcp, http, grpc].into_iter().flatten().collect();
             let quoted: Vec<String> = stated.iter().map(|(_, kind)| format!("`{kind}`")).collect();
             let what = format!("{} are set together", quoted.join(" and "));
-            let (line, kind) = stated.last().copied().unwrap_or((spec.interval.line, "tcp"));
+            let (line, kind) = stated.last().copied().unwrap_or((*line, "tcp"));
             sink.error(src, line, &key(kind), what, "keep one of them");
             CheckKind::Tcp
         }
     };
-    let (unhealthy_after, healthy_after) = (spec.unhealthy_after.value, spec.healthy_after.value);
     let user_path = spec.user_path.as_ref().map(|user| user_path::lower(&user.value, &kind, src, sink));
     HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path }
 }
@@ -205,7 +231,13 @@ fn classes(
     built: &mut PartialFleet,
     sink: &mut Sink,
 ) -> Vec<ClassIx> {
-    let (src, specs) = (&doc.src, &doc.spec.classes);
+    let (src, line) = (&doc.src, doc.name.line);
+    let default = At { value: vec![unrestricted_class(line)], line };
+    let specs = doc.spec.classes.as_ref().unwrap_or_else(|| {
+        let what = format!("service `{}` has no classes, so it is unrestricted: any country may serve it", doc.name.value);
+        sink.warn(src, line, "spec.classes", what, "to restrict it, add a class with `permitted`");
+        &default
+    });
     if specs.value.is_empty() {
         let hint = "add one, with `permitted: [anywhere]` if it has no residency requirement";
         sink.error(src, specs.line, "spec.classes", "a service needs a residency class", hint);
@@ -225,6 +257,21 @@ fn classes(
         built.fleet.classes.push(class);
     }
     found
+}
+
+/// The only class of a service that declares none.
+fn unrestricted_class(line: usize) -> ClassSpec {
+    let at = |text: &str| At { value: text.to_owned(), line };
+    ClassSpec {
+        name: at("default"),
+        permitted: At { value: vec![at("anywhere")], line },
+        matched_by: None,
+        client_can_set: None,
+        priority: None,
+        demand: BTreeMap::new(),
+        provider_share_max: None,
+        migration_cost: None,
+    }
 }
 
 /// Lines of the keys that later checks may report.
@@ -286,7 +333,7 @@ fn class(
         permitted,
         matched_by,
         client_can_set,
-        priority: spec.priority.value,
+        priority: spec.priority.as_ref().map_or(0, |priority| priority.value),
         demand,
         provider_share_max: share.map_or(Bps::FULL, |t| unit(t, units::share, src, &share_key, sink)),
         migration_cost: cost.map_or(PicoDollars(0), |t| unit(t, units::money, src, &cost_key, sink)),
@@ -326,7 +373,7 @@ fn unmatched(
     let named = |c: &&ClassIx| built.fleet.classes[c.at()].name.as_str() == wanted.value;
     let found = classes.iter().find(named).copied();
     if found.is_none() {
-        let known: Vec<&str> = spec.classes.value.iter().map(|c| c.name.value.as_str()).collect();
+        let known: Vec<&str> = spec.declared_classes().iter().map(|c| c.name.value.as_str()).collect();
         let what = format!("the service has no class `{}`", wanted.value);
         sink.error(src, wanted.line, "spec.unmatched", what, &suggestion(&wanted.value, &known));
     }

@@ -62,7 +62,8 @@ fn header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, sink: &mut Sink) -
 pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
-        let Some(spec) = doc.spec.health_check.user_path.as_ref().and_then(|u| u.value.header.as_ref()) else {
+        let user_path = doc.spec.health_check.as_ref().and_then(|check| check.value.user_path.as_ref());
+        let Some(spec) = user_path.and_then(|u| u.value.header.as_ref()) else {
             continue;
         };
         let (name, value) = (spec.name.value.clone(), spec.value.value.clone());

@@ -91,7 +91,7 @@ pub(crate) struct ProxyProtocolSpec {
 }
 
 /// One route. Set exactly one of `prefix` and `path`.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct RouteSpec {
     /// Matches paths that start with this text.

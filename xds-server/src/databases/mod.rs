@@ -224,7 +224,10 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
 }
 
 fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>> {
-    let all = load_databases(dir).map_err(|errors| anyhow::anyhow!("--databases {}: {errors}", dir.display()))?;
+    let (all, skipped) = load_databases(dir).map_err(|errors| anyhow::anyhow!("--databases {}: {errors}", dir.display()))?;
+    for warning in skipped {
+        tracing::warn!("--databases: {warning}");
+    }
     ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
     let needs_etcd = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
     ensure!(deps.store.is_shared(), "{needs_etcd}");

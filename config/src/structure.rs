@@ -1,0 +1,145 @@
+//! Finds every missing, unknown and misshapen key of a document, by comparing it with its JSON schema. The typed parser
+//! decides whether a document is valid, but stops at its first error.
+
+use crate::parse::{KEY_ALIASES, suggestion};
+use crate::tree::{Node, Value};
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value as Json, json};
+
+/// A structural error.
+#[derive(Debug)]
+pub(crate) struct KeyError {
+    pub(crate) line: usize,
+    /// For example `.spec.listener.port`.
+    pub(crate) path: String,
+    pub(crate) what: String,
+    pub(crate) hint: String,
+}
+
+/// Checks a document whose `spec` is an `S`.
+pub(crate) fn check<S: JsonSchema>(document: &Node) -> Vec<KeyError> {
+    let mut generator = SchemaSettings::draft2020_12().into_generator();
+    let spec = generator.subschema_for::<S>().to_value();
+    let text = |description: &str| json!({ "type": "string", "description": description });
+    let schema = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["apiVersion", "name"],
+        "properties": { "apiVersion": text(crate::API_VERSION), "kind": {}, "name": text(""), "spec": spec },
+    });
+    let definitions = Json::Object(generator.take_definitions(false));
+    let mut checker = Checker { definitions: &definitions, errors: Vec::new() };
+    checker.node(document, &schema, "");
+    let omitted = Node { at: document.at, value: Value::Null };
+    if document.get("spec").is_none() {
+        checker.node(&omitted, &spec, ".spec");
+    }
+    checker.conditional_keys(document.get("kind").and_then(Node::text), document.get("spec").unwrap_or(&omitted));
+    checker.errors
+}
+
+struct Checker<'a> {
+    definitions: &'a Json,
+    errors: Vec<KeyError>,
+}
+
+impl Checker<'_> {
+    fn report(&mut self, node: &Node, path: &str, what: impl Into<String>, hint: impl Into<String>) {
+        self.errors.push(KeyError { line: node.at.0, path: path.to_owned(), what: what.into(), hint: hint.into() });
+    }
+
+    fn node(&mut self, node: &Node, schema: &Json, path: &str) {
+        let definitions = self.definitions;
+        if let Some(name) = schema["$ref"].as_str().and_then(|target| target.strip_prefix("#/$defs/")) {
+            return self.node(node, &definitions[name], path);
+        }
+        let is_null = matches!(node.value, Value::Null);
+        if let Some([value, null]) = schema["anyOf"].as_array().map(Vec::as_slice) {
+            if null["type"] == "null" && !is_null {
+                self.node(node, value, path);
+            }
+            return;
+        }
+        let types = schema["type"].as_array().map_or(std::slice::from_ref(&schema["type"]), Vec::as_slice);
+        if is_null && types.iter().any(|name| name == "null") {
+            return;
+        }
+        match (types.first().and_then(Json::as_str), &node.value) {
+            (Some("object"), Value::Map(_) | Value::Null) => self.mapping(node, schema, path),
+            (Some("object"), _) => self.report(node, path, "expected a mapping", "write `{ key: value }`"),
+            (Some("array"), Value::List(_) | Value::Null) => {
+                for (i, item) in node.items().iter().enumerate() {
+                    self.node(item, &schema["items"], &format!("{path}[{i}]"));
+                }
+            }
+            (Some("array"), _) => self.report(node, path, "expected a list", "write `[a, b]`, or one `- ` per item"),
+            (Some(_), Value::Null) => self.report(node, path, "the key has no value", "add one"),
+            (Some(_), Value::Map(_) | Value::List(_)) => {
+                self.report(node, path, "expected a single value", "remove the brackets, or quote the value");
+            }
+            (Some(_), Value::Scalar { .. }) | (None, _) => {}
+        }
+    }
+
+    fn mapping(&mut self, node: &Node, schema: &Json, path: &str) {
+        let properties = &schema["properties"];
+        let known: Vec<&str> = properties.as_object().into_iter().flat_map(|p| p.keys()).map(String::as_str).collect();
+        let (mut present, mut hints) = (Vec::new(), Vec::new());
+        for (written, value) in node.entries() {
+            let (key, path) = (current_spelling(written), format!("{path}.{written}"));
+            if !known.contains(&key) && schema["additionalProperties"] == false {
+                let hint = suggestion(written, &known);
+                self.report(value, &path, format!("unknown key `{written}`"), &hint);
+                hints.push(hint);
+                continue;
+            }
+            if key != &**written && node.get(key).is_some() {
+                let what = format!("duplicate key: `{written}` is the older spelling of `{key}`");
+                self.report(value, &path, what, format!("remove `{written}`"));
+            }
+            present.push(key);
+            self.node(value, properties.get(key).unwrap_or(&schema["additionalProperties"]), &path);
+        }
+        for key in schema["required"].as_array().into_iter().flatten().filter_map(Json::as_str) {
+            // A misspelled key is one error, not two.
+            if !present.contains(&key) && !hints.contains(&format!("did you mean `{key}`?")) {
+                let about = properties[key]["description"].as_str().unwrap_or_default().replace('\n', " ");
+                let about = about.split(". ").next().unwrap_or_default().trim_end_matches('.');
+                let hint = if about.is_empty() { "add it".to_owned() } else { format!("add it ({about})") };
+                self.report(node, &format!("{path}.{key}"), "missing", hint);
+            }
+        }
+    }
+
+    /// Reports keys that only some documents need. `lower` enforces them, but never sees a broken document.
+    fn conditional_keys(&mut self, kind: Option<&str>, spec: &Node) {
+        let mut require = |node: &Node, path: &str, key: &str, hint: &str| {
+            let is_misspelled = self.errors.iter().any(|error| error.hint == format!("did you mean `{key}`?"));
+            if node.get(key).is_none() && !is_misspelled {
+                self.report(node, &format!("{path}.{key}"), "missing", hint);
+            }
+        };
+        if kind == Some("Region") && spec.get("vantageOnly").and_then(Node::text).is_none_or(|text| text == "false") {
+            for key in ["capacity", "costPerMillion"] {
+                require(spec, ".spec", key, "set it, or set `vantageOnly: true` for a region that serves no traffic");
+            }
+        }
+        let classes = spec.get("classes").filter(|_| kind == Some("Service")).map_or(&[][..], Node::items);
+        let has_trusted_hops = spec.get("listener").is_some_and(|listener| listener.get("trustedHops").is_some());
+        for (i, class) in classes.iter().enumerate() {
+            let path = format!(".spec.classes[{i}]");
+            if classes.len() > 1 {
+                require(class, &path, "match", "add it; only a service's single class needs none");
+            }
+            if class.get("match").is_some_and(|selector| selector.get("header").is_some()) && !has_trusted_hops {
+                require(class, &path, "clientCanSet", "add it; a class selected by a header needs it");
+            }
+        }
+    }
+}
+
+fn current_spelling(key: &str) -> &str {
+    let renamed = KEY_ALIASES.iter().map(|(_, key, old)| (*key, *old));
+    renamed.chain([("typedConfig", "typed_config")]).find(|(_, old)| *old == key).map_or(key, |(current, _)| current)
+}

@@ -1,0 +1,160 @@
+//! A YAML document as a tree with positions. Scalars keep their text, so `NO` stays a country and `007` a string.
+
+use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Limits of the typed parser, which reports a document that exceeds them.
+pub(crate) const NODES_MAX: usize = 250_000;
+pub(crate) const NESTING_MAX: usize = 64;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Node {
+    /// One-based line and column. For a value in a mapping, those of its key.
+    pub(crate) at: (usize, usize),
+    pub(crate) value: Value,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Value {
+    Null,
+    Scalar { text: Rc<str>, is_plain: bool },
+    List(Vec<Node>),
+    Map(Vec<(Rc<str>, Node)>),
+}
+
+impl Node {
+    /// Parses one document and expands its aliases. `None` if it is not valid YAML or is too large.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut builder = Builder { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
+        let first = builder.next()?;
+        builder.node(first, 0)
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        self.entries().iter().find(|(name, _)| **name == *key).map(|(_, node)| node)
+    }
+
+    pub(crate) fn entries(&self) -> &[(Rc<str>, Self)] {
+        if let Value::Map(entries) = &self.value { entries } else { &[] }
+    }
+
+    pub(crate) fn items(&self) -> &[Self] {
+        if let Value::List(items) = &self.value { items } else { &[] }
+    }
+
+    pub(crate) fn text(&self) -> Option<&str> {
+        if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
+    }
+
+    /// The path of the innermost key or item that starts at or before `at`, such as `.spec.endpoints[1].port`.
+    pub(crate) fn path_at(&self, at: (usize, usize)) -> String {
+        let entries = self.entries().iter().map(|(key, node)| (format!(".{key}"), node));
+        let items = self.items().iter().enumerate().map(|(i, node)| (format!("[{i}]"), node));
+        let child = entries.chain(items).filter(|(_, node)| node.at <= at).max_by_key(|(_, node)| node.at);
+        child.map_or_else(String::new, |(step, node)| step + &node.path_at(at))
+    }
+}
+
+struct Builder<'a> {
+    events: Parser<'a, StrInput<'a>>,
+    /// Anchored values, each with its number of nodes.
+    anchors: BTreeMap<usize, (Value, usize)>,
+    /// Nodes created so far, including copies.
+    nodes: usize,
+}
+
+impl<'a> Builder<'a> {
+    /// The next event that starts or ends a node.
+    fn next(&mut self) -> Option<(Event<'a>, Marker)> {
+        loop {
+            let (event, span) = self.events.next()?.ok()?;
+            if event.is_node() || matches!(event, Event::SequenceEnd | Event::MappingEnd) {
+                return Some((event, span.start));
+            }
+        }
+    }
+
+    fn count(&mut self, nodes: usize) -> Option<()> {
+        self.nodes += nodes;
+        (self.nodes <= 4 * NODES_MAX).then_some(())
+    }
+
+    fn node(&mut self, (event, start): (Event<'a>, Marker), depth: usize) -> Option<Node> {
+        let before = self.nodes;
+        self.count(1).filter(|()| depth <= NESTING_MAX)?;
+        let (value, anchor) = match event {
+            Event::Scalar(text, style, anchor, _) => {
+                let is_plain = style == ScalarStyle::Plain;
+                let is_null = is_plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                (if is_null { Value::Null } else { Value::Scalar { text: Rc::from(&*text), is_plain } }, anchor)
+            }
+            Event::SequenceStart(_, anchor, _) => (Value::List(self.children(depth)?), anchor),
+            Event::MappingStart(_, anchor, _) => (mapping(self.children(depth)?)?, anchor),
+            Event::Alias(anchor) => {
+                self.count(self.anchors.get(&anchor)?.1)?;
+                (self.anchors.get(&anchor)?.0.clone(), 0)
+            }
+            _ => return None,
+        };
+        if anchor != 0 {
+            let size = self.nodes - before;
+            self.count(size)?;
+            self.anchors.insert(anchor, (value.clone(), size));
+        }
+        Some(Node { at: (start.line(), start.col() + 1), value })
+    }
+
+    fn children(&mut self, depth: usize) -> Option<Vec<Node>> {
+        let mut children = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd | Event::MappingEnd, _) => return Some(children),
+                event => children.push(self.node(event, depth + 1)?),
+            }
+        }
+    }
+}
+
+/// Pairs alternating keys and values, and expands merge keys (`<<`).
+fn mapping(children: Vec<Node>) -> Option<Value> {
+    let (mut entries, mut merged) = (BTreeMap::new(), Vec::new());
+    let mut children = children.into_iter();
+    while let (Some(key), Some(node)) = (children.next(), children.next()) {
+        let Value::Scalar { text, .. } = key.value else { return None };
+        if &*text == "<<" {
+            merged.extend(node.items().iter().chain([&node]).flat_map(Node::entries).cloned());
+        } else if entries.insert(text, Node { at: key.at, ..node }).is_some() {
+            return None;
+        }
+    }
+    for (key, node) in merged {
+        entries.entry(key).or_insert(node);
+    }
+    Some(Value::Map(entries.into_iter().collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_follows_block_and_flow_style() {
+        let line = "    - { host: \"a:b\", port: 100000, tags: [x, { y: 1 }] }";
+        let tree = Node::parse(&format!("spec:\n  endpoints:\n    - port: 1\n{line}\n")).unwrap();
+        let at = |what: &str| tree.path_at((4, line.find(what).unwrap() + 1));
+        assert_eq!(tree.path_at((3, 13)), ".spec.endpoints[0].port");
+        assert_eq!(at("100000"), ".spec.endpoints[1].port");
+        assert_eq!(at("x,"), ".spec.endpoints[1].tags[0]");
+        assert_eq!(at("1 }"), ".spec.endpoints[1].tags[1].y");
+    }
+
+    #[test]
+    fn aliases_are_expanded_within_a_limit() {
+        let tree = Node::parse("a: &a { x: NO, y: 1 }\nb: { <<: *a, y: 2 }\n").unwrap();
+        let value = |key| tree.get("b").and_then(|b| b.get(key)).and_then(Node::text);
+        assert_eq!((value("x"), value("y")), (Some("NO"), Some("2")));
+        let doubling: String = (0..40).map(|i| format!("a{0}: &a{0} [*a{i}, *a{i}]\n", i + 1)).collect();
+        assert!(Node::parse(&format!("a0: &a0 x\n{doubling}")).is_none());
+    }
+}
