@@ -231,11 +231,11 @@ fn leader_url<'a>(servers: &'a [String], follower: &str, leader: &'a str) -> Res
     Ok(url_to_use)
 }
 
-/// Reads a file that only its owner may access. Errors call it `what` and mention `flag`.
+/// Reads a file that other users may not access. Errors call it `what` and mention `flag`.
 pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
     let unusable = |why: String, next: String| Failure::usage(format!("{what} {shown}{why}"), next);
-    let text = secret::read_owner_only(path).map_err(|error| match error {
+    let text = secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => unusable(format!(": {error}"), format!("set it with {flag}")),
         SecretError::Exposed { .. } => unusable(" can be read by others".to_owned(), format!("chmod 600 {shown}")),
     })?;

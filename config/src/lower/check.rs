@@ -190,10 +190,9 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
 fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     let networks: BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
-    if !raw.may_be_missing("Reference") {
+    if !raw.may_be_missing("Reference") && !fleet.references.is_empty() {
         if fleet.references.len() < REFERENCES_MIN {
             let what = match fleet.references.len() {
-                0 => "the fleet has no reference".to_owned(),
                 1 => "1 reference is too few".to_owned(),
                 n => format!("{n} references are too few"),
             };

@@ -138,10 +138,10 @@ impl EtcdLocation {
 }
 
 fn read(path: &Path) -> Result<String, EtcdLocationError> {
-    std::fs::read_to_string(path).map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
+    tidegate_process::text::read_lossy(path).map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
 }
 fn secret(path: &Path) -> Result<String, EtcdLocationError> {
-    tidegate_process::secret::read_owner_only(path).map_err(|error| EtcdLocationError(error.to_string()))
+    tidegate_process::secret::read(path).map_err(|error| EtcdLocationError(error.to_string()))
 }
 
 #[cfg(test)]
@@ -202,7 +202,7 @@ mod tests {
         location.access.user = Some(file.clone());
         assert!(location.options().unwrap_err().to_string().contains("cannot be read"));
         std::fs::write(&file, "tidegate:pass:word\n").unwrap();
-        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
         assert!(location.options().unwrap_err().to_string().contains("chmod 600"));
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
         location.options().unwrap();

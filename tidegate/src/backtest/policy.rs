@@ -41,7 +41,7 @@ impl Policy {
         let unread = |at: &Path, e| {
             input_error(at.display(), e, "pass a Rego file, a directory of them, or a configuration directory")
         };
-        let ends = |file: &PathBuf, end: &str| file.to_string_lossy().ends_with(end);
+        let ends = |file: &PathBuf, end: &str| file.to_string_lossy().to_ascii_lowercase().ends_with(end);
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
             files = list_files(path, &mut BTreeSet::new())?;
@@ -63,7 +63,7 @@ impl Policy {
         let (mut texts, mut tests) = (Vec::new(), Vec::new());
         let root = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
         for file in files {
-            let text = std::fs::read_to_string(&file).map_err(|e| unread(&file, e))?;
+            let text = tidegate_process::text::read(&file).map_err(|e| unread(&file, e))?;
             let kind = if ends(&file, "_test.rego") { &mut tests } else { &mut texts };
             kind.push((file.strip_prefix(root).unwrap_or(&file).to_string_lossy().into_owned(), text));
         }

@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::path::Path;
 use tidegate_domain::{CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Millis, Name, RegionName, Wall};
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use tidegate_process::timestamp;
+use time::OffsetDateTime;
 
 /// Maximum depth of subfolders searched.
 const DEPTH: usize = 3;
@@ -176,7 +177,8 @@ struct File<'a> {
 
 impl<'a> File<'a> {
     fn read(path: &'a Path) -> Result<Self, BacktestError> {
-        let text = std::fs::read_to_string(path)
+        let text = std::fs::read(path)
+            .and_then(|bytes| tidegate_process::text::decode(&bytes))
             .map_err(|e| input_error(path.display(), e, "pass a directory of UTF-8 .csv files"))?;
         // The reader counts a line too few after a carriage return.
         let text = text.replace("\r\n", "\n");
@@ -270,8 +272,7 @@ impl<'a> File<'a> {
         let mut missing = 0;
         let (mut hours, mut first, mut last) = (Vec::new(), None, i64::MIN);
         for row in self.rows.iter().filter(|row| !row[direct].is_empty() && !row[lifecycle].is_empty()) {
-            let text = row[0].replacen(' ', "T", 1);
-            let at = [format!("{text}Z"), text].iter().find_map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+            let at = timestamp::parse(&row[0]).or_else(|| timestamp::parse(&format!("{}Z", &row[0])));
             let at = at.map(OffsetDateTime::unix_timestamp).filter(|at| *at > last);
             last = at.ok_or_else(|| {
                 self.cell_error(row, 0, "a time like `2021-01-01 00:00:00`, later than the previous row")

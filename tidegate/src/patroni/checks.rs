@@ -3,8 +3,6 @@
 use crate::patroni::PromoteRequest;
 use crate::patroni::rest::{ClusterView, Listed, Status};
 use tidegate_domain::{LossBound, Millis, Wall};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// The tag in `patroni.yml` that gives a member's region in the fleet.
 const REGION: &str = "tidegate_region";
@@ -73,8 +71,7 @@ pub(crate) fn wal_end_known(old: &ClusterView) -> bool {
 
 /// Commit time of the last replayed transaction, by the primary's clock.
 pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
-    let at = OffsetDateTime::parse(&leader.xlog.replayed_timestamp.as_ref()?.replace(' ', "T"), &Rfc3339).ok()?;
-    i64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok().map(Wall)
+    tidegate_process::timestamp::parse_millis(leader.xlog.replayed_timestamp.as_ref()?).map(Wall)
 }
 
 /// Returns all refusals that can be determined without waiting.

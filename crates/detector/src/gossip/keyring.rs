@@ -162,7 +162,7 @@ impl KeyFile {
 }
 
 fn read_text(path: &Path) -> Result<String, KeyringError> {
-    secret::read_owner_only(path).map_err(|error| match error {
+    secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => KeyringError::Io { path: path.display().to_string(), source: error },
         SecretError::Exposed { mode, .. } => KeyringError::Mode { path: path.display().to_string(), mode },
     })

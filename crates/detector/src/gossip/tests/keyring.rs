@@ -56,8 +56,8 @@ fn put(path: &Path, text: &str, mode: u32) {
 fn each_file_change_is_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("gossip.key");
-    put(&path, KEY, 0o640);
-    assert!(matches!(KeyFile::open(&path), Err(KeyringError::Mode { mode: 0o640, .. })));
+    put(&path, KEY, 0o644);
+    assert!(matches!(KeyFile::open(&path), Err(KeyringError::Mode { mode: 0o644, .. })));
     put(&path, KEY, 0o600);
     let (mut file, _) = KeyFile::open(&path).unwrap();
     assert_eq!(file.path(), path);
