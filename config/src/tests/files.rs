@@ -35,7 +35,11 @@ fn freeze_is_read_whatever_its_name_and_encoding() {
         let loaded = load_dir(directory(&[(name, bytes)]).path()).unwrap_or_else(|errors| panic!("{errors}"));
         let rules = &loaded.fleet.rules;
         let windows: Vec<_> = rules.freeze.iter().map(|window| (window.from.0, window.until.0)).collect();
-        assert_eq!((rules.min_dwell, windows), (Millis(5_400_000), vec![(1_798_070_400_000, 1_798_329_600_000)]), "{name}");
+        assert_eq!(
+            (rules.min_dwell, windows),
+            (Millis(5_400_000), vec![(1_798_070_400_000, 1_798_329_600_000)]),
+            "{name}"
+        );
         assert_eq!(loaded.warnings, [], "{name}");
     }
 }
@@ -50,7 +54,8 @@ fn policy_with_a_byte_order_mark_and_cr_line_ends_has_the_same_text() {
 #[test]
 fn files_that_are_not_read_are_reported() {
     let (freeze, schema) = (FREEZE.as_bytes(), json_schema().to_string());
-    let files = [(".freeze.yaml", freeze), ("freeze", freeze), ("freeze.yaml.txt", freeze), ("schema.json", schema.as_bytes())];
+    let files =
+        [(".freeze.yaml", freeze), ("freeze", freeze), ("freeze.yaml.txt", freeze), ("schema.json", schema.as_bytes())];
     let dir = directory(&[&files[..], &[(".gitignore", b"*~")]].concat());
     let loaded = load_dir(dir.path()).unwrap();
     assert!(loaded.warnings.iter().map(|warning| &warning.file).eq(files.map(|file| file.0)), "{:#?}", loaded.warnings);
@@ -60,7 +65,7 @@ fn files_that_are_not_read_are_reported() {
 #[test]
 fn broken_json_documents_are_errors() {
     for (text, expected) in [
-        (FREEZE_JSON.replace("}]}", "}}"), "freeze.json:4: cannot parse"),
+        (FREEZE_JSON.replace("}]}", "}}"), "freeze.json:3: cannot parse"),
         (FREEZE_JSON.replace("\"apiVersion\": \"tidegate/v1\",", ""), "freeze.json:1: apiVersion: missing"),
         (format!("[{FREEZE_JSON}]"), "freeze.json:1: the document is a list"),
     ] {
