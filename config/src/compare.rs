@@ -177,7 +177,7 @@ fn compare_request_class(
 }
 
 /// Where a request of `class` may be served; without a class, the intersection over all classes of the service.
-fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
+pub(crate) fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
     let permitted = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
     match class {
         Some(class) => permitted(&class),

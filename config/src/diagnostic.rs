@@ -127,7 +127,8 @@ impl Sink {
     }
     /// Adds an error about a file of `size` bytes.
     pub(crate) fn too_large(&mut self, file: &str, size: u64) {
-        let what = format!("the file is too large: {size} bytes exceed the limit of {} MiB", crate::FILE_MAX_BYTES >> 20);
+        let what =
+            format!("the file is too large: {size} bytes exceed the limit of {} MiB", crate::FILE_MAX_BYTES >> 20);
         self.file(file, what, "split it into several files");
     }
     /// Adds a warning about a file that is not part of the configuration.

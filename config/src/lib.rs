@@ -10,6 +10,7 @@ mod database;
 mod diagnostic;
 mod facts;
 mod lower;
+mod narrowing;
 mod parse;
 mod raw;
 mod read;
@@ -25,6 +26,7 @@ pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use facts::money as exact_dollars;
 pub use lower::{TariffRow, shipped_tariffs};
+pub use narrowing::Narrowing;
 pub use read::load_dir;
 pub use schema::json_schema;
 

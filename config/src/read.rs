@@ -31,7 +31,9 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let loaded = (!documents.is_empty()).then(|| load_documents(documents));
     let join = |first: Vec<Diagnostic>, more: Vec<Diagnostic>| Diagnostics { diagnostics: [first, more].concat() };
     match (sink.finish(), loaded) {
-        (Ok(skipped), Some(Ok(loaded))) => Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, ..loaded }),
+        (Ok(skipped), Some(Ok(loaded))) => {
+            Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, ..loaded })
+        }
         (Ok(first) | Err(Diagnostics { diagnostics: first }), more) => {
             Err(join(first, more.and_then(Result::err).map(|more| more.diagnostics).unwrap_or_default()))
         }

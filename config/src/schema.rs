@@ -33,7 +33,8 @@ pub fn json_schema() -> Value {
         ("Sidecar", generator.subschema_for::<SidecarSpec>()),
     ];
     let mut definitions = Value::Object(generator.take_definitions(true));
-    let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value(), &definitions)).collect();
+    let documents: Vec<Value> =
+        kinds.iter().map(|(kind, spec)| document(kind, spec.as_value(), &definitions)).collect();
     for (spec, key, old) in crate::parse::KEY_ALIASES {
         add_alias(&mut definitions[spec], key, old);
     }

@@ -5,6 +5,7 @@ mod defaults;
 mod economics;
 mod files;
 mod kubernetes;
+mod narrowing;
 mod proxies;
 mod upstream;
 mod user_path;

@@ -47,6 +47,39 @@ impl Node {
         if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
     }
 
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+        let Value::Map(entries) = &mut self.value else { return None };
+        entries.iter_mut().find(|(name, _)| **name == *key).map(|(_, node)| node)
+    }
+
+    /// Sets or removes a key of a mapping.
+    pub(crate) fn set(&mut self, key: &str, node: Option<Self>) {
+        if let Value::Map(entries) = &mut self.value {
+            entries.retain(|(name, _)| **name != *key);
+            entries.extend(node.map(|node| (Rc::from(key), node)));
+        }
+    }
+
+    /// Writes a document with its top-level keys in the first column.
+    pub(crate) fn to_document(&self) -> String {
+        self.entries().iter().map(|(key, node)| format!("{key}: {}\n", node.to_flow())).collect()
+    }
+
+    fn to_flow(&self) -> String {
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        let is_word = |text: &str| text != "-" && text.chars().all(|c| c.is_ascii_alphanumeric() || "._+-".contains(c));
+        match &self.value {
+            Value::Null => "null".to_owned(),
+            Value::Scalar { text, is_plain: true } if is_word(text) => text.to_string(),
+            Value::Scalar { text, .. } => quoted(text),
+            Value::List(items) => format!("[{}]", items.iter().map(Self::to_flow).collect::<Vec<_>>().join(", ")),
+            Value::Map(entries) => {
+                let entries = entries.iter().map(|(key, node)| format!("{}: {}", quoted(key), node.to_flow()));
+                format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
+            }
+        }
+    }
+
     /// The path of the innermost key or item that starts at or before `at`, such as `.spec.endpoints[1].port`.
     pub(crate) fn path_at(&self, at: (usize, usize)) -> String {
         let entries = self.entries().iter().map(|(key, node)| (format!(".{key}"), node));

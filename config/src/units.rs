@@ -6,11 +6,13 @@ use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
 /// A description of the valid format, used in the error's hint.
 pub(crate) type Expected = &'static str;
 
-pub(crate) const DURATION: Expected = "a duration such as `500ms`, `1.5s`, `30min`, `1h30m` or `7d`, in whole milliseconds, up to `3660d`";
+pub(crate) const DURATION: Expected =
+    "a duration such as `500ms`, `1.5s`, `30min`, `1h30m` or `7d`, in whole milliseconds, up to `3660d`";
 pub(crate) const SHARE: Expected = "a share from `0 %` to `100 %`, two decimals at most";
 pub(crate) const LOAD: Expected = "a load such as `200 rps`, three decimals at most, up to 10^9";
 pub(crate) const MONEY: Expected = "an amount such as `$0.35`, not negative, twelve decimals at most, up to 10^9";
-pub(crate) const MOMENT: Expected = "a time with its zone, such as `2026-12-24T00:00:00Z` or `2026-12-24T01:00:00+01:00`";
+pub(crate) const MOMENT: Expected =
+    "a time with its zone, such as `2026-12-24T00:00:00Z` or `2026-12-24T01:00:00+01:00`";
 const SIZE: Expected = "a whole number of bytes such as `300 B`, `4 KB` or `1.5 TB` (powers of 1024), up to `10240 TB`";
 const GIGABYTES: Expected = "whole gigabytes such as `100 GB` or `10 TB`";
 const POWER: Expected = "whole watts such as `120 W`, up to `100000 W`";
@@ -113,7 +115,10 @@ pub(crate) fn day(text: &str) -> Result<Wall, Expected> {
 /// Parses a time such as `2026-12-24T00:00:00Z`, in whole milliseconds and not before 1970.
 pub(crate) fn moment(text: &str) -> Result<Wall, Expected> {
     let nanos = tidegate_process::timestamp::parse(text).map(|time| time.unix_timestamp_nanos());
-    nanos.filter(|nanos| *nanos >= 0 && nanos % 1_000_000 == 0).map(|nanos| Wall((nanos / 1_000_000) as i64)).ok_or(MOMENT)
+    nanos
+        .filter(|nanos| *nanos >= 0 && nanos % 1_000_000 == 0)
+        .map(|nanos| Wall((nanos / 1_000_000) as i64))
+        .ok_or(MOMENT)
 }
 
 #[cfg(test)]
@@ -187,7 +192,13 @@ mod tests {
         for text in ["0.35", "$-1", "$0.0000000000001", "€1"] {
             assert_eq!(money(text), Err(MONEY), "{text}");
         }
-        for text in ["2026-02-29T00:00:00Z", "2026-13-01T00:00:00Z", "2026-12-24", "2026-12-24T25:00:00Z", "2026-12-24T00:00:00.0001Z"] {
+        for text in [
+            "2026-02-29T00:00:00Z",
+            "2026-13-01T00:00:00Z",
+            "2026-12-24",
+            "2026-12-24T25:00:00Z",
+            "2026-12-24T00:00:00.0001Z",
+        ] {
             assert_eq!(moment(text), Err(MOMENT), "{text}");
         }
         assert_eq!(duration_or_none("none"), Ok(Millis(0)));

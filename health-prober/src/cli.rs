@@ -249,6 +249,7 @@ async fn infallible(task: impl Future<Output = ()>) -> anyhow::Result<()> {
 fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut JoinSet<anyhow::Result<()>>) {
     for server in &servers {
         services.spawn(infallible(run_handshakes(run.name.clone(), server.clone())));
+        services.spawn(crate::preflight::serve(run.name.clone(), server.clone()));
     }
     if !servers.is_empty() {
         let feed = TargetFeed { vantage: run.name, servers, state_dir: run.state_dir, lists };

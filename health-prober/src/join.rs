@@ -44,8 +44,7 @@ pub(crate) async fn keyring(
 
 fn read_token(file: &Path, vantage: &Name) -> anyhow::Result<JoinAttempt> {
     let shown = file.display();
-    let token =
-        tidegate_process::secret::read(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
+    let token = tidegate_process::secret::read(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
     let mut nonce = [0; NONCE_BYTES];
     SystemRandom::new().fill(&mut nonce).ok().context("the system's random source failed")?;
     JoinAttempt::new(&token, vantage, nonce).with_context(|| format!("--join-token {shown}"))

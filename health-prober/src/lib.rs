@@ -15,6 +15,7 @@ mod join;
 mod local_errors;
 mod measure;
 mod metrics;
+mod preflight;
 mod probe;
 mod targets;
 #[cfg(test)]

@@ -149,7 +149,7 @@ async fn configuration_that_fails_requests_is_rolled_back_on_canary() -> Result<
     let closed_ports = ports.fold(text, |text, at| text.replace(&format!("port: {} }}", at.port()), "port: 9 }"));
     fs::write(dir.join("service.yaml"), closed_ports)?;
     let mut args = apply(dir.to_str().context("the path is not UTF-8")?, "edge-1");
-    args.extend(["--yes-remove", "--accept-gap"]);
+    args.extend(["--yes-remove", "--accept-gap", "--skip-probes"]);
     let out = testbed.cli(&args)?;
     let message = output_text(&out);
     ensure!(out.status.code() == Some(1) && message.contains("requests got worse"), "{message}");
@@ -188,4 +188,46 @@ async fn server_crash_during_rollout_keeps_old_configuration() -> Result<()> {
     ensure!(fixture.testbed.status().await?.fleet == old);
     fixture.synced().await?;
     fixture.end().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_port_and_health_check_are_refused_by_the_probers() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let old = testbed.status().await?.fleet;
+    // Bound but not listening, so the port stays closed.
+    let (standby, socket) = (testbed.at.two[0], tokio::net::TcpSocket::new_v4()?);
+    socket.bind((standby.ip(), 0).into())?;
+    let closed = socket.local_addr()?;
+    let [from, to] = [standby, closed].map(|at| format!("host: {}, port: {} ", at.ip(), at.port()));
+    for (edit, cause) in [
+        ((from.as_str(), to.as_str()), format!("({closed}/healthz): connection refused (from ")),
+        (("path: /healthz", "path: /healthz, tls: true"), "/healthz): TLS handshake failed (from ".to_owned()),
+    ] {
+        let dir = fleet(&testbed, "wrong", edit)?;
+        let out = testbed.cli(&["config", "reload", "--dir", &dir.to_string_lossy(), "--reason", "a test"])?;
+        crate::refusals::refused(&out, 1, &["TG-2020", "endpoint shop-two-b-0 ", &cause, "--skip-probes"])?;
+        ensure!(testbed.status().await?.fleet == old, "it was applied anyway");
+    }
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn narrowing_stays_when_the_canary_fails() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let edge = testbed.edge().await?;
+    testbed.await_acks(1).await?;
+    let narrowed = fleet(&testbed, "narrowed", ("permitted: [DE, NL]", "permitted: [DE]"))?;
+    let dir = fleet(&testbed, "both", ("permitted: [DE, NL]", "permitted: [DE]"))?;
+    let text = fs::read_to_string(dir.join("service.yaml"))?;
+    fs::write(dir.join("service.yaml"), text.replace("domains: [", "domains: [wrong.test] # ["))?;
+    let load = Load::start(edge.listener)?;
+    let out = testbed.cli(&[&apply(&dir.to_string_lossy(), "edge-1")[..], &["--accept-gap"]].concat())?;
+    crate::refusals::refused(&out, 1, &["TG-2012", "requests got worse", "the narrowing of residency stays"])?;
+    load.end().await?;
+    ensure!(testbed.share("two/b").await? == 0, "the Netherlands still serve");
+    testbed.server.sigkill()?;
+    testbed.restart_server()?;
+    testbed.await_status("the server is back", |_| true).await?;
+    ensure!(testbed.tidegate(&["config", "diff", &narrowed.to_string_lossy()])? == "no change\n");
+    testbed.verify_records()
 }

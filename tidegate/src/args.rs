@@ -377,6 +377,9 @@ pub(crate) enum ConfigVerb {
         /// Allow a revision under which a failure scenario has no authorised plan.
         #[arg(long)]
         accept_gap: bool,
+        /// Commit without first probing new and changed endpoints.
+        #[arg(long)]
+        skip_probes: bool,
         /// Preview the result without changing anything.
         #[arg(long)]
         dry_run: bool,
@@ -433,6 +436,9 @@ pub(crate) struct RolloutArgs {
     /// Allow a revision under which a failure scenario has no authorised plan.
     #[arg(long)]
     pub(crate) accept_gap: bool,
+    /// Commit without first probing new and changed endpoints.
+    #[arg(long)]
+    pub(crate) skip_probes: bool,
     /// Preview the result without changing anything. Exits with 3 if there are changes.
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -53,9 +53,10 @@ pub(crate) async fn config(
 ) -> Result<u8, Failure> {
     match verb {
         ConfigVerb::Check { dir } => check(out, dir),
-        &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, dry_run, ref reason } => {
+        &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, dry_run, ref reason } => {
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
-            let request = ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: reason.clone() };
+            let request =
+                ReloadRequest { documents, yes_remove, accept_gap, skip_probes, dry_run, reason: reason.clone() };
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
@@ -225,11 +226,14 @@ pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document
             .map_err(|_| Failure::new(format!("{name} is not UTF-8"), "save it as UTF-8"))?;
         Ok(Document { name: name.clone(), text })
     };
-    let documents = loaded.sources.iter().map(text).collect::<Result<Vec<_>, _>>()?;
+    let documents = loaded.sources.iter().map(text).collect::<Result<Vec<_>, Failure>>()?;
     let size = serde_json::to_vec(&documents).map_or(0, |json| json.len());
     if size > SENT_MAX {
         let what = format!("the files are too large to send: {size} bytes exceed the limit of {} MiB", SENT_MAX >> 20);
-        return Err(Failure::new(what, "copy them to the server's --config directory and run `tidegate config reload`"));
+        return Err(Failure::new(
+            what,
+            "copy them to the server's --config directory and run `tidegate config reload`",
+        ));
     }
     Ok(documents)
 }

@@ -30,7 +30,7 @@ pub(crate) struct Diff {
     /// Splits that differ when everything is healthy.
     weights: Vec<WeightLine>,
     /// Reasons a server would reject this without `--yes-remove`.
-    refusals: Vec<String>,
+    pub(crate) refusals: Vec<String>,
     #[serde(skip)]
     change: Change,
 }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
-use crate::ui::{ignore_stdout_errors, out, print_if_changed, show, state, table, when};
+use crate::ui::{ignore_stdout_errors, out, print_if_changed, show, state, stdout_exit_code, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -65,9 +65,15 @@ async fn send(
     options: &RolloutArgs,
 ) -> Result<u8, Failure> {
     let (from, old) = live(client).await?;
-    let diff = between(&old, &new)?;
+    let mut diff = between(&old, &new)?;
+    diff.refusals.retain(|_| !options.yes_remove);
+    // A reader that leaves early, such as `head`, must not end the command with 0 before anything is applied.
+    ignore_stdout_errors();
     if out == Output::Table {
         diff::print(&diff);
+    }
+    if stdout_exit_code() != 0 {
+        return Err(Failure::new("the changes could not be shown; nothing was sent", "fix the output and try again"));
     }
     let ended = |rollout: Option<RolloutLine>| {
         let applied = Applied { api_version: tidegate_api::VERSION, diff: &diff, rollout };
@@ -83,6 +89,7 @@ async fn send(
         at_once: options.at_once,
         yes_remove: options.yes_remove,
         accept_gap: options.accept_gap,
+        skip_probes: options.skip_probes,
         dry_run,
         reason: options.reason.clone(),
     };
@@ -103,17 +110,33 @@ async fn send(
         }
     }
     let begun: RolloutBegun = client.post("/v1/config/rollouts", &request(false)).await?;
-    // The rollout has started, so keep waiting even if stdout closes.
-    ignore_stdout_errors();
+    let news = begun.messages.iter().filter(|message| !preview.messages.contains(message));
+    news.for_each(|message| eprintln!("{message}"));
+    if !begun.changed {
+        return ended(None);
+    }
     let rollout = wait_for_rollout(client, begun.id).await?;
-    let rolled_back = rollout.stage == "rolled back";
-    let (edge, to, why) = (rollout.edge.clone(), rollout.to.clone(), rollout.why.clone());
-    ended(Some(rollout))?;
-    if rolled_back {
+    ended(Some(rollout.clone()))?;
+    report_outcome(out, &rollout, begun.narrowed_to.as_deref())
+}
+
+/// Prints the success line, or fails if the rollout was rolled back.
+fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>) -> Result<u8, Failure> {
+    let RolloutLine { id, edge, to, why, stage, .. } = rollout;
+    if stage == "rolled back" {
         let code = Code::RolledBack;
         let what = format!("{} {}: canary {edge} failed on {to}: {why}", code.text(), code.title());
-        let next = "no other edge received it; fix it and apply it again, or see `tidegate explain TG-2012`";
+        let effect = match narrowed_to {
+            Some(revision) => format!(
+                "the narrowing of residency stays in force as revision {revision}, and no other edge received the rest"
+            ),
+            None => "no other edge received it".to_owned(),
+        };
+        let next = format!("{effect}; fix it and apply it again, or see `tidegate explain TG-2012`");
         return Err(Failure::new(what, next).with_code(code.exit()));
+    }
+    if out == Output::Table {
+        out!("{} applied revision {to} (rollout {id})", state("ok"));
     }
     Ok(0)
 }

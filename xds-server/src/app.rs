@@ -8,6 +8,7 @@ use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::lock;
 use crate::metrics::Metrics;
+use crate::preflight::Preflight;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -58,6 +59,8 @@ pub(crate) struct App {
     pub(crate) market: Arc<Market>,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
+    /// The probers that try new targets before a configuration is committed.
+    pub(crate) preflight: Preflight,
     /// Set when another server has taken over this standalone server's store.
     pub(crate) stopped: AtomicBool,
     /// Unredeemed join tokens issued by this server.
@@ -99,6 +102,7 @@ impl App {
             paging,
             databases: Arc::default(),
             discovery: Arc::default(),
+            preflight: Preflight::default(),
             stopped: AtomicBool::new(false),
             join_tokens: Arc::default(),
             tickets: Mutex::default(),

@@ -183,6 +183,7 @@ async fn grpc(
         .add_service(app.peers.service())
         .add_service(ClusterAgentsServer::new(agents))
         .add_service(ProberFeedServer::new(probers))
+        .add_service(crate::preflight::service(&app))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
         .await
         .context("the gRPC server ended")

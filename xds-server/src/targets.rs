@@ -60,7 +60,7 @@ impl JoinHandler {
 }
 
 /// Checks that the client certificate matches `vantage`, and returns the remote address.
-fn authenticate<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
+pub(crate) fn authenticate<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
     let Some(peer) = request.extensions().get::<PeerInfo>() else { return Ok(None) };
     expect(peer.identity.as_deref(), ComponentRole::Prober, Some(vantage))
         .map_err(|e| Status::permission_denied(e.to_string()))?;

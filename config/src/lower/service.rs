@@ -185,7 +185,8 @@ pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut
 }
 
 fn check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink) -> HealthCheck {
-    let default = At { value: HealthCheckSpec { tcp: Some(At { value: TcpSpec {}, line: 0 }), ..Default::default() }, line: 0 };
+    let default =
+        At { value: HealthCheckSpec { tcp: Some(At { value: TcpSpec {}, line: 0 }), ..Default::default() }, line: 0 };
     let At { value: spec, line } = stated.unwrap_or(&default);
     let key = |k: &str| format!("spec.healthCheck.{k}");
     let (interval, timeout) = probe_timing(spec, src, sink);
@@ -234,7 +235,8 @@ fn classes(
     let (src, line) = (&doc.src, doc.name.line);
     let default = At { value: vec![unrestricted_class(line)], line };
     let specs = doc.spec.classes.as_ref().unwrap_or_else(|| {
-        let what = format!("service `{}` has no classes, so it is unrestricted: any country may serve it", doc.name.value);
+        let what =
+            format!("service `{}` has no classes, so it is unrestricted: any country may serve it", doc.name.value);
         sink.warn(src, line, "spec.classes", what, "to restrict it, add a class with `permitted`");
         &default
     });

@@ -31,7 +31,9 @@ fn minimal_fleet_equals_one_that_states_the_defaults() {
     assert_eq!(implicit.fleet, explicit.fleet);
     let class = &implicit.fleet.classes[0];
     assert_eq!((&class.permitted, &class.matched_by), (&Permitted::Anywhere, &ClassMatch::All));
-    let is_reported = |loaded: &Loaded| loaded.warnings.iter().any(|w| w.what.contains("`shop` has no classes, so it is unrestricted"));
+    let is_reported = |loaded: &Loaded| {
+        loaded.warnings.iter().any(|w| w.what.contains("`shop` has no classes, so it is unrestricted"))
+    };
     assert!(is_reported(&implicit) && !is_reported(&explicit));
 }
 
@@ -91,7 +93,8 @@ fn all_missing_keys_are_reported_at_once_at_their_own_path() {
 
 #[test]
 fn broken_service_also_reports_missing_endpoints_and_wrong_shapes() {
-    let endpoints = &MINIMAL[MINIMAL.find("  endpoints:").unwrap()..MINIMAL.find("---\napiVersion: tidegate/v1\nkind: Vantage").unwrap()];
+    let endpoints = &MINIMAL
+        [MINIMAL.find("  endpoints:").unwrap()..MINIMAL.find("---\napiVersion: tidegate/v1\nkind: Vantage").unwrap()];
     let got = errors(&[(endpoints, "  domains: shop.example\n"), ("port: 10000", "port: http")]);
     let expected = [
         "33: spec.endpoints: the service has no endpoints",

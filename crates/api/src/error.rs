@@ -83,6 +83,8 @@ catalogue! {
     PromotionRefused = "2013", 409, 6, "no member can be promoted as requested";
     /// Data residency forbids the requested primary's location.
     PlaceForbidden = "2014", 409, 4, "residency forbids the database in that location";
+    /// Most probers see a new or changed endpoint fail its health check.
+    ProbesFailed = "2020", 409, 1, "new or changed endpoints fail their health check";
     /// The store accepts only writes needed for safety.
     StoreFull = "3001", 507, 1, "the store is full";
     /// The store did not answer.

@@ -36,6 +36,9 @@ pub struct RolloutRequest {
     /// Allows a revision under which a failure scenario has no authorised plan.
     #[serde(default)]
     pub accept_gap: bool,
+    /// Commit without first probing new and changed endpoints.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_probes: bool,
     /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
@@ -52,6 +55,9 @@ pub struct RolloutBegun {
     pub id: u64,
     /// Whether anything changed.
     pub changed: bool,
+    /// The revision with which a narrowing of residency was applied first. It stays if the rollout is rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub narrowed_to: Option<String>,
     /// Messages describing the result.
     #[serde(rename = "sentences")]
     pub messages: Vec<String>,

@@ -190,6 +190,9 @@ pub struct ReloadRequest {
     /// Allows a revision under which a failure scenario has no authorised plan.
     #[serde(default)]
     pub accept_gap: bool,
+    /// Commit without first probing new and changed endpoints.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_probes: bool,
     /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,

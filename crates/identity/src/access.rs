@@ -81,5 +81,6 @@ impl TlsArgs {
 }
 
 fn open(path: &Path) -> Result<String, IdentityError> {
-    tidegate_process::text::read_lossy(path).map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
+    tidegate_process::text::read_lossy(path)
+        .map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
 }

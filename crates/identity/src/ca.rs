@@ -318,7 +318,8 @@ impl CertificateAuthority {
 /// Reads the first certificate in a file.
 pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
     let shown = file.display();
-    let text = tidegate_process::text::read_lossy(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
+    let text =
+        tidegate_process::text::read_lossy(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
     let der = CertificateDer::from_pem_slice(text.as_bytes())
         .map_err(|e| IdentityError(format!("{shown} holds no certificate: {e}")))?;
     Certificate::read(&der).ok_or_else(|| IdentityError(format!("the certificate in {shown} cannot be read")))

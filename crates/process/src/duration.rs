@@ -81,8 +81,22 @@ mod tests {
 
     #[test]
     fn malformed_rounded_and_huge_durations_are_refused() {
-        for text in ["", "5", "h", "1M", "1h30", "30m1h", "1m1m", "-1s", "1e3s", "0.5ms", "1.s", ".5s", "½s", "999999999999999999999999999999d"]
-        {
+        for text in [
+            "",
+            "5",
+            "h",
+            "1M",
+            "1h30",
+            "30m1h",
+            "1m1m",
+            "-1s",
+            "1e3s",
+            "0.5ms",
+            "1.s",
+            ".5s",
+            "½s",
+            "999999999999999999999999999999d",
+        ] {
             assert!(parse_millis(text).is_err(), "{text}");
         }
     }

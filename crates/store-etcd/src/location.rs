@@ -138,7 +138,8 @@ impl EtcdLocation {
 }
 
 fn read(path: &Path) -> Result<String, EtcdLocationError> {
-    tidegate_process::text::read_lossy(path).map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
+    tidegate_process::text::read_lossy(path)
+        .map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
 }
 fn secret(path: &Path) -> Result<String, EtcdLocationError> {
     tidegate_process::secret::read(path).map_err(|error| EtcdLocationError(error.to_string()))

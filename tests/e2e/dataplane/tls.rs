@@ -174,7 +174,7 @@ async fn bad_certificates_are_refused_and_the_last_good_configuration_keeps_serv
         ),
     ] {
         let refusal = proxies
-            .refused(super::EXTRA, (from, to), &["--edge", canary])
+            .refused(super::EXTRA, (from, to), &["--edge", canary, "--skip-probes"])
             .with_context(|| format!("{to} on {canary}"))?;
         ensure!(refusal.contains(error), "{canary}: {refusal}");
         proxies.testbed.await_acks(2).await?;
@@ -183,8 +183,8 @@ async fn bad_certificates_are_refused_and_the_last_good_configuration_keeps_serv
                 .with_context(|| format!("{name} after {to} on {canary}"))?;
         }
     }
-    // Without a canary, Envoy and the probers find a wrong name only when they connect. No request gets through.
-    proxies.apply(super::EXTRA, ("spiffe://test/backend", "spiffe://test/other"), &["--at-once"])?;
+    // Without a canary or probes, Envoy and the probers find a wrong name only when they connect. No request gets through.
+    proxies.apply(super::EXTRA, ("spiffe://test/backend", "spiffe://test/other"), &["--at-once", "--skip-probes"])?;
     let (_, envoy) = proxies.at("secure")[0];
     let status = || async {
         let stream = handshake(&client, envoy, "vault.test").await?;

@@ -135,8 +135,14 @@ impl ApiClient {
     }
     /// Submits a complete configuration.
     pub(crate) async fn reload(&self, documents: Vec<Document>, reason: &str) -> anyhow::Result<Done> {
-        let request =
-            ReloadRequest { documents, yes_remove: false, accept_gap: true, dry_run: false, reason: reason.to_owned() };
+        let request = ReloadRequest {
+            documents,
+            yes_remove: false,
+            accept_gap: true,
+            skip_probes: true,
+            dry_run: false,
+            reason: reason.to_owned(),
+        };
         self.post("/v1/config/reload", &request).await
     }
     /// The most recent rollout.

@@ -133,7 +133,9 @@ fn cluster(global: &Global, args: &Promote, urls: &[String]) -> Result<Cluster, 
 fn http(args: &Promote) -> Result<reqwest::Client, Failure> {
     let mut http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
     if let Some(file) = &args.patroni_ca {
-        let read = tidegate_process::text::read_lossy(file).ok().and_then(|pem| reqwest::Certificate::from_pem_bundle(pem.as_bytes()).ok());
+        let read = tidegate_process::text::read_lossy(file)
+            .ok()
+            .and_then(|pem| reqwest::Certificate::from_pem_bundle(pem.as_bytes()).ok());
         let unread = || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "use a PEM file");
         http = http.tls_certs_only(read.filter(|all| !all.is_empty()).ok_or_else(unread)?);
     }

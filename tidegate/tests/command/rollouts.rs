@@ -2,6 +2,7 @@
 
 use crate::server::{Reply, json, start};
 use crate::{assert_exit, code, fleet, golden, run, run_at, shown, stdout};
+use std::process::Stdio;
 use tidegate_api::{Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
 
 /// The example fleet as the active configuration.
@@ -31,20 +32,49 @@ fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
 
 /// Runs `config apply` with a small capacity change, against a rollout that goes through `stages`.
 fn apply(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
+    apply_edit(("places.yaml", "capacity: 120 rps", "capacity: 121 rps"), more, stages, Stdio::piped())
+}
+
+fn apply_edit(
+    edit: (&str, &str, &str),
+    more: &[&str],
+    stages: Vec<fn() -> Reply>,
+    stdout: Stdio,
+) -> (std::process::Output, Vec<String>) {
     let (server, requests) = start(move |n, request| match request {
         "GET /v1/config" => json(&live()),
         "POST /v1/config/rollouts" => json(&RolloutBegun {
             api_version: VERSION.to_owned(),
             id: if n == 1 { 0 } else { 7 },
             changed: n != 1,
+            narrowed_to: None,
             messages: vec!["edge edge-de-1 tries it first".to_owned()],
         }),
         _ => stages[(n - 3).min(stages.len() - 1)](),
     });
     let home = tempfile::tempdir().expect("temporary folder");
-    let new = fleet(home.path(), "new", &[("places.yaml", "capacity: 120 rps", "capacity: 121 rps")]);
-    let out = run(&[&["config", "apply", shown(&new), "--reason", "more room", "--server", &server], more].concat());
-    (out, requests.all())
+    let new = fleet(home.path(), "new", &[edit]);
+    let args = [&["config", "apply", shown(&new), "--reason", "more room", "--server", &server], more].concat();
+    (crate::tidegate(&args).stdout(stdout).output().expect("the program starts"), requests.all())
+}
+
+const DROPS_A_CLASS: (&str, &str, &str) = ("service.yaml", "name: us-ca", "name: us-west");
+
+#[test]
+fn confirmed_removal_prints_success_and_no_warning() {
+    let (out, _) =
+        apply_edit(DROPS_A_CLASS, &["--yes", "--yes-remove"], vec![|| json(&line(7, "taken", ""))], Stdio::piped());
+    assert!(code(&out) == 0 && stdout(&out).ends_with("+ ok applied revision 000000000007 (rollout 7)\n"), "{out:?}");
+    assert!(!stdout(&out).contains("--yes-remove"), "{out:?}");
+}
+
+#[test]
+fn closed_stdout_does_not_turn_an_unapplied_change_into_success() {
+    for (flags, exit, posts) in [(&["--yes"][..], 0, 2), (&[], 2, 1), (&["--dry-run"], 3, 1)] {
+        let (_, closed) = std::io::pipe().expect("a pipe");
+        let (out, requests) = apply_edit(DROPS_A_CLASS, flags, vec![|| json(&line(7, "taken", ""))], closed.into());
+        assert_eq!((code(&out), requests.iter().filter(|r| r.starts_with("POST")).count()), (exit, posts), "{out:?}");
+    }
 }
 
 #[test]

@@ -18,8 +18,13 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = HttpError;
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
         let body = Json::<T>::from_request(request, state).await;
-        body.map(|Json(value)| Self(value))
-            .map_err(|e: JsonRejection| bad_request(e.body_text(), "GET /v1/openapi.json describes the body").into())
+        body.map(|Json(value)| Self(value)).map_err(|e: JsonRejection| match e.status() {
+            axum::http::StatusCode::PAYLOAD_TOO_LARGE => {
+                bad_request(format!("the request exceeds the limit of {} MiB", super::BODY_MAX >> 20), "send less")
+                    .into()
+            }
+            _ => bad_request(e.body_text(), "GET /v1/openapi.json describes the body").into(),
+        })
     }
 }
 

@@ -1,18 +1,24 @@
-//! Endpoints for canary rollouts, their history and the active configuration.
+//! Endpoints for canary rollouts, their history and the active configuration, and the order of a change's steps:
+//! narrow residency, probe new targets, then commit the rest or start its canary.
 
 use super::auth::Caller;
 use super::extract::{JsonBody, PathParams};
 use super::history::read;
 use super::writes::{AuditedWrite, done, prepare};
-use super::{HttpError, JsonResult, Shared};
+use super::{HttpError, JsonResult, Shared, task_failed};
 use crate::app::App;
+use crate::preflight::{ChangedTarget, changed_targets};
 use axum::Json;
 use std::sync::Arc;
+use std::time::Duration;
 use tidegate_api as api;
+use tidegate_api::render::counted;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Model, OperatorCommand, ReloadCommand, RolloutMode, persist};
-use tidegate_domain::Revision;
+use tidegate_config::Narrowing;
+use tidegate_controller::policy::lifted_denials;
+use tidegate_controller::{CommandReply, Model, OperatorCommand, ReloadCommand, RolloutMode, persist};
+use tidegate_domain::{Revision, TrafficStats};
 use tidegate_store::record::Rollout;
 
 fn line(rollout: &Rollout, active: Option<u64>) -> api::RolloutLine {
@@ -90,7 +96,8 @@ pub(super) async fn begin(
     app: Shared,
     JsonBody(request): JsonBody<api::RolloutRequest>,
 ) -> JsonResult<api::RolloutBegun> {
-    let api::RolloutRequest { documents, from, edge, at_once, yes_remove, accept_gap, dry_run, reason } = request;
+    let api::RolloutRequest { documents, from, edge, at_once, yes_remove, accept_gap, skip_probes, dry_run, reason } =
+        request;
     let description = if dry_run { "a preview of a configuration" } else { "a configuration" };
     let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let model = app.model()?;
@@ -107,11 +114,140 @@ pub(super) async fn begin(
     let canary = || RolloutMode::Canary { named: edge, edges: app.peers.canary_candidates() };
     let mode = if at_once { RolloutMode::All } else { canary() };
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, mode, ..ReloadCommand::default() };
-    let (command, notes) = write.check(prepare(&app, documents, &model, options).await).await?;
-    let answer = write.submit(command).await?;
-    let (id, changed) = (answer.id, answer.changed);
-    let messages = answer.messages.into_iter().chain(notes).collect();
-    Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, messages }))
+    let (answer, narrowed_to) = apply(&app, &write, &model, documents, options, skip_probes).await?;
+    let (CommandReply { id, changed, messages, .. }, narrowed_to) = (answer, narrowed_to.map(|to| to.to_string()));
+    Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, narrowed_to, messages }))
+}
+
+/// How a change narrows residency.
+enum NarrowingStep {
+    None,
+    /// The change is only a narrowing.
+    Whole,
+    /// The narrowing needs the rest of the change.
+    Inseparable,
+    /// This command applies only the narrowing.
+    First(Box<ReloadCommand>),
+}
+
+/// Applies a configuration. A narrowing goes to all edges as a revision of its own before anything else is tried, so
+/// nothing can delay it or roll it back. That revision is returned with the reply.
+pub(super) async fn apply(
+    app: &Arc<App>,
+    write: &AuditedWrite<'_>,
+    model: &Arc<Model>,
+    documents: Vec<api::Document>,
+    options: ReloadCommand,
+    skip_probes: bool,
+) -> Result<(CommandReply, Option<Revision>), HttpError> {
+    let (mut command, mut notes) = write.check(prepare(app, documents, model, options).await).await?;
+    let discovered = Arc::clone(&app.discovery.samples().borrow());
+    let mut changed = changed_targets(&model.fleet, &command.candidate.fleet, &discovered);
+    // A follower only redirects the command.
+    changed.retain(|_| !skip_probes && model.is_leader);
+    let has_steps = model.is_leader && (command.mode != RolloutMode::All || !changed.is_empty());
+    let step = if has_steps { narrowing_step(app, model, &command).await? } else { NarrowingStep::None };
+    let at_once = |command: &ReloadCommand, dry_run| {
+        OperatorCommand::Reload(Box::new(ReloadCommand { mode: RolloutMode::All, dry_run, ..command.clone() }))
+    };
+    notes.extend(match step {
+        NarrowingStep::None => None,
+        NarrowingStep::Whole => Some("it narrows residency, so all edges get it at once"),
+        NarrowingStep::Inseparable => Some("it narrows residency in a way that needs the other changes, so all edges get all of it at once, without a canary"),
+        NarrowingStep::First(_) => Some("all edges get the narrowing of residency first; it stays if the rest fails"),
+    }.map(str::to_owned));
+    if command.dry_run && !changed.is_empty() {
+        notes.push(format!("the probers try {}", counted(changed.len(), "new or changed endpoint")));
+        changed.clear();
+    }
+    let mut narrowed_to = None;
+    let mut answer = match step {
+        NarrowingStep::None => probe_and_submit(app, write, command, &changed).await?,
+        NarrowingStep::First(first) if !command.dry_run => {
+            // A configuration that would be refused as a whole changes nothing.
+            write.submit(at_once(&command, true)).await?;
+            write.submit(at_once(&first, false)).await?;
+            let narrowed = &first.candidate.fleet;
+            let applied = format!("the narrowing of residency is in force as revision {}", narrowed.revision);
+            (command.from, narrowed_to) = (narrowed.revision, Some(narrowed.revision));
+            let rest = tidegate_config::compare(narrowed, &command.candidate.fleet);
+            command.changes = rest.to_string().lines().filter(|_| !rest.same).map(str::to_owned).collect();
+            if matches!(&command.mode, RolloutMode::Canary { edges, .. } if !edges.is_empty()) {
+                // The canary's baseline must include the requests that the narrowing refuses, or they count as harm.
+                tokio::time::sleep(Duration::from_millis(TrafficStats::WINDOW.0)).await;
+            }
+            let submitted = probe_and_submit(app, write, command, &changed).await;
+            let answer = submitted.map_err(|HttpError(error)| {
+                let message = format!("{}; {applied}, and only the rest was refused", error.message);
+                ApiError { message, state_changed: true, retry: false, redirect: None, ..*error }
+            })?;
+            notes.push(applied);
+            answer
+        }
+        NarrowingStep::Whole | NarrowingStep::Inseparable | NarrowingStep::First(_) => {
+            let answer = write.submit(at_once(&command, command.dry_run)).await?;
+            let findings = app.preflight.probe(&changed, model).await;
+            notes.extend(findings.failures.iter().map(|failure| format!("applied, but failing: {failure}")));
+            notes.extend(findings.warnings);
+            answer
+        }
+    };
+    answer.messages.extend(notes);
+    Ok((answer, narrowed_to))
+}
+
+async fn narrowing_step(
+    app: &Arc<App>,
+    model: &Arc<Model>,
+    command: &ReloadCommand,
+) -> Result<NarrowingStep, HttpError> {
+    let (old, new) = (Arc::clone(model), command.candidate.clone());
+    let is_same_policy = new.bundle.hash() == old.mask.bundle;
+    let found = tokio::task::spawn_blocking(move || {
+        let denies_more = !is_same_policy && {
+            let mask = new.bundle.mask(&new.fleet, None).mask;
+            !lifted_denials((&new.fleet, &mask), (&old.fleet, &old.mask)).is_empty()
+        };
+        Narrowing::between(&old.fleet, &new.fleet, denies_more).map(|narrowing| (narrowing, old, new))
+    });
+    let Some((narrowing, old, new)) = found.await.map_err(|e| task_failed(&e))? else { return Ok(NarrowingStep::None) };
+    let narrowed = read(app, move |store| {
+        let sources = persist::documents(store)?.unwrap_or_default();
+        Ok(narrowing.apply((&old.fleet, &sources), (&new.fleet, &new.sources)))
+    });
+    let Some(narrowed) = narrowed.await? else { return Ok(NarrowingStep::Inseparable) };
+    let documents = configuration(narrowed.fleet.revision, narrowed.sources).0.documents;
+    // The whole change is checked for gaps. One that exists only until the rest is applied must not stop a narrowing.
+    let options = ReloadCommand { yes_remove: command.yes_remove, accept_gap: true, ..ReloadCommand::default() };
+    let Ok((first, _)) = prepare(app, documents, model, options).await else { return Ok(NarrowingStep::Inseparable) };
+    let [narrowed, whole] = [&first, command].map(|c| (c.candidate.fleet.revision, c.candidate.bundle.hash()));
+    Ok(if narrowed == whole { NarrowingStep::Whole } else { NarrowingStep::First(Box::new(first)) })
+}
+
+/// Submits the command, unless a changed target fails its probes.
+async fn probe_and_submit(
+    app: &App,
+    write: &AuditedWrite<'_>,
+    mut command: ReloadCommand,
+    changed: &[ChangedTarget],
+) -> Result<CommandReply, HttpError> {
+    let findings = app.preflight.probe(changed, &*app.model()?).await;
+    if !findings.failures.is_empty() {
+        let why = format!(
+            "revision {} was not applied: new or changed endpoints fail their health check",
+            command.candidate.fleet.revision
+        );
+        let remedy = "correct the address or the health check, or start the endpoints; --skip-probes applies it anyway";
+        return Err(write
+            .refused(ApiError::new(Code::ProbesFailed, why, remedy).with_details(findings.failures))
+            .await);
+    }
+    if let RolloutMode::Canary { edges, .. } = &mut command.mode {
+        *edges = app.peers.canary_candidates();
+    }
+    let mut answer = write.submit(OperatorCommand::Reload(Box::new(command))).await?;
+    answer.messages.extend(findings.warnings);
+    Ok(answer)
 }
 
 #[utoipa::path(post, path = "/v1/config/withdraw", request_body = api::WithdrawRequest, responses((status = 200, body = api::Done)))]

@@ -243,14 +243,11 @@ pub(super) async fn reload(
     app: Shared,
     JsonBody(request): JsonBody<api::ReloadRequest>,
 ) -> JsonResult<api::Done> {
-    let api::ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason } = request;
+    let api::ReloadRequest { documents, yes_remove, accept_gap, skip_probes, dry_run, reason } = request;
     let description = if dry_run { "a preview of a configuration reload" } else { "a configuration reload" };
     let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, ..ReloadCommand::default() };
-    let (command, notes) = write.check(prepare(&app, documents, &app.model()?, options).await).await?;
-    let mut answer = write.submit(command).await?;
-    answer.messages.extend(notes);
-    done(answer)
+    done(super::rollouts::apply(&app, &write, &app.model()?, documents, options, skip_probes).await?.0)
 }
 
 /// Completes `options` into a reload command from the submitted documents, or from the server's directory if there are
@@ -260,7 +257,7 @@ pub(super) async fn prepare(
     documents: Vec<api::Document>,
     model: &Arc<Model>,
     options: ReloadCommand,
-) -> Result<(OperatorCommand, Vec<String>), Box<ApiError>> {
+) -> Result<(ReloadCommand, Vec<String>), Box<ApiError>> {
     let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.fleet));
     let widenings_refused = app.metrics.widenings_refused.clone();
     let read = tokio::task::spawn_blocking(move || {
@@ -292,7 +289,7 @@ pub(super) async fn prepare(
     });
     let (reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
     notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
-    Ok((OperatorCommand::Reload(Box::new(reload)), notes))
+    Ok((reload, notes))
 }
 
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 
 impl TestServer {
     /// Posts a request and runs the controller until the response arrives.
-    async fn post(&mut self, path: &str, token: Option<&str>, body: &Value) -> Result<(StatusCode, String)> {
+    pub(super) async fn post(&mut self, path: &str, token: Option<&str>, body: &Value) -> Result<(StatusCode, String)> {
         let mut request = Request::post(path).header("content-type", "application/json");
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));

@@ -144,7 +144,7 @@ fn new_rollout(
     now: Now,
 ) -> Result<Rollout, Denial> {
     let too_long = || {
-        let why = "the configuration is too large to store";
+        let why = format!("the configuration exceeds the limit of {} GiB", tidegate_store::record::VALUE_MAX >> 30);
         Denial::new(DenialKind::BadRequest, why, "split the fleet, or shorten its files")
     };
     let omitted = changes.len().saturating_sub(CHANGES_MAX);

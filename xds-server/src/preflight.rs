@@ -1,0 +1,227 @@
+//! Has the connected probers try a configuration's new and changed targets before it is committed.
+//!
+//! A canary cannot find a wrong health path, or a wrong address in a standby region, because no request uses them.
+
+use crate::app::App;
+use crate::targets::authenticate;
+use crate::{clock, lock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_api::render::counted;
+use tidegate_controller::Model;
+use tidegate_detector::probe::{Assignment, build_target_list};
+use tidegate_domain::{Discovered, Fleet};
+use tidegate_proto::v1::prober_preflight_server::{ProberPreflight, ProberPreflightServer};
+use tidegate_proto::v1::{
+    PreflightReceipt, PreflightReport, PreflightRequest, PreflightResult, Target, WatchPreflights, check,
+};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+/// Time for a prober's attempts, and for its report to arrive as well.
+const PROBE_WITHIN: Duration = Duration::from_secs(6);
+const REPORT_WITHIN: Duration = Duration::from_secs(7);
+const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
+const RECONNECT_POLL: Duration = Duration::from_millis(100);
+/// Maximum targets listed in a refusal or as warnings.
+const LISTED_MAX: usize = 20;
+
+/// A target that the active configuration does not probe in this way.
+#[derive(Debug)]
+pub(crate) struct ChangedTarget {
+    target: Target,
+    /// The active check of the same address. If that fails too, the endpoint is down and the change is not the cause.
+    control: Option<Target>,
+}
+
+pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered) -> Vec<ChangedTarget> {
+    let [before, after] = [old, new].map(|fleet| {
+        let all = Assignment { regions: vec![true; fleet.regions.len()], apis: vec![true; fleet.apis.len()] };
+        build_target_list(fleet, &all, &[], discovered).targets
+    });
+    let address = |target: &Target| (target.host.clone(), target.port, target.sample.clone());
+    let mut known = BTreeMap::<_, Vec<Target>>::new();
+    for target in before {
+        known.entry(address(&target)).or_default().push(target);
+    }
+    // A workload without pods is unassigned, because it has no address to probe.
+    let changed = after.into_iter().filter(|target| target.assigned).filter_map(|target| {
+        let known = known.get(&address(&target)).map_or(&[][..], Vec::as_slice);
+        let is_new = !known.iter().any(|known| (&known.check, &known.tls) == (&target.check, &target.tls));
+        let control = known.iter().find(|known| known.endpoint == target.endpoint).or(known.first());
+        is_new.then(|| ChangedTarget { control: control.cloned(), target })
+    });
+    changed.collect()
+}
+
+/// The result of probing, as one line per target.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// Targets that most probers saw failing.
+    pub(crate) failures: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The connected probers, and the requests that wait for their reports.
+#[derive(Debug, Default)]
+pub(crate) struct Preflight(Mutex<Connections>);
+
+#[derive(Debug, Default)]
+struct Connections {
+    probers: BTreeMap<String, mpsc::Sender<Result<PreflightRequest, Status>>>,
+    waiting: BTreeMap<u64, mpsc::Sender<PreflightReport>>,
+    last_id: u64,
+}
+
+impl Preflight {
+    pub(crate) async fn probe(&self, changed: &[ChangedTarget], model: &Model) -> Findings {
+        if changed.is_empty() {
+            return Findings::default();
+        }
+        // After a restart, probers report over gossip before they have reconnected.
+        let deadline = Instant::now() + RECONNECT_WITHIN;
+        let is_connected = || lock(&self.0).probers.values().any(|prober| !prober.is_closed());
+        while model.reports.iter().any(Option::is_some) && !is_connected() && Instant::now() < deadline {
+            sleep(RECONNECT_POLL).await;
+        }
+        let controls = changed.iter().filter_map(|changed| changed.control.as_ref());
+        let reports =
+            self.collect(changed.iter().map(|changed| &changed.target).chain(controls).cloned().collect()).await;
+        if reports.is_empty() {
+            let count = counted(changed.len(), "new or changed endpoint");
+            let warning = format!("not probed: no prober answered this server, so {count} may be wrong");
+            return Findings { failures: Vec::new(), warnings: vec![warning] };
+        }
+        let (mut findings, mut controls) = (Findings::default(), changed.len()..);
+        for (i, ChangedTarget { target, control }) in changed.iter().enumerate() {
+            let (votes, subject) = (Votes::of(&reports, i), describe(target));
+            let control = control.as_ref().and_then(|_| controls.next()).map(|at| Votes::of(&reports, at));
+            let causes = votes.causes();
+            if votes.fails() && control.is_some_and(|control| control.fails()) {
+                findings.warnings.push(format!("{subject} fails the active health check too: {causes}"));
+            } else if votes.fails() {
+                findings.failures.push(format!("{subject}: {causes}"));
+            } else if votes.passed == 0 {
+                findings.warnings.push(format!("not probed: {subject}: {causes}"));
+            } else if votes.failed > 0 {
+                findings.warnings.push(format!("{subject} fails for some probers: {causes}"));
+            }
+        }
+        for lines in [&mut findings.failures, &mut findings.warnings] {
+            let omitted = lines.drain(lines.len().min(LISTED_MAX)..).count();
+            lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
+        }
+        findings
+    }
+
+    /// Sends the targets to every connected prober, and returns the reports that arrive in time.
+    async fn collect(&self, targets: Vec<Target>) -> Vec<PreflightReport> {
+        let (sender, mut receiver) = mpsc::channel(16);
+        let (deadline, count) = (Instant::now() + REPORT_WITHIN, targets.len());
+        let mut awaited: BTreeSet<String> = {
+            let mut connections = lock(&self.0);
+            // Using the clock keeps a late report to an earlier process from matching.
+            let id = (connections.last_id + 1).max(clock::wall().0.unsigned_abs());
+            connections.last_id = id;
+            connections.waiting.retain(|_, waiting| !waiting.is_closed());
+            connections.waiting.insert(id, sender);
+            let request = PreflightRequest { id, targets, within_ms: PROBE_WITHIN.as_millis() as u32 };
+            let probers = connections.probers.iter().filter(|(_, prober)| prober.try_send(Ok(request.clone())).is_ok());
+            probers.map(|(vantage, _)| vantage.clone()).collect()
+        };
+        let mut reports = Vec::new();
+        while !awaited.is_empty()
+            && let Ok(Some(report)) = timeout_at(deadline, receiver.recv()).await
+        {
+            if awaited.remove(&report.vantage) && report.results.len() == count {
+                reports.push(report);
+            }
+        }
+        reports.sort_by(|a, b| a.vantage.cmp(&b.vantage));
+        reports
+    }
+}
+
+/// The probers' results for one target.
+#[derive(Default)]
+struct Votes<'a> {
+    passed: usize,
+    failed: usize,
+    /// The vantages that did not see it pass, by cause.
+    vantages: BTreeMap<&'a str, Vec<&'a str>>,
+}
+
+impl<'a> Votes<'a> {
+    fn of(reports: &'a [PreflightReport], target: usize) -> Self {
+        let mut votes = Self::default();
+        for report in reports {
+            let PreflightResult { passed, cause } = &report.results[target];
+            votes.passed += usize::from(*passed == Some(true));
+            votes.failed += usize::from(*passed == Some(false));
+            if *passed != Some(true) {
+                votes.vantages.entry(cause).or_default().push(&report.vantage);
+            }
+        }
+        votes
+    }
+
+    /// A tie passes, so that one isolated prober of two cannot block every change.
+    fn fails(&self) -> bool {
+        self.failed > self.passed
+    }
+
+    fn causes(&self) -> String {
+        let each = self.vantages.iter().map(|(cause, vantages)| format!("{cause} (from {})", vantages.join(", ")));
+        each.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// For example `endpoint web-aws-0 (10.0.0.1:80/healthz)`.
+fn describe(target: &Target) -> String {
+    let address = target.sample.first().cloned().unwrap_or_else(|| format!("{}:{}", target.host, target.port));
+    let path = match target.check.as_ref().and_then(|check| check.kind.as_ref()) {
+        Some(check::Kind::Http(http)) => &http.path,
+        Some(check::Kind::Tcp(_) | check::Kind::Grpc(_)) | None => "",
+    };
+    format!("endpoint {} ({address}{path})", target.endpoint)
+}
+
+/// The gRPC service that probers connect to.
+pub(crate) struct PreflightService(pub(crate) Arc<App>);
+
+pub(crate) fn service(app: &Arc<App>) -> ProberPreflightServer<PreflightService> {
+    ProberPreflightServer::new(PreflightService(Arc::clone(app)))
+}
+
+#[tonic::async_trait]
+impl ProberPreflight for PreflightService {
+    type WatchStream = ReceiverStream<Result<PreflightRequest, Status>>;
+
+    async fn watch(&self, request: Request<WatchPreflights>) -> Result<Response<Self::WatchStream>, Status> {
+        authenticate(&request, &request.get_ref().vantage)?;
+        let vantage = request.into_inner().vantage;
+        let model = self.0.model().map_err(|error| Status::unavailable(error.message))?;
+        let is_configured = |name: &str| model.fleet.vantages.iter().any(|vantage| vantage.name.as_str() == name);
+        if !is_configured(&vantage) {
+            return Err(Status::permission_denied(format!("the fleet has no vantage `{vantage}`")));
+        }
+        let (sender, receiver) = mpsc::channel(2);
+        let probers = &mut lock(&self.0.preflight.0).probers;
+        probers.retain(|name, _| is_configured(name));
+        probers.insert(vantage, sender);
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn report(&self, request: Request<PreflightReport>) -> Result<Response<PreflightReceipt>, Status> {
+        authenticate(&request, &request.get_ref().vantage)?;
+        let waiting = lock(&self.0.preflight.0).waiting.get(&request.get_ref().id).cloned();
+        if let Some(waiting) = waiting {
+            // The request may have timed out.
+            let _ = waiting.send(request.into_inner()).await;
+        }
+        Ok(Response::new(PreflightReceipt {}))
+    }
+}

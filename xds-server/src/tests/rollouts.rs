@@ -1,0 +1,157 @@
+//! Tests of the steps of a configuration change: the narrowing first, then probes, then the rest.
+
+use super::TestServer;
+use crate::preflight::PreflightService;
+use anyhow::{Context, Result};
+use axum::http::StatusCode;
+use futures::StreamExt;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tidegate_api::tokens::{Role, new_token};
+use tidegate_controller::persist;
+use tidegate_domain::Revision;
+use tidegate_proto::v1::prober_preflight_server::ProberPreflight;
+use tidegate_proto::v1::{PreflightReport, PreflightResult, Target, WatchPreflights, check};
+use tokio::task::JoinSet;
+use tonic::Request;
+
+type Edit = (&'static str, &'static str);
+
+const WRONG_PATH: Edit = ("path: /healthz", "path: /wrong");
+const NEW_PORT: Edit = ("127.0.34.12, port: 8080", "127.0.34.12, port: 8081");
+const ONLY_DE: Edit = ("permitted: [DE, NL]", "permitted: [DE]");
+const LARGER: Edit = ("capacity: 120 rps", "capacity: 121 rps");
+
+fn documents(edits: &[Edit]) -> Vec<(String, String)> {
+    let edit = |text| edits.iter().fold(text, |text: String, (from, to)| text.replace(from, to));
+    tidegate_config::example_payroll().into_iter().map(|(name, text)| (name, edit(text))).collect()
+}
+
+fn revision(edits: &[Edit]) -> Result<Revision> {
+    Ok(tidegate_config::load_documents(documents(edits))?.fleet.revision)
+}
+
+fn has_wrong_path(target: &Target) -> bool {
+    let kind = target.check.as_ref().and_then(|check| check.kind.as_ref());
+    matches!(kind, Some(check::Kind::Http(http)) if http.path == "/wrong")
+}
+
+struct Fixture {
+    server: TestServer,
+    admin: String,
+    probers: JoinSet<Result<()>>,
+}
+
+impl Fixture {
+    fn new() -> Result<Self> {
+        let (admin, line) = new_token("root", Role::Admin, None)?;
+        Ok(Self { server: TestServer::with_tokens(&line)?, admin, probers: JoinSet::new() })
+    }
+
+    /// Connects a prober for which exactly the targets that match `fails` fail.
+    async fn prober(&mut self, vantage: &'static str, fails: fn(&Target) -> bool) -> Result<()> {
+        let service = PreflightService(Arc::clone(&self.server.app));
+        let mut requests = service.watch(Request::new(WatchPreflights { vantage: vantage.into() })).await?.into_inner();
+        self.probers.spawn(async move {
+            while let Some(request) = requests.next().await.transpose()? {
+                let result = |target| PreflightResult { passed: Some(!fails(target)), cause: "HTTP status 404".into() };
+                let results = request.targets.iter().map(result).collect();
+                service
+                    .report(Request::new(PreflightReport { vantage: vantage.into(), id: request.id, results }))
+                    .await?;
+            }
+            Ok(())
+        });
+        Ok(())
+    }
+
+    /// Starts a rollout with these flags set. No edge is connected, so a canary cannot start.
+    async fn apply(&mut self, edits: &[Edit], flags: &[&str]) -> Result<(StatusCode, String)> {
+        let documents = documents(edits).into_iter().map(|(name, text)| json!({"name": name, "text": text}));
+        let mut body = json!({"documents": documents.collect::<Value>(), "reason": "a test"});
+        flags.iter().for_each(|flag| body[flag] = json!(true));
+        self.server.post("/v1/config/rollouts", Some(&self.admin), &body).await
+    }
+
+    /// The active revision, after checking that a restart would load the same.
+    fn active(&self) -> Result<Revision> {
+        let active = self.server.app.model.load_full().context("no model")?.fleet.revision;
+        let stored = persist::documents(&*self.server.app.store)?.context("no documents")?;
+        let stored = stored.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned()));
+        assert_eq!(tidegate_config::load_documents(stored.collect())?.fleet.revision, active);
+        Ok(active)
+    }
+}
+
+#[tokio::test]
+async fn target_that_most_probers_see_failing_is_refused_unless_probes_are_skipped() -> Result<()> {
+    let mut fixture = Fixture::new()?;
+    fixture.prober("aws-1", |target| target.port == 8081).await?;
+    fixture.prober("aws-2", |target| target.port == 8081).await?;
+    fixture.prober("gcp-1", |_| false).await?;
+    let (status, text) = fixture.apply(&[NEW_PORT], &["at_once"]).await?;
+    let detail =
+        "endpoint payroll-gcp-asia-southeast1-1 (127.0.34.12:8081/healthz): HTTP status 404 (from aws-1, aws-2)";
+    assert!(status == StatusCode::CONFLICT && text.contains("TG-2020") && text.contains(detail), "{text}");
+    assert_eq!(fixture.active()?, revision(&[])?);
+    fixture.apply(&[NEW_PORT], &["at_once", "skip_probes"]).await?;
+    assert_eq!(fixture.active()?, revision(&[NEW_PORT])?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn absent_probers_an_isolated_prober_and_a_dead_endpoint_only_warn() -> Result<()> {
+    let mut fixture = Fixture::new()?;
+    let (_, text) = fixture.apply(&[WRONG_PATH], &["at_once"]).await?;
+    assert!(text.contains("no prober answered this server, so 18 new or changed endpoints may be wrong"), "{text}");
+    fixture.prober("aws-1", |target| target.host == "127.0.11.11").await?;
+    let (_, text) = fixture.apply(&[], &["at_once"]).await?;
+    assert!(text.contains("(127.0.11.11:8080/healthz) fails the active health check too"), "{text}");
+    fixture.prober("gcp-1", |_| true).await?;
+    let (_, text) = fixture.apply(&[NEW_PORT], &["at_once"]).await?;
+    assert!(text.contains("fails for some probers: HTTP status 404 (from gcp-1)"), "{text}");
+    assert_eq!(fixture.active()?, revision(&[NEW_PORT])?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn narrowing_stays_when_the_rest_is_refused() -> Result<()> {
+    for (rest, code) in [(WRONG_PATH, "TG-2020"), (LARGER, "TG-2011")] {
+        let mut fixture = Fixture::new()?;
+        fixture.prober("aws-1", has_wrong_path).await?;
+        let (_, text) = fixture.apply(&[ONLY_DE, rest], &[]).await?;
+        assert!(text.contains("TG-2005"), "{text}");
+        let (status, text) = fixture.apply(&[ONLY_DE, rest], &["accept_gap", "dry_run"]).await?;
+        assert!(status == StatusCode::OK && text.contains("narrowing of residency first"), "{text}");
+        assert_eq!(fixture.active()?, revision(&[])?, "a refusal or a dry run changed something");
+        let (_, text) = fixture.apply(&[ONLY_DE, rest], &["accept_gap"]).await?;
+        let narrowed = revision(&[ONLY_DE])?;
+        assert!(text.contains(code) && text.contains(&format!("in force as revision {narrowed}")), "{text}");
+        assert_eq!(fixture.active()?, narrowed);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn narrowing_alone_needs_no_canary_and_a_good_rest_follows_it() -> Result<()> {
+    for (edits, flags) in [(&[ONLY_DE][..], &["accept_gap"][..]), (&[ONLY_DE, NEW_PORT], &["accept_gap", "at_once"])] {
+        let mut fixture = Fixture::new()?;
+        fixture.prober("aws-1", has_wrong_path).await?;
+        let (status, text) = fixture.apply(edits, flags).await?;
+        assert_eq!((status, fixture.active()?), (StatusCode::OK, revision(edits)?), "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn stricter_policy_stays_when_the_rest_is_refused() -> Result<()> {
+    let mut fixture = Fixture::new()?;
+    let before = fixture.server.app.model.load_full().context("no model")?.mask.bundle;
+    let deny_all = "package tidegate.residency\ndecision := {\"allow\": false, \"reason\": \"no\"}\n";
+    let (_, text) = fixture.apply(&[(tidegate_config::DEFAULT_POLICY, deny_all), LARGER], &["accept_gap"]).await?;
+    assert!(text.contains("TG-2011") && text.contains("the narrowing of residency is in force"), "{text}");
+    let mask = Arc::clone(&fixture.server.app.model.load_full().context("no model")?.mask);
+    assert!(mask.bundle != before && mask.answers.values().all(|answer| !answer.allow));
+    assert_eq!(fixture.active()?, revision(&[])?);
+    Ok(())
+}
