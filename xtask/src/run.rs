@@ -168,16 +168,12 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     }
     setup::setup(Purpose::Tests, false)?;
     match name {
-        "failover" | "stories" => {
-            let mut all = vec!["bench", name];
-            all.extend(rest);
-            harness(&all)
-        }
+        "stories" => harness(&[&["bench", name], &rest[..]].concat()),
         "detection" => {
             setup::serf()?;
             release_bench(name, &rest)
         }
-        "outlive" | "promotion" | "kubernetes" => release_bench(name, &rest),
+        "failover" | "outlive" | "promotion" | "kubernetes" => release_bench(name, &rest),
         "edge" => {
             setup::proxy_baselines()?;
             release_bench(name, &rest)
