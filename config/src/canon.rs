@@ -18,6 +18,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     // These add nothing for a fleet that does not use them, so its revision is unchanged.
     facts_into(crate::facts::kubernetes::facts(fleet), &mut out);
     facts_into(crate::facts::proxies::facts(fleet), &mut out);
+    facts_into(crate::facts::control_plane(fleet), &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -67,6 +68,7 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         economics,
         kubernetes: _,
         sidecars: _,
+        control_plane: _,
     } = fleet;
     out.list(providers, |out, Provider { name }| out.text(name.as_str()));
     out.list(areas, |out, Area { name, rings }| {

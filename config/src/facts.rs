@@ -7,9 +7,9 @@ pub(crate) mod proxies;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Area, AreaIx, CheckKind, Class, ClassMatch, ClientGroup, Endpoint, Fleet, FreezeWindow, HealthCheck, Jurisdiction,
-    Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service,
-    UserPath, Vantage,
+    Area, AreaIx, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Endpoint, Fleet, FreezeWindow, HealthCheck,
+    Jurisdiction, Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region, RegionIx, Route,
+    SafetyRules, Service, UserPath, Vantage,
 };
 
 /// One object's keys and values, in sorted order.
@@ -22,6 +22,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         economics,
         kubernetes: _,
         sidecars: _,
+        control_plane: _,
         revision: _,
         providers,
         areas,
@@ -70,9 +71,17 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         all.insert(format!("ClientGroup {name}"), values);
     }
     all.insert("Rules".to_owned(), rules(values));
+    all.extend(control_plane(fleet));
     all.extend(kubernetes::facts(fleet));
     all.extend(economics.iter().flat_map(|values| economics::facts(values, fleet)));
     all
+}
+
+/// The revision hashes these texts, so they must not change.
+pub(crate) fn control_plane(fleet: &Fleet) -> Option<(String, Keys)> {
+    let ControlPlane { servers, store } = fleet.control_plane.as_ref()?;
+    let names = |regions: &[RegionIx]| format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
+    Some(("ControlPlane".to_owned(), keys([("servers", names(servers)), ("store", names(store))])))
 }
 
 /// The object name of an endpoint: its address, service and region.

@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 17] = [
+const KINDS: [&str; 18] = [
     "Provider",
     "Area",
     "Region",
@@ -28,6 +28,7 @@ const KINDS: [&str; 17] = [
     "Cluster",
     "Placement",
     "Sidecar",
+    "ControlPlane",
 ];
 
 /// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
@@ -145,6 +146,7 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
         "Cluster" => take(src, text, &mut raw.clusters, sink),
         "Placement" => take(src, text, &mut raw.placements, sink),
         "Sidecar" => take(src, text, &mut raw.sidecars, sink),
+        "ControlPlane" => take(src, text, &mut raw.control_planes, sink),
         "Budget" => take(src, text, &mut raw.budgets, sink),
         "Tariff" => take(src, text, &mut raw.tariffs, sink),
         _ => false,

@@ -136,6 +136,7 @@ pub(crate) struct Raw {
     pub(crate) clusters: Vec<Doc<ClusterSpec>>,
     pub(crate) placements: Vec<Doc<PlacementSpec>>,
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
+    pub(crate) control_planes: Vec<Doc<ControlPlaneSpec>>,
     /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Services that failed to parse and list no endpoints.
@@ -174,6 +175,17 @@ pub(crate) struct ApiStatusSpec {
     pub(crate) unhealthy_after: Option<At<u8>>,
     /// Consecutive successes before a vantage reports the API as healthy again. Defaults to 3.
     pub(crate) healthy_after: Option<At<u8>>,
+}
+
+/// Where Tidegate's servers and their store run. With it, `config check` and `check` fail if a loss would take the last
+/// server or the store's majority with it.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct ControlPlaneSpec {
+    /// The region of each server.
+    pub(crate) servers: At<Vec<At<String>>>,
+    /// The region of each etcd member. Leave it out for a single server with the embedded store.
+    pub(crate) store: Option<At<Vec<At<String>>>>,
 }
 
 /// A geographic area, used to rank regions by distance from clients.

@@ -1,8 +1,8 @@
 //! The JSON schema of the configuration files, generated from the types that parse them.
 
 use crate::raw::{
-    AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, EconomicsSpec, PlacementSpec, PolicySpec, PoolSpec,
-    ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec, TariffSpec, VantageSpec,
+    AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, ControlPlaneSpec, EconomicsSpec, PlacementSpec, PolicySpec,
+    PoolSpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec, TariffSpec, VantageSpec,
     WorkloadSpec,
 };
 use schemars::SchemaGenerator;
@@ -31,6 +31,7 @@ pub fn json_schema() -> Value {
         ("Cluster", generator.subschema_for::<ClusterSpec>()),
         ("Placement", generator.subschema_for::<PlacementSpec>()),
         ("Sidecar", generator.subschema_for::<SidecarSpec>()),
+        ("ControlPlane", generator.subschema_for::<ControlPlaneSpec>()),
     ];
     let mut definitions = Value::Object(generator.take_definitions(true));
     let documents: Vec<Value> =

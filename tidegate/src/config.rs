@@ -12,7 +12,7 @@ use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
-use tidegate_domain::{Fleet, PolicyMask, Subject};
+use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::health::detectability;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
@@ -84,7 +84,7 @@ pub(crate) fn bundle(loaded: &Loaded) -> Result<Bundle, Failure> {
 #[derive(Debug, Default, Serialize)]
 struct CheckOutput {
     api_version: &'static str,
-    /// Whether a server would accept the configuration.
+    /// Whether a server would accept the configuration, and act on the loss of any one provider or region.
     ok: bool,
     /// First 12 hex digits; `None` if there are errors.
     revision: Option<String>,
@@ -101,6 +101,8 @@ struct CheckOutput {
     policy_errors: Vec<String>,
     /// Whether each loss is detectable.
     losses: Vec<LossLine>,
+    /// Whether `losses` takes the servers and their store into account.
+    control_plane_declared: bool,
     /// Losses that have no plan serving all traffic.
     gaps: Vec<String>,
     /// The pods that each loss would have to start.
@@ -160,9 +162,10 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     let outcome = bundle(&loaded)?.mask(fleet, None);
     let policy_errors =
         outcome.errors.iter().map(|e| format!("policy for {} to {}: {}", e.class, e.country, e.message));
+    let losses = losses(fleet);
     let checked = CheckOutput {
         api_version: tidegate_api::VERSION,
-        ok: outcome.errors.is_empty(),
+        ok: outcome.errors.is_empty() && losses.iter().all(|loss| loss.detectable),
         revision: Some(fleet.revision.to_string()),
         regions: fleet.regions.len(),
         services: fleet.services.len(),
@@ -171,7 +174,8 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
         vantages: fleet.vantages.len(),
         diagnostics: loaded.warnings.iter().map(DiagnosticLine::from).collect(),
         policy_errors: policy_errors.collect(),
-        losses: losses(fleet),
+        losses,
+        control_plane_declared: fleet.control_plane.is_some(),
         gaps: gaps(fleet, &outcome.mask),
         pod_starts: pod_starts(fleet, &outcome.mask),
     };
@@ -191,18 +195,19 @@ fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
 }
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
-    let detection = detectability(fleet);
-    let providers = detection.providers.into_iter().map(|(p, detectable, why)| (Subject::Provider(p), detectable, why));
-    let regions = detection.regions.into_iter().map(|(r, detectable, why)| (Subject::Region(r), detectable, why));
     let line = |(lost, detectable, why)| LossLine { lost: fleet.subject_name(lost), detectable, why };
-    providers.chain(regions).map(line).collect()
+    detectability(fleet).losses().map(line).collect()
 }
 
 fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     print_marked("warning", warnings);
     print_marked("failed", &checked.policy_errors);
     for LossLine { lost, detectable, why } in &checked.losses {
-        out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "warning" }));
+        out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "failed" }));
+    }
+    if !checked.control_plane_declared {
+        let (what, hint) = tidegate_api::checks::UNDECLARED_CONTROL_PLANE;
+        out!("{} {what}: {hint}", state("warning"));
     }
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));

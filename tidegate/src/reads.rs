@@ -311,6 +311,7 @@ fn help(check: &str) -> &'static str {
         "vantages vote" => "docs/runbooks/prober-not-eligible.md",
         "edges are connected" => "docs/reference/envoy.md",
         "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
+        "every single loss would be detected" | "the health query works" => "docs/concepts/detection.md",
         "nothing is down" => "docs/runbooks/provider-down.md",
         "no place is gray" => "docs/runbooks/gray.md",
         "every place is reached from everywhere" => "docs/runbooks/path-failure.md",

@@ -53,6 +53,8 @@ pub(crate) struct App {
     /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
     /// Sends active alerts to Alertmanagers.
+    /// Why the last run of the health query was of no use.
+    pub(crate) health_query_problem: std::sync::Mutex<Option<String>>,
     pub(crate) paging: Arc<Paging>,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
@@ -99,6 +101,7 @@ impl App {
             unresolved: ArcSwap::default(),
             misplaced: ArcSwap::default(),
             addresses: Arc::default(),
+            health_query_problem: std::sync::Mutex::default(),
             paging,
             databases: Arc::default(),
             discovery: Arc::default(),

@@ -140,6 +140,9 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));
+    if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
+        tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));
+    }
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));

@@ -196,8 +196,7 @@ fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
                 1 => "1 reference is too few".to_owned(),
                 n => format!("{n} references are too few"),
             };
-            let hint =
-                "declare three documents of kind Reference: a vantage must reach two to confirm its own connectivity";
+            let hint = "declare three documents of kind Reference, or none: a vantage must reach two to confirm its own connectivity";
             sink.fleet_wide(Severity::Error, last_of(raw, "Reference"), "Reference", what, hint);
         } else if networks.len() < 2 {
             let hint = "spread them over at least two networks, so that one network's outage does not look like lost connectivity";
@@ -239,19 +238,11 @@ fn check_network_redundancy(built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
+/// `config check` reports which losses the vantages can detect.
 fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
-    let providers: BTreeSet<ProviderIx> = fleet.vantages.iter().map(|v| fleet.provider_of(v.region)).collect();
-    if providers.len() < 2 {
-        let what = match fleet.vantages.len() {
-            0 => "the fleet has no vantage".to_owned(),
-            n => format!("all {n} vantages are in one provider"),
-        };
-        let hint = "run vantages in at least two providers: a verdict needs agreement from two";
-        sink.fleet_wide(Severity::Error, last_of(raw, "Vantage"), "Vantage", what, hint);
-    } else if !fleet.vantages.iter().any(|v| fleet.regions[v.region.at()].vantage_only) {
-        let hint = "add one in a region with `vantageOnly: true`, which keeps observing when the clouds cannot";
-        let what = "no vantage is outside the providers that serve traffic";
-        sink.fleet_wide(Severity::Warning, last_of(raw, "Vantage"), "Vantage", what, hint);
+    if fleet.vantages.is_empty() {
+        let hint = "declare a document of kind Vantage for each region, and run a health-prober there";
+        sink.fleet_wide(Severity::Error, last_of(raw, "Vantage"), "Vantage", "the fleet has no vantage", hint);
     }
 }
 

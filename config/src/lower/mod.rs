@@ -3,6 +3,7 @@
 
 mod api;
 mod check;
+mod control_plane;
 mod countries;
 mod economics;
 mod kubernetes;
@@ -154,6 +155,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fle
     sort(&mut raw.clusters, "Cluster", sink);
     sort(&mut raw.placements, "Placement", sink);
     sort(&mut raw.sidecars, "Sidecar", sink);
+    sort(&mut raw.control_planes, "ControlPlane", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -166,6 +168,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fle
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
     sidecars::lower(&raw, &mut built, sink);
+    built.fleet.control_plane = control_plane::lower(&raw, &tables, sink);
     built.fleet.rules = rules::lower(&raw, sink);
     check::check_fleet(&raw, &built, sink);
     if !built.incomplete {

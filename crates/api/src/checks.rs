@@ -35,12 +35,17 @@ pub struct CheckInputs {
     pub alertmanagers: Vec<AlertmanagerStatus>,
     /// Checks of feeds, prices, budgets and eviction notices, if any.
     pub cost: Vec<CheckLine>,
+    /// The losses of a provider or region that would not be detected, or would stop the control plane.
+    pub unhandled_losses: Vec<String>,
+    /// The fleet says where its servers and store run.
+    pub control_plane_declared: bool,
 }
 
 #[must_use]
 pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     let mut checks = edges(status, inputs);
     checks.extend(fleet(status, inputs));
+    checks.push(failover(inputs));
     checks.push(certificate(inputs.certificate_days));
     checks.push(paging(&inputs.alertmanagers));
     checks.extend(findings(&status.unhealthy));
@@ -89,6 +94,22 @@ fn findings(unhealthy: &[UnhealthySubject]) -> Vec<CheckLine> {
         }
     };
     std::iter::once(gray).chain(FINDINGS.map(check)).collect()
+}
+
+/// The warning for a fleet without a `ControlPlane` document, and its hint.
+pub const UNDECLARED_CONTROL_PLANE: (&str, &str) = (
+    "the fleet does not say where its servers and store run, so a loss may take them with it",
+    "add a document of kind ControlPlane",
+);
+
+/// Checks that the loss of any one provider or region would be noticed and acted on.
+fn failover(inputs: &CheckInputs) -> CheckLine {
+    let (name, (undeclared, declare)) = ("every single loss would be detected", UNDECLARED_CONTROL_PLANE);
+    match inputs.unhandled_losses.first() {
+        Some(first) => line(name, "failed", first.clone(), "`tidegate config check DIR` lists every loss"),
+        None if inputs.control_plane_declared => line(name, "ok", "yes".to_owned(), ""),
+        None => line(name, "warning", undeclared.to_owned(), declare),
+    }
 }
 
 /// Checks that servers sharing a store have a leader.
@@ -274,6 +295,15 @@ mod tests {
         let found = skew_checks(&all).map(|c| c.found);
         assert_eq!(found[0], "aws-1 is at least 501 ms ahead of server-1");
         assert_eq!(found[1], "0.1.0 (server-1), 0.2.0 (aws-1)");
+    }
+
+    #[test]
+    fn unhandled_loss_fails_and_undeclared_control_plane_warns() {
+        let grade = |losses: &[&str], control_plane_declared| {
+            let unhandled_losses = losses.iter().map(|loss| (*loss).to_owned()).collect();
+            failover(&CheckInputs { unhandled_losses, control_plane_declared, ..CheckInputs::default() }).grade
+        };
+        assert_eq!([grade(&[], true), grade(&[], false), grade(&["losing aws"], false)], ["ok", "warning", "failed"]);
     }
 
     #[test]

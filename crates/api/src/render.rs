@@ -178,6 +178,7 @@ pub fn vote_name(kind: VoteKind) -> &'static str {
         VoteKind::CutOff => "cut-off",
         VoteKind::Unreliable => "self-doubt",
         VoteKind::OtherRevision => "other-revision",
+        VoteKind::Isolated => "isolated",
     }
 }
 

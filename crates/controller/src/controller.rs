@@ -77,6 +77,7 @@ impl Controller {
                     self.observed.restore_cost_state(fleet, &saved);
                 }
             }
+            Input::HealthQuery(failing) => self.schedule.dirty |= self.observed.signals.record_query(failing, now.mono),
             Input::Load(load) => self.load_report(None, &load, now.mono),
             Input::RemoteLoad { server, at, load } => self.load_report(Some(&server), &load, at.min(now.mono)),
             Input::Command { ticket, by, reason, command } => {
@@ -230,10 +231,11 @@ impl Controller {
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
         let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
-        if let (true, LoadEvent::Reported { group, classes, .. }) = (accepted, load) {
+        if let (true, LoadEvent::Reported { edge, group, classes, .. }) = (accepted, load) {
             self.observed.demand.record(&self.observed.names, group, classes, at);
             if !self.rollouts.take_canary_report(load, at) {
                 self.observed.window.record(&live.fleet, &self.observed.names, load, at);
+                self.schedule.dirty |= self.observed.record_signals(&live.fleet, (edge, group), classes, at);
             }
         }
     }

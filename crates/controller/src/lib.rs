@@ -24,8 +24,8 @@ pub use protocol::effect::{
 };
 pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand, EndpointLoad,
-    EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand, RampCommand,
-    RegionLoad, ReloadCommand, RolloutMode, StoreState, Ticket, WriteResult,
+    EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand, QueriedFailure,
+    RampCommand, RegionLoad, ReloadCommand, RolloutMode, StoreState, Ticket, WriteResult,
 };
 pub use state::decisions::LastDecision;
 pub use state::model::{AlarmLine, EdgeMeasurements, Model};

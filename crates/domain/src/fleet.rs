@@ -45,6 +45,16 @@ pub struct Fleet {
     pub kubernetes: Kubernetes,
     /// Sorted by name.
     pub sidecars: Vec<Sidecar>,
+    pub control_plane: Option<ControlPlane>,
+}
+
+/// The regions in which Tidegate's servers and their store run. Only checks use it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ControlPlane {
+    /// One entry per server, sorted. Never empty.
+    pub servers: Vec<RegionIx>,
+    /// One entry per etcd member, sorted. Empty for the embedded store.
+    pub store: Vec<RegionIx>,
 }
 
 impl Fleet {

@@ -44,8 +44,8 @@ pub use database::{
 };
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
 pub use fleet::{
-    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Permitted,
-    Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
+    Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
+    Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 pub use ids::{
     AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx, PoolIx, ProviderIx,
@@ -61,8 +61,8 @@ pub use listener::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, Truste
 pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
 pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
 pub use observation::{
-    EndpointTraffic, LostMember, Observations, ProbeFailure, RttClass, TargetState, TrafficStats, VantageHealth,
-    VantageReport,
+    EndpointTraffic, LostMember, Observations, ProbeFailure, RttClass, SiteSignal, TargetState, TrafficStats,
+    VantageHealth, VantageReport,
 };
 pub use plan::{ClassSplit, Plan, Serving, Weight};
 pub use pods::{

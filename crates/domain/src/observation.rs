@@ -234,6 +234,18 @@ impl EndpointTraffic {
     pub const TOTAL_MAX: usize = 256;
 }
 
+/// Evidence from outside the probers about a service in a region where a prober reports it failing. It can confirm or
+/// contradict the probers, and decides nothing alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SiteSignal {
+    pub region: RegionIx,
+    pub service: ServiceIx,
+    /// The client group whose edges gave the signal, or `None` for the health query.
+    pub group: Option<GroupIx>,
+    /// The latest requests failed or hang, or the health query reports a failure. Otherwise requests succeed now.
+    pub failing: bool,
+}
+
 /// A vantage that dropped out of this server's gossip membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LostMember {
@@ -253,6 +265,8 @@ pub struct Observations {
     pub traffic: Vec<TrafficStats>,
     /// Edge request statistics, by endpoint and group, for failing or slow endpoints whose siblings are healthy.
     pub endpoints: Vec<EndpointTraffic>,
+    /// Sorted. Empty while no prober reports a failure.
+    pub signals: Vec<SiteSignal>,
     /// Vantages that dropped out of this server's gossip membership, sorted by index.
     pub lost_members: Vec<LostMember>,
     /// Regions that an operator or the data plane has marked as unfit for more load.

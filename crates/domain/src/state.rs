@@ -103,7 +103,7 @@ pub struct PlannerState {
     pub displaced: Vec<DisplacedShare>,
     /// Probers whose votes are ignored because they are cut off, sorted by vantage.
     pub cut_off: Vec<CutOffProber>,
-    /// Regions that are unreachable from one side, sorted by side and region.
+    /// Regions that are unreachable from one side, sorted by side, region and service.
     pub paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
     pub passive_failures: Vec<PassiveFailure>,

@@ -8,7 +8,7 @@ use crate::units::Bps;
 /// Health of an endpoint, region or provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Health {
-    /// A quorum sees it healthy.
+    /// Most of the probers that have probed it get a response.
     Healthy,
     /// A quorum sees it slow or partly failing.
     Degraded,
@@ -70,6 +70,8 @@ pub enum VoteKind {
     Unreliable,
     /// Not eligible: its report is for another fleet revision.
     OtherRevision,
+    /// Sees it failing or slow, but does not count: the fleet has no references, and it reaches no other provider.
+    Isolated,
 }
 
 impl VoteKind {
@@ -127,11 +129,13 @@ pub enum PathFrom {
     Provider(ProviderIx),
 }
 
-/// A region that is failing from one side and healthy from elsewhere, so there is no global verdict.
+/// A region, or one service in it, that one side cannot reach. It is not a verdict, and affects only that side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PathFailure {
     pub from: PathFrom,
     pub to: RegionIx,
+    /// The service that is unreachable there. `None` stands for every service.
+    pub service: Option<ServiceIx>,
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
     /// When that side began to see it healthy again without interruption.
@@ -144,6 +148,21 @@ pub struct PathFailure {
     pub healthy: u16,
     /// Eligible probers elsewhere.
     pub elsewhere: u16,
+}
+
+impl PathFailure {
+    /// The entry of the sorted `paths` with exactly this side, region and service.
+    #[must_use]
+    pub fn find(paths: &[Self], from: PathFrom, to: RegionIx, service: Option<ServiceIx>) -> Option<&Self> {
+        paths.binary_search_by_key(&(from, to, service), |p| (p.from, p.to, p.service)).ok().map(|at| &paths[at])
+    }
+
+    /// The entry of the sorted `paths` that keeps `group` from reaching `service` in `region`.
+    #[must_use]
+    pub fn blocking(paths: &[Self], group: GroupIx, service: ServiceIx, region: RegionIx) -> Option<&Self> {
+        let find = |service| Self::find(paths, PathFrom::Group(group), region, service);
+        find(None).or_else(|| find(Some(service)))
+    }
 }
 
 /// A region that one side sees failing while the last reports from elsewhere show it healthy. It becomes a path failure
@@ -286,15 +305,14 @@ pub struct ApiImpairment {
     pub cause: ApiCause,
 }
 
-/// A verdict with its evidence. A verdict requires that at least half of the voters are eligible, that two thirds of
-/// those agree, and that the agreeing voters span two providers.
+/// A verdict with its evidence. docs/concepts/detection.md states the votes that each verdict needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub subject: Subject,
     pub health: Health,
     /// When the verdict last changed, by the server's monotonic clock.
     pub since: Mono,
-    /// Number of voters: the configured vantages outside the subject.
+    /// Number of voters: the vantages outside the subject, and those inside it if the verdict rests on them.
     pub voters: u16,
     /// Number of eligible voters.
     pub eligible: u16,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use tables::{demand, permission_bits};
 use tidegate_domain::{
     Backends, ClassIx, ClassSplit, CostDecision, CycleInput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono,
-    MoveKind, Observations, PlannerState, PolicyMask, Region, RegionIx, ServiceIx, Wall,
+    MoveKind, Observations, PathFailure, PlannerState, PolicyMask, Region, RegionIx, ServiceIx, Wall,
 };
 
 /// The status of a service in a region.
@@ -298,6 +298,20 @@ impl<'a> PlanningContext<'a> {
     pub(crate) fn is_cut(&self, split: usize, region: RegionIx) -> bool {
         self.cut.get(split * self.regions + region.at()).copied().unwrap_or(false)
     }
+    /// The finding that the split's clients cannot reach the region, whether or not they can go elsewhere.
+    pub(crate) fn failed_path(&self, split: usize, region: RegionIx) -> Option<&'a PathFailure> {
+        PathFailure::blocking(&self.q.health.paths, self.group_of(split), self.service_of(split), region)
+    }
+    /// Whether the active plan sends the split's requests where they are known to fail, or may no longer go. A region
+    /// that is merely Unknown does not count.
+    pub(crate) fn is_stranded(&self, split: usize) -> bool {
+        self.weighted_regions(split).any(|r| {
+            r.at() >= self.regions || !self.is_candidate(split, r) || self.failed_path(split, r).is_some() || {
+                let location = self.location(split, r);
+                location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held)
+            }
+        })
+    }
     #[inline]
     pub(crate) fn location_of(&self, backend: usize, region: RegionIx) -> &Location {
         &self.locations[backend * self.regions + region.at()]
@@ -356,13 +370,36 @@ impl<'a> PlanningContext<'a> {
         let alive = if living >= total { all } else { all * Load::from(living) / Load::from(total.max(1)) };
         alive.min(self.pod_limit(backend, region, goal))
     }
+    /// How much of a region's limit `load` uses. A backend that has lost half of its endpoints there has lost half of
+    /// the capacity behind them, so its load counts twice.
+    #[inline]
+    pub(crate) fn usage(&self, backend: usize, region: RegionIx, load: Load) -> Load {
+        self.reduced(backend, region).map_or(load, |(living, total)| load * total / living)
+    }
+    /// The inverse of [`Self::usage`]: the backend's load that uses this much of the region's limit.
+    #[inline]
+    pub(crate) fn load_for(&self, backend: usize, region: RegionIx, usage: Load) -> Load {
+        self.reduced(backend, region).map_or(usage, |(living, total)| usage * living / total)
+    }
+    /// The backend's living and total endpoints in a region, if it has lost some but not all. Recovering ones count as
+    /// living.
+    #[inline]
+    fn reduced(&self, backend: usize, region: RegionIx) -> Option<(Load, Load)> {
+        if self.all_up {
+            return None;
+        }
+        let Location { living, recovering, total, .. } = *self.location_of(backend, region);
+        (1..total).contains(&(living + recovering)).then(|| (Load::from(living + recovering), Load::from(total)))
+    }
     /// The load that the backend may keep in a region. Recovering endpoints count, so that after all-down a region does
     /// not lose load because one endpoint recovers slightly before another.
     pub(crate) fn keeping_limit(&self, backend: usize, region: RegionIx) -> Load {
         let location = self.location_of(backend, region);
-        let living = (location.living + location.recovering).min(location.total);
-        let (all, total) = (self.limit[region.at()], location.total);
-        if living > 0 && living == total { all } else { all * Load::from(living) / Load::from(total.max(1)) }
+        if location.living + location.recovering == 0 {
+            0
+        } else {
+            self.load_for(backend, region, self.limit[region.at()])
+        }
     }
     /// Whether the service's verdicts are currently not acted on.
     pub(crate) fn is_held(&self, service: ServiceIx) -> bool {

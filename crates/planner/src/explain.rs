@@ -6,8 +6,8 @@ use crate::ledger::quantum;
 use crate::pods::LOAD_PER_MILLI_RPS;
 use crate::previous::is_displaced;
 use tidegate_domain::{
-    Alarm, Bps, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure, PathFrom,
-    Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict, VoteKind,
+    Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
+    PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict, VoteKind,
 };
 
 pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
@@ -282,8 +282,7 @@ fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> O
 
 /// The evidence that the split's clients cannot reach the region.
 fn unreachable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
-    let from = PathFrom::Group(cx.group_of(split));
-    let path = cx.q.health.paths.iter().find(|p| p.from == from && p.to == region);
+    let path = cx.failed_path(split, region);
     let (failing, near, healthy, elsewhere) =
         path.map_or((0, 0, 0, 0), |p| (p.failing, p.near, p.healthy, p.elsewhere));
     Reason::Unreachable { failing, near, healthy, elsewhere }
@@ -359,24 +358,22 @@ fn move_cause(
     }
 }
 
-/// Each Unknown region, with the time at which it raises an alarm.
+/// Each Unknown region, with the time at which it raises an alarm. One that clients have left as unreachable raises none.
 pub(crate) fn unknown_alarm_times(cx: &PlanningContext) -> Vec<(RegionIx, Mono)> {
     let alarm = cx.q.fleet.rules.unknown_alarm;
     let has_endpoints = |r: usize| cx.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));
     let all = cx.q.health.regions.iter().enumerate();
-    all.filter(|(r, (health, _))| *health == Health::Unknown && has_endpoints(*r))
+    let was_left = |r: usize| cx.q.health.paths.iter().any(|p| p.to.at() == r && matches!(p.from, PathFrom::Group(_)));
+    all.filter(|(r, (health, _))| *health == Health::Unknown && has_endpoints(*r) && !was_left(*r))
         .map(|(r, (_, since))| (RegionIx::from(r), *since + alarm))
         .collect()
 }
 
 fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
-    let mut alarms: Vec<Alarm> = cx.q.health.all_down.iter().map(|class| Alarm::AllDown { class: *class }).collect();
-    let had_weights = |class: tidegate_domain::ClassIx| {
-        let active = |group: usize| cx.q.state.plan.as_ref().and_then(|p| p.split(class, group.into()));
-        (0..cx.groups).filter_map(active).any(|s| !s.weights.is_empty())
-    };
-    let all_unknown = cx.q.health.all_unknown.iter().copied().filter(|class| had_weights(*class));
-    alarms.extend(all_unknown.map(|class| Alarm::AllDown { class }));
+    // A class whose requests go only to regions of unknown health is not known to fail, and pages nobody.
+    let is_stranded = |class: &&ClassIx| (0..cx.groups).any(|group| cx.is_stranded(class.at() * cx.groups + group));
+    let lost = cx.q.health.all_down.iter().chain(&cx.q.health.all_unknown).filter(is_stranded);
+    let mut alarms: Vec<Alarm> = lost.map(|class| Alarm::AllDown { class: *class }).collect();
     for (split, s) in plan.splits.iter().enumerate() {
         match (cx.mode[split], s.serving) {
             (SplitMode::AllDown, _) => alarms.push(Alarm::AllDown { class: s.class }),

@@ -21,7 +21,7 @@ pub(crate) struct Ledger {
     bps: Vec<u16>,
     /// Per split: the unplaced share. After the safety tier, this is what is shed.
     pub(crate) unplaced: Vec<u16>,
-    /// Per region, all services.
+    /// Per region: the [usage](PlanningContext::usage) of all services.
     load: Vec<Load>,
     /// Backend × region.
     backend_load: Vec<Load>,
@@ -90,7 +90,7 @@ impl Ledger {
     pub(crate) fn put(&mut self, cx: &PlanningContext, split: usize, region: RegionIx, amount: u16) {
         let load = quantum(cx, split) * Load::from(amount);
         self.bps[split * self.regions + region.at()] += amount;
-        self.load[region.at()] += load;
+        self.load[region.at()] += cx.usage(cx.backend_of(split), region, quantum(cx, split)) * Load::from(amount);
         self.backend_load[cx.backend_of(split) * self.regions + region.at()] += load;
     }
     /// Removes up to `amount` from a region, and returns the amount removed.
@@ -99,7 +99,7 @@ impl Ledger {
         let taken = amount.min(self.bps[at]);
         let load = quantum(cx, split) * Load::from(taken);
         self.bps[at] -= taken;
-        self.load[region.at()] -= load;
+        self.load[region.at()] -= cx.usage(cx.backend_of(split), region, quantum(cx, split)) * Load::from(taken);
         self.backend_load[cx.backend_of(split) * self.regions + region.at()] -= load;
         taken
     }
@@ -128,7 +128,8 @@ impl Ledger {
     }
     #[inline]
     fn free_load(&self, cx: &PlanningContext, split: usize, region: RegionIx, goal: bool) -> Load {
-        let all = cx.limit[region.at()].saturating_sub(self.load[region.at()]);
+        let unused = cx.limit[region.at()].saturating_sub(self.load[region.at()]);
+        let all = cx.load_for(cx.backend_of(split), region, unused);
         all.min(cx.backend_limit(split, region, goal).saturating_sub(self.backend_load(cx, split, region)))
     }
     /// Places `want`, the split's unplaced share, in one region that can hold all unplaced load of the class,
@@ -169,7 +170,8 @@ impl Ledger {
     /// The load by which a region exceeds what the split's service may keep there.
     pub(crate) fn over(&self, cx: &PlanningContext, split: usize, region: RegionIx) -> Load {
         let backend = cx.backend_of(split);
-        let all = self.load[region.at()].saturating_sub(cx.limit[region.at()]);
+        let excess = self.load[region.at()].saturating_sub(cx.limit[region.at()]);
+        let all = if excess == 0 { 0 } else { cx.load_for(backend, region, excess).max(1) };
         let own = self.backend_load[backend * self.regions + region.at()];
         all.max(own.saturating_sub(cx.keeping_limit(backend, region)))
     }
@@ -398,9 +400,9 @@ impl ActiveLoads {
             };
             for w in s.weights.iter().filter(|w| w.region.at() < cx.regions) {
                 let carried = Load::from(10_000 - shed.get());
-                let here = Load::from(cx.demand[split]) * carried * Load::from(w.share.get());
-                load[w.region.at()] += here;
-                backend_load[cx.backend_of(split) * cx.regions + w.region.at()] += here;
+                let (part, backend) = (carried * Load::from(w.share.get()), cx.backend_of(split));
+                load[w.region.at()] += cx.usage(backend, w.region, quantum(cx, split)) * part / 10_000;
+                backend_load[backend * cx.regions + w.region.at()] += Load::from(cx.demand[split]) * part;
             }
         }
         Self { load, backend_load }
@@ -450,23 +452,36 @@ pub(crate) fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Se
 }
 
 /// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
+/// Those that are known to fail are listed only when nothing else is left, and then last.
 pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
     let mut order = Vec::with_capacity(cx.regions);
-    let active = cx.has_recovering_endpoint(cx.service_of(split)).then(|| cx.active_split(split)).flatten();
-    let was_listed =
-        |r: &RegionIx| active.is_none_or(|s| s.share(*r) > Bps::ZERO || s.spill.iter().any(|ring| ring.contains(r)));
-    for region in cx.ranked(split) {
-        let location = cx.location(split, *region);
-        let open = location.status != LocationStatus::Empty && location.drain.is_none() && !location.starting;
-        let fit = !matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable)
-            && (cx.may_join_spill(split, *region) || was_listed(region));
-        let alive = fit || cx.mode[split] == SplitMode::AllDown;
-        let carries = weights.iter().any(|w| w.region == *region);
-        if open && alive && !carries && cx.may(split, *region, MoveKind::Safety) {
-            order.push(*region);
+    let was_listed = |r: RegionIx| {
+        cx.active_split(split).is_none_or(|s| s.share(r) > Bps::ZERO || s.spill.iter().any(|ring| ring.contains(&r)))
+    };
+    let all_down = cx.mode[split] == SplitMode::AllDown;
+    for region in cx.ranked(split).iter().copied() {
+        let location = cx.location(split, region);
+        let fit = match location.status {
+            LocationStatus::Empty => continue,
+            LocationStatus::Down | LocationStatus::Unreachable => false,
+            // Losing sight of a region does not bring it back.
+            LocationStatus::Unknown if !cx.q.health.awaits_first_quorum(location.first.at()) => was_listed(region),
+            LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown | LocationStatus::Held => {
+                cx.may_join_spill(split, region) || was_listed(region)
+            }
+        };
+        let open = location.drain.is_none() && !location.starting && cx.may(split, region, MoveKind::Safety);
+        if open && (fit || all_down) && !weights.iter().any(|w| w.region == region) {
+            order.push(region);
         }
     }
-    let ring = |region: &RegionIx| cx.ring(cx.group_of(split), *region);
+    let fails = |r: &RegionIx| {
+        all_down && (cx.location(split, *r).status == LocationStatus::Down || cx.failed_path(split, *r).is_some())
+    };
+    if all_down {
+        order.sort_by_key(fails);
+    }
+    let ring = |region: &RegionIx| (fails(region), cx.ring(cx.group_of(split), *region));
     order.chunk_by(|a, b| ring(a) == ring(b)).map(<[RegionIx]>::to_vec).collect()
 }
 

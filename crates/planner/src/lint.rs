@@ -100,6 +100,21 @@ struct Site {
     recovering: u32,
 }
 
+impl Site {
+    /// The living and total endpoints, or equal numbers if none or all are lost. Recovering ones count as living.
+    fn fraction(self) -> (u128, u128) {
+        let living = self.total - self.down + self.recovering;
+        if living == 0 || living >= self.total { (1, 1) } else { (living.into(), self.total.into()) }
+    }
+    /// How much of its region's limit a split uses here. `part` is the product of its served and weighted basis points.
+    fn usage(self, demand: u128, part: u128) -> u128 {
+        match self.fraction() {
+            (1, 1) => demand * part,
+            (living, total) => demand * 10_000 * total / living * part / 10_000,
+        }
+    }
+}
+
 struct Lint<'a> {
     input: &'a CycleInput,
     fleet: &'a Fleet,
@@ -118,8 +133,8 @@ struct Lint<'a> {
     jurisdiction_of: Vec<usize>,
     held_services: BTreeSet<ServiceIx>,
     all_down: BTreeSet<ClassIx>,
-    /// Regions that a group's clients cannot reach, according to the cycle.
-    cut: BTreeSet<(GroupIx, RegionIx)>,
+    /// Regions that a group's clients cannot reach, according to the cycle: for one service, or for all.
+    cut: BTreeSet<(GroupIx, RegionIx, Option<ServiceIx>)>,
     /// By provider: its API is impaired, according to the cycle.
     frozen: Vec<bool>,
     /// Regions whose own verdict is Down or Unknown.
@@ -269,9 +284,10 @@ impl<'a> Lint<'a> {
             living > 0 && 2 * site.unknown <= living
         };
         let usable = |r: RegionIx| self.is_candidate(s.class, r) && !self.is_drained(s.class, r);
-        let reached = |r: RegionIx| usable(r) && alive(r) && !self.cut.contains(&(s.group, r));
+        let is_cut = |r| [None, Some(self.service(s.class))].iter().any(|only| self.cut.contains(&(s.group, r, *only)));
+        let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r);
         let site = self.site(s.class, region);
-        self.cut.contains(&(s.group, region))
+        is_cut(region)
             && site.down < site.total
             && !self.is_held(s.class)
             && (0..self.fleet.regions.len()).map(RegionIx::from).any(reached)
@@ -449,9 +465,9 @@ impl<'a> Lint<'a> {
     }
 }
 
-fn cut_of(path: &tidegate_domain::PathFailure) -> Option<(GroupIx, RegionIx)> {
+fn cut_of(path: &tidegate_domain::PathFailure) -> Option<(GroupIx, RegionIx, Option<ServiceIx>)> {
     match path.from {
-        tidegate_domain::PathFrom::Group(g) => Some((g, path.to)),
+        tidegate_domain::PathFrom::Group(g) => Some((g, path.to, path.service)),
         tidegate_domain::PathFrom::Provider(_) => None,
     }
 }

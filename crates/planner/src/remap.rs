@@ -109,7 +109,10 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
             Some(DisplacedShare { class: class(d.class)?, group: group(d.group)?, region: region(d.region)?, ..*d })
         }),
         cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: vantage(c.vantage)?, ..*c })),
-        paths: sorted(&state.paths, |p| Some(PathFailure { from: side(p.from)?, to: region(p.to)?, ..*p })),
+        paths: sorted(&state.paths, |p| {
+            let service = p.service.map_or(Some(None), |s| service(s).map(Some))?;
+            Some(PathFailure { from: side(p.from)?, to: region(p.to)?, service, ..*p })
+        }),
         passive_failures: sorted(&state.passive_failures, failure),
         outliers: sorted(&state.outliers, |o| {
             Some(Outlier { endpoint: endpoint(o.endpoint)?, failure: failure(&o.failure)? })

@@ -30,10 +30,12 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
             format!("{} is healthy and may receive traffic again", fleet.subject_name(*subject))
         }
         Reason::Unfit { subject, health } => format!("{} is {}", fleet.subject_name(*subject), health.as_str()),
-        Reason::Unreachable { failing, near, healthy, elsewhere } => format!(
-            "not reached from here: {failing} of {near} probers near these clients see it failing, {healthy} of {elsewhere} \
-                 elsewhere see it healthy"
-        ),
+        Reason::Unreachable { failing, near, healthy, elsewhere } => {
+            format!(
+                "not reached from here: {}",
+                path_message((*failing, *near), "near these clients", (*healthy, *elsewhere))
+            )
+        }
         Reason::RequestErrors { affected, edges, rate } => {
             format!("{affected} of {edges} edges see {rate} of their requests fail there")
         }
@@ -177,22 +179,6 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         let name = fleet.vantages.get(cut.vantage.at())?.name.to_string();
         Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
     };
-    let path = |p: &PathFailure| {
-        let (from, near) = match p.from {
-            PathFrom::Group(g) => (fleet.groups.get(g.at())?.name.to_string(), "near these clients"),
-            PathFrom::Provider(x) => (fleet.providers.get(x.at())?.name.to_string(), "there"),
-        };
-        let PathFailure { failing, near: total, healthy, elsewhere, .. } = p;
-        Some(Finding {
-            kind: "path",
-            name: format!("from {from} to {}", fleet.regions.get(p.to.at())?.name),
-            status: "failing",
-            since: p.since,
-            evidence: format!(
-                "{failing} of {total} probers {near} see it failing, {healthy} of {elsewhere} elsewhere see it healthy"
-            ),
-        })
-    };
     let passive = |failure: &PassiveFailure| {
         let (service, region) = (fleet.services.get(failure.service.at())?, fleet.regions.get(failure.region.at())?);
         let (status, evidence) = describe_passive_failure(failure)?;
@@ -206,7 +192,8 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         Some(Finding { kind: "endpoint", name, status, since: o.failure.since, evidence })
     };
     let probers = state.cut_off.iter().filter_map(prober);
-    let paths = state.paths.iter().filter_map(path);
+    let same_path = state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to));
+    let paths = same_path.filter_map(|failures| path_finding(failures, fleet));
     let api = |impairment: &ApiImpairment| {
         let name = fleet.providers.get(impairment.provider.at())?.name.to_string();
         let evidence = api_message(impairment);
@@ -227,6 +214,30 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     let services = state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet));
     let failures = state.passive_failures.iter().filter_map(passive).chain(state.outliers.iter().filter_map(endpoint));
     probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(failures).chain(services).collect()
+}
+
+fn path_message((failing, total): (u16, u16), side: &str, (healthy, elsewhere): (u16, u16)) -> String {
+    let others =
+        if elsewhere > 0 { format!(", {healthy} of {elsewhere} elsewhere see it healthy") } else { String::new() };
+    format!("{failing} of {total} probers {side} see it failing{others}")
+}
+
+/// One finding for the `failures` of one side and region, which differ only in their service.
+fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
+    let first = failures.iter().min_by_key(|p| p.since)?;
+    let (from, side) = match first.from {
+        PathFrom::Group(g) => (&fleet.groups.get(g.at())?.name, "near these clients"),
+        PathFrom::Provider(p) => (&fleet.providers.get(p.at())?.name, "there"),
+    };
+    let services = failures.iter().filter_map(|p| Some(fleet.services.get(p.service?.at())?.name.to_string()));
+    let services = list_names("; this affects", &services.collect::<Vec<_>>()).unwrap_or_default();
+    Some(Finding {
+        kind: "path",
+        name: format!("from {from} to {}", fleet.regions.get(first.to.at())?.name),
+        status: "failing",
+        since: first.since,
+        evidence: path_message((first.failing, first.near), side, (first.healthy, first.elsewhere)) + &services,
+    })
 }
 
 /// The status and evidence of a passive failure, or `None` if it has ended.

@@ -75,7 +75,7 @@ fn all_verdicts() -> Vec<Verdict> {
         // The exhaustive match is a reminder to add new kinds to the list above.
         let age = match kind {
             Up | Slow | UserPath | Down | Unseen | CutOff | Unreliable | OtherRevision => Some(Millis(250)),
-            Stale => None,
+            Stale | VoteKind::Isolated => None,
         };
         // There are more kinds than vantages, so the first vantage votes twice.
         Vote { vantage: VantageIx::from(v % 8), kind, age }
@@ -110,6 +110,7 @@ fn passive_failure(region: u16, health: Health, slowness: Option<Slowness>) -> P
 fn all_findings() -> PlannerState {
     let cut = |vantage, cause| CutOffProber { vantage: VantageIx(vantage), since: SINCE, cause, healthy_since: None };
     let path = |from| PathFailure {
+        service: None,
         from,
         to: RegionIx(1),
         since: SINCE,

@@ -8,6 +8,7 @@ use axum::Json;
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Health, Subject};
+use tidegate_planner::health::unhandled_losses;
 
 #[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
@@ -25,7 +26,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         components: app.peers.components(),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         alertmanagers: app.paging.statuses(),
-        cost: app.market.checks(&model),
+        cost: app.market.checks(&model).into_iter().chain(crate::health_query::check(&app)).collect(),
+        unhandled_losses: unhandled_losses(&model.fleet).collect(),
+        control_plane_declared: model.fleet.control_plane.is_some(),
     };
     Ok(Json(api::checks::checks(&status, &inputs)))
 }

@@ -183,7 +183,8 @@ impl FailureOnsets {
             passive("endpoint", &o.failure, Some(o.endpoint), before.map(|old| &old.failure));
         }
         let existed = |from, to| previous.paths.iter().any(|p| (p.from, p.to) == (from, to));
-        for p in state.paths.iter().filter(|p| !existed(p.from, p.to)) {
+        let first_of_each = state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)).map(|same| &same[0]);
+        for p in first_of_each.filter(|p| !existed(p.from, p.to)) {
             if let Some(since) = self.not_reached(fleet, p.from, p.to) {
                 let after = p.since.since(since);
                 found.push(DetectionLatency { kind: "path", found: "down", by: "probers", after });

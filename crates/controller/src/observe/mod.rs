@@ -17,6 +17,7 @@ pub(crate) mod observations;
 pub(crate) mod outliers;
 pub(crate) mod reports;
 pub(crate) mod sample;
+pub(crate) mod signals;
 pub(crate) mod solver;
 pub(crate) mod sorted;
 pub(crate) mod window;

@@ -7,8 +7,9 @@ use crate::observe::loads::{self, Loads};
 use crate::observe::members::Members;
 use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
+use crate::observe::signals::{self, Signals};
 use crate::observe::window::TrafficWindow;
-use crate::protocol::input::Now;
+use crate::protocol::input::{ClassLoad, Now};
 use std::sync::Arc;
 use tidegate_domain::{AvailableReading, Fleet, Intents, Mono, Observations, PassiveFailure, Plan, PodView};
 use tidegate_store::record::SavedCostState;
@@ -25,6 +26,7 @@ pub(crate) struct Observers {
     pub(crate) economy: Arc<Economy>,
     /// Edge measurements from the last few seconds.
     pub(crate) window: TrafficWindow,
+    pub(crate) signals: Signals,
     pub(crate) clusters: Clusters,
     /// Gossip members reachable from this server.
     pub(crate) members: Members,
@@ -35,6 +37,7 @@ impl Observers {
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
+        self.signals = Signals::default();
         if let Some(old) = old {
             self.demand.reindex(old, new);
             self.economy = Arc::new(self.economy.reindexed(old, new));
@@ -47,7 +50,21 @@ impl Observers {
         self.clusters.expect(fleet, now);
         self.demand.settle(fleet, now);
         self.window.expire(now);
+        self.signals.expire(now);
         self.window.learn(failures, now);
+    }
+
+    /// Records an edge's requests as signals. Returns whether they newly fail while a prober reports a failure, which
+    /// needs a cycle at once.
+    pub(crate) fn record_signals(
+        &mut self,
+        fleet: &Fleet,
+        (edge, group): (&str, &str),
+        classes: &[ClassLoad],
+        at: Mono,
+    ) -> bool {
+        self.signals.record(&self.names, edge, group, classes, at)
+            && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
     }
 
     /// Applies feed readings. Returns whether a cycle is needed at once.
@@ -107,6 +124,7 @@ impl Observers {
             cost: self.economy.evaluation.clone(),
             traffic,
             endpoints,
+            signals: fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports.newest, now.mono)),
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),

@@ -66,6 +66,15 @@ pub enum LoadEvent {
     Gone { edge: String, stream: u64 },
 }
 
+/// A region that the health query reports as failing.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueriedFailure {
+    /// `aws/us-east-1`.
+    pub region: String,
+    /// The failing service, or `None` for all of them.
+    pub service: Option<String>,
+}
+
 /// One class of a load report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassLoad {
@@ -369,6 +378,8 @@ pub enum Input {
     Readings(Vec<AvailableReading>),
     /// Cost state saved before this server restarted. Sent after [`Self::Loaded`].
     CostState(SavedCostState),
+    /// A result of the health query. It replaces the last, and expires after five seconds.
+    HealthQuery(Vec<QueriedFailure>),
     Load(LoadEvent),
     /// The load of an edge that is connected to another server.
     RemoteLoad {

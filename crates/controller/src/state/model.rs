@@ -189,9 +189,14 @@ impl Model {
                 "its local health is poor: its loop ran late, or it was cut off just before".to_owned()
             }
             Some(VoteKind::OtherRevision) => "reports on another fleet revision".to_owned(),
-            Some(VoteKind::Up | VoteKind::Slow | VoteKind::UserPath | VoteKind::Down | VoteKind::Unseen) => {
-                "its vote does not count".to_owned()
-            }
+            Some(
+                VoteKind::Up
+                | VoteKind::Slow
+                | VoteKind::UserPath
+                | VoteKind::Down
+                | VoteKind::Unseen
+                | VoteKind::Isolated,
+            ) => "its vote does not count".to_owned(),
         };
         Some(why)
     }

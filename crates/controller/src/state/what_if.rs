@@ -174,6 +174,7 @@ impl Model {
             measured_demand: self.edge_measurements.demand.clone(),
             traffic: self.edge_measurements.traffic.clone(),
             endpoints: self.edge_measurements.endpoints.clone(),
+            signals: Vec::new(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),
             pods: self.pods.as_ref().clone(),

@@ -235,11 +235,13 @@ impl<'a> Sizer<'a> {
         if steps_paused(self.cx).is_some() || !self.cx.safety_on {
             return Some(PoolStatus::Paused);
         }
-        if moving {
+        // A finding that clients cannot reach the region is too weak a reason to remove pods.
+        let region = self.cx.q.fleet.cluster_of(pool).region;
+        let mut splits = placement.classes.iter().flat_map(|c| c.at() * self.cx.groups..(c.at() + 1) * self.cx.groups);
+        if moving || splits.any(|split| self.cx.failed_path(split, region).is_some()) {
             return Some(PoolStatus::AwaitingMove);
         }
         let WorkloadRole::Server { standby, .. } = placement.role else { return None };
-        let region = self.cx.q.fleet.cluster_of(pool).region;
         let drained = self.cx.location(placement.classes[0].at() * self.cx.groups, region).drain.is_some();
         if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
             return Some(PoolStatus::AwaitingDemand);

@@ -224,28 +224,23 @@ impl PlanningContext<'_> {
     /// unchanged, since the probers near it are then more likely to be cut off.
     pub(super) fn mark_unreachable(&mut self) {
         let fleet = self.q.fleet;
-        let mut by_group = vec![false; self.groups * self.regions];
-        for p in &self.q.health.paths {
-            if let PathFrom::Group(group_index) = p.from
-                && group_index.at() < self.groups
-                && p.to.at() < self.regions
-            {
-                by_group[group_index.at() * self.regions + p.to.at()] = true;
-                self.any_unavailable = true;
-            }
-        }
-        if !by_group.contains(&true) {
+        let paths = &self.q.health.paths;
+        if !paths.iter().any(|p| matches!(p.from, PathFrom::Group(_))) {
             return;
         }
+        self.any_unavailable = true;
         let alive = |status: LocationStatus| {
             matches!(status, LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown)
         };
-        let mut cut = vec![false; fleet.classes.len() * by_group.len()];
+        let mut cut = vec![false; fleet.classes.len() * self.groups * self.regions];
         for split in 0..fleet.classes.len() * self.groups {
-            let unreachable = |r: &RegionIx| by_group[self.group_of(split).at() * self.regions + r.at()];
+            let unreachable = |r: &RegionIx| self.failed_path(split, *r).is_some();
             let open = |r: &RegionIx| self.is_candidate(split, *r) && self.location(split, *r).drain.is_none();
             let known = |r: &RegionIx| {
-                matches!(self.location(split, *r).status, LocationStatus::Healthy | LocationStatus::Degraded)
+                // Pods are started for the goal. The traffic waits until probers have seen them respond.
+                let location = self.location(split, *r);
+                matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded)
+                    && !(location.starting && self.q.assume == Assume::ReadyPods)
             };
             if self.is_held(self.service_of(split))
                 || !self.all_regions().any(|r| open(&r) && known(&r) && !unreachable(&r))
@@ -280,7 +275,9 @@ impl PlanningContext<'_> {
             });
             // Pods can be started elsewhere, and take load as they become ready: nothing is gained by waiting for the old ones.
             let placed = self.backends.placement(self.backend_of(split)).is_some();
-            let lost = all_down.contains(&class) && !(placed && self.q.assume == Assume::MovesFinished);
+            let lost = all_down.contains(&class)
+                && !(placed && self.q.assume == Assume::MovesFinished)
+                && (self.weighted_regions(split).next().is_none() || self.is_stranded(split));
             let all_down = (lost && !self.is_held(self.service_of(split))) || !serving;
             let resuming = if all_down || placed { None } else { self.resuming_until(split) };
             self.resuming.extend(resuming.map(|until| (split, until)));

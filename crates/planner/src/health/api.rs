@@ -103,6 +103,6 @@ fn probed(
             (since + fleet.rules.up_after > now).then(|| cause(Some(since)))
         }
         // There is no quorum, so the impairment continues.
-        (VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy, Some(ApiCause::Probed { .. })) => Some(cause(None)),
+        (VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed, Some(ApiCause::Probed { .. })) => Some(cause(None)),
     }
 }

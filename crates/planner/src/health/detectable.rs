@@ -1,11 +1,12 @@
-//! Determines which outages the configured vantages are able to detect. Used by `config check`.
+//! Determines which losses the fleet would fail over from, given where its vantages and servers run. Used by
+//! `config check` and `check`.
 
 use super::quorum::assigned;
 use std::collections::BTreeSet;
-use tidegate_domain::{Fleet, ProviderIx, RegionIx};
+use tidegate_domain::{Fleet, ProviderIx, RegionIx, Subject};
 
-/// For each provider and region: whether a quorum could detect its loss together with all vantages in it, and a message
-/// that explains why. Locations without endpoints count as detectable.
+/// For each provider and region: whether Tidegate would notice and act on its loss together with everything that runs in
+/// it, and a message that explains why. A loss that takes no endpoint, or every endpoint, needs no detection.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Detectability {
     /// Indexed by provider.
@@ -14,59 +15,133 @@ pub struct Detectability {
     pub regions: Vec<(RegionIx, bool, String)>,
 }
 
-/// Checks the loss of every provider and region of `fleet` against the quorum rule.
-#[must_use]
-pub fn detectability(fleet: &Fleet) -> Detectability {
-    let regions: Vec<RegionIx> = (0..fleet.regions.len()).map(RegionIx::from).collect();
-    let provider = |p: ProviderIx| {
-        let own: Vec<RegionIx> =
-            regions.iter().copied().filter(|r| fleet.provider_of(*r) == p && fleet.has_endpoints(*r)).collect();
-        if own.is_empty() {
-            return (p, true, NO_ENDPOINTS.to_owned());
-        }
-        let mut answers: Vec<(bool, String)> =
-            own.iter().map(|r| check_quorum(fleet, *r, |v| fleet.provider_of(v) != p)).collect();
-        let detectable = answers.iter().filter(|a| a.0).count();
-        // Report the weakest of the regions that a provider verdict needs.
-        answers.sort_by_key(|a| !a.0);
-        let (_, message) = answers.swap_remove(own.len().min(2) - 1);
-        (p, detectable >= own.len().min(2), message)
-    };
-    let region = |r: &RegionIx| {
-        if !fleet.has_endpoints(*r) {
-            return (*r, true, NO_ENDPOINTS.to_owned());
-        }
-        let (detectable, message) = check_quorum(fleet, *r, |v| v != *r);
-        (*r, detectable, message)
-    };
-    Detectability {
-        providers: (0..fleet.providers.len()).map(|p| provider(ProviderIx::from(p))).collect(),
-        regions: regions.iter().map(region).collect(),
+impl Detectability {
+    /// Every loss, providers first.
+    pub fn losses(self) -> impl Iterator<Item = (Subject, bool, String)> {
+        let providers = self.providers.into_iter().map(|(p, handled, why)| (Subject::Provider(p), handled, why));
+        providers.chain(self.regions.into_iter().map(|(r, handled, why)| (Subject::Region(r), handled, why)))
     }
 }
 
-const NO_ENDPOINTS: &str = "it has no endpoints";
+/// Checks the loss of every provider and region of `fleet`.
+#[must_use]
+pub fn detectability(fleet: &Fleet) -> Detectability {
+    let serving = serving_regions(fleet);
+    let check = |lost: Subject| match check_loss(fleet, &serving, lost) {
+        Ok(message) => (true, message),
+        Err(message) => (false, message),
+    };
+    let providers = (0..fleet.providers.len()).map(ProviderIx::from).map(|p| (p, check(Subject::Provider(p))));
+    let regions = (0..fleet.regions.len()).map(RegionIx::from).map(|r| (r, check(Subject::Region(r))));
+    Detectability {
+        providers: providers.map(|(p, (handled, why))| (p, handled, why)).collect(),
+        regions: regions.map(|(r, (handled, why))| (r, handled, why)).collect(),
+    }
+}
 
-/// Whether the vantages of `region` that are `outside` can form a quorum when all of them are eligible.
-fn check_quorum(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -> (bool, String) {
-    let vantage_regions =
-        assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region).filter(|v| outside(*v));
-    let providers: Vec<ProviderIx> = vantage_regions.map(|v| fleet.provider_of(v)).collect();
-    let total = providers.len();
-    let largest = providers.iter().map(|p| providers.iter().filter(|other| *other == p).count()).max().unwrap_or(0);
-    match providers.iter().collect::<BTreeSet<_>>().len() {
-        0 => (false, "no vantage probes it from outside; add vantages in two other providers".to_owned()),
-        1 => {
-            let name = &fleet.providers[providers[0].at()].name;
-            (false, format!("it is probed from outside only by vantages in {name}; add a vantage in another provider"))
+/// Describes each loss that Tidegate would not notice or could not act on, like `losing aws: …`.
+pub fn unhandled_losses(fleet: &Fleet) -> impl Iterator<Item = String> {
+    let unhandled = detectability(fleet).losses().filter(|(_, handled, _)| !handled);
+    unhandled.map(|(lost, _, why)| format!("losing {}: {why}", fleet.subject_name(lost)))
+}
+
+/// Describes what the fleet lacks for a verdict on the loss of the subject's location, if anything.
+pub(crate) fn missing_quorum(fleet: &Fleet, subject: Subject) -> Option<String> {
+    let serving = serving_regions(fleet);
+    let lost: Vec<RegionIx> = serving.iter().copied().filter(|r| contains(fleet, subject, *r)).collect();
+    (!lost.is_empty()).then(|| quorum(fleet, &serving, subject, &lost).err())?
+}
+
+fn serving_regions(fleet: &Fleet) -> Vec<RegionIx> {
+    fleet.endpoints.iter().map(|e| e.region).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn contains(fleet: &Fleet, subject: Subject, region: RegionIx) -> bool {
+    match subject {
+        Subject::Provider(p) => fleet.provider_of(region) == p,
+        Subject::Region(r) => region == r,
+        Subject::Endpoint(e) => region == fleet.endpoints[e.at()].region,
+    }
+}
+
+/// The regions of the vantages that probe `region` and survive the loss.
+fn surviving_probers(fleet: &Fleet, loss: Subject, region: RegionIx) -> Vec<RegionIx> {
+    let regions = assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region);
+    regions.filter(|r| !contains(fleet, loss, *r)).collect()
+}
+
+fn check_loss(fleet: &Fleet, serving: &[RegionIx], loss: Subject) -> Result<String, String> {
+    let (lost, left): (Vec<RegionIx>, Vec<RegionIx>) = serving.iter().partition(|r| contains(fleet, loss, **r));
+    if lost.is_empty() {
+        return Ok("it has no endpoints".to_owned());
+    }
+    if left.is_empty() {
+        return Ok("it holds every endpoint, so there is nowhere to fail over to".to_owned());
+    }
+    if let Some(unseen) = serving.iter().find(|r| surviving_probers(fleet, loss, **r).is_empty()) {
+        let name = &fleet.regions[unseen.at()].name;
+        return Err(format!(
+            "no vantage would be left to probe {name}; add a vantage outside {}",
+            fleet.subject_name(loss)
+        ));
+    }
+    control_plane_survives(fleet, loss)?;
+    Ok(quorum(fleet, serving, loss, &lost).unwrap_or_else(|why| {
+        let fewest = lost.iter().map(|r| surviving_probers(fleet, loss, *r).len()).min();
+        let when = if fewest == Some(1) {
+            "when the prober and the group's own requests fail there"
+        } else {
+            "when two probers cannot reach it"
+        };
+        format!("no verdict, because {why}; each client group leaves it {when}")
+    }))
+}
+
+fn control_plane_survives(fleet: &Fleet, loss: Subject) -> Result<(), String> {
+    let Some(control_plane) = &fleet.control_plane else { return Ok(()) };
+    let left = |regions: &[RegionIx]| regions.iter().filter(|r| !contains(fleet, loss, **r)).count();
+    let (members, remaining) = (control_plane.store.len(), left(&control_plane.store));
+    if left(&control_plane.servers) == 0 {
+        Err("no server would be left to move its traffic; run a server elsewhere".to_owned())
+    } else if members > 0 && remaining * 2 <= members {
+        Err(format!(
+            "only {remaining} of {members} store members would be left, so no plan could be stored; spread them so that a \
+             majority survives"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Describes the quorum on the weakest of the `lost` regions that a verdict needs, or why there is none.
+fn quorum(fleet: &Fleet, serving: &[RegionIx], loss: Subject, lost: &[RegionIx]) -> Result<String, String> {
+    // Without references, a vantage votes only while it reaches an endpoint at another provider.
+    let votes = |provider: &ProviderIx| {
+        let is_reached = |r: &RegionIx| fleet.provider_of(*r) != *provider && !contains(fleet, loss, *r);
+        !fleet.references.is_empty() || serving.iter().any(is_reached)
+    };
+    let of_region = |region: &RegionIx| {
+        let probers = surviving_probers(fleet, loss, *region).into_iter().map(|r| fleet.provider_of(r));
+        let probers: Vec<ProviderIx> = probers.collect();
+        let voters: Vec<ProviderIx> = probers.iter().copied().filter(votes).collect();
+        match (probers.iter().collect::<BTreeSet<_>>().len(), voters.iter().collect::<BTreeSet<_>>().len()) {
+            (0, _) => Err("no vantage probes it from outside".to_owned()),
+            (1, _) => Err(format!("only vantages in {} probe it from outside", fleet.providers[probers[0].at()].name)),
+            (_, spanned) if spanned >= 2 && voters.len() * 2 >= probers.len() => Ok(quorum_message(&voters, spanned)),
+            _ => Err("the fleet has no references, and too few vantages would reach another provider".to_owned()),
         }
-        spanned => {
-            let spare = (total / 2).min(total - largest - 1);
-            let probed = format!("{total} vantages in {spanned} providers probe it from outside");
-            match spare {
-                0 => (true, format!("{probed}; an outage may go undetected if one of them stops reporting")),
-                _ => (true, format!("{probed}; an outage is still detected if any {spare} of them stop reporting")),
-            }
-        }
+    };
+    let mut answers: Vec<Result<String, String>> = lost.iter().map(of_region).collect();
+    answers.sort_by_key(Result::is_err);
+    answers.swap_remove(lost.len().min(2) - 1)
+}
+
+fn quorum_message(voters: &[ProviderIx], providers: usize) -> String {
+    let total = voters.len();
+    let largest = voters.iter().map(|p| voters.iter().filter(|other| *other == p).count()).max().unwrap_or(0);
+    let probed = format!("{total} vantages in {providers} providers probe it from outside");
+    match (total / 2).min(total - largest - 1) {
+        0 => format!("{probed}; a verdict needs all of them to report"),
+        spare => format!("{probed}; an outage is still detected if any {spare} of them stop reporting"),
     }
 }

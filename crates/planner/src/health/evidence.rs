@@ -9,9 +9,9 @@ use tidegate_domain::{
     Vote, VoteKind,
 };
 
-/// One voter's view of one region.
+/// One voter's view of one region, or of one service in it.
 #[derive(Debug, Clone, Copy, Default)]
-struct RegionView {
+pub(super) struct RegionView {
     all: u32,
     failing: u32,
     slow: u32,
@@ -20,7 +20,7 @@ struct RegionView {
     unseen: u32,
 }
 impl RegionView {
-    fn add(&mut self, state: TargetState) {
+    pub(super) fn add(&mut self, state: TargetState) {
         self.all += 1;
         match state {
             TargetState::Unseen => self.unseen += 1,
@@ -31,7 +31,7 @@ impl RegionView {
         }
     }
     /// Its vote on the region, using the same endpoint threshold as the region's verdict.
-    fn vote(&self) -> VoteKind {
+    pub(super) fn vote(&self) -> VoteKind {
         if transition::reaches_threshold(self.failing, self.all) {
             VoteKind::Down
         } else if transition::reaches_threshold(self.unseen, self.all) {
@@ -53,6 +53,8 @@ pub(super) struct RegionViews {
     views: Vec<Vec<RegionView>>,
     /// By region: it has at least one endpoint.
     has_endpoints: Vec<bool>,
+    /// By region: the verdict on one of its endpoints rests on vantages inside it.
+    uses_inside: Vec<bool>,
     /// By region: an eligible voter sees at least one of its endpoints as not healthy.
     pub(super) suspect: Vec<bool>,
 }
@@ -61,11 +63,12 @@ impl RegionViews {
         let mut views: Vec<Vec<RegionView>> =
             panels.iter().map(|b| vec![RegionView::default(); b.members.len()]).collect();
         let mut has_endpoints = vec![false; panels.len()];
-        let mut suspect = has_endpoints.clone();
+        let (mut suspect, mut uses_inside) = (has_endpoints.clone(), has_endpoints.clone());
         let mut healthy = vec![0_u32; panels.len()];
         for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             let r = e.region.at();
             has_endpoints[r] = true;
+            uses_inside[r] |= counts[i].uses_inside;
             if counts[i].all_healthy {
                 healthy[r] += 1;
                 continue;
@@ -78,7 +81,7 @@ impl RegionViews {
         for (views, healthy) in views.iter_mut().zip(&healthy) {
             views.iter_mut().for_each(|s| s.all += healthy);
         }
-        Self { views, has_endpoints, suspect }
+        Self { views, has_endpoints, uses_inside, suspect }
     }
     /// The vote on the region by the voter at `position`.
     pub(super) fn vote(&self, region: usize, position: usize) -> VoteKind {
@@ -95,7 +98,7 @@ pub(super) fn verdicts(
     assessment: &HealthAssessment,
 ) -> Vec<Verdict> {
     let HealthAssessment { endpoints, regions, providers, .. } = assessment;
-    let RegionViews { views, has_endpoints, .. } = views;
+    let RegionViews { views, has_endpoints, uses_inside, .. } = views;
     let mut all = Vec::with_capacity(providers.len() + regions.len() + endpoints.len());
     for (p, current) in providers.iter().enumerate() {
         let own: Vec<usize> =
@@ -106,7 +109,7 @@ pub(super) fn verdicts(
         }
     }
     for (r, current) in regions.iter().enumerate().filter(|(r, _)| has_endpoints[*r]) {
-        let members = panels[r].members.iter().zip(&views[r]);
+        let members = panels[r].counted(uses_inside[r]).iter().zip(&views[r]);
         let votes = members.map(|(m, view)| m.vote(view.vote())).collect();
         all.push(location_verdict(fleet, Subject::Region(RegionIx::from(r)), *current, votes));
     }
@@ -181,7 +184,7 @@ fn endpoint_verdict(
 ) -> Verdict {
     let (tally, EndpointHealth { health, since, .. }) = (&count.tally, current);
     let (voters, eligible, (agreeing, agreeing_providers)) = (tally.voters, tally.eligible, tally.agreeing(health));
-    let votes = if health == Health::Healthy { Vec::new() } else { panel.votes(endpoint) };
+    let votes = if health == Health::Healthy { Vec::new() } else { panel.votes(endpoint, count.uses_inside) };
     Verdict {
         subject: Subject::Endpoint(endpoint),
         health,

@@ -15,7 +15,7 @@ pub(super) fn pools(fleet: &Fleet, view: &Observations, before: &PlannerState, c
         if observed.reachable() > 0 {
             // Its first pods must not make their region unknown: it stays idle until the probers agree on it.
             let undecided =
-                matches!(counts[endpoint.at()].outside_region, VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy);
+                matches!(counts[endpoint.at()].outside_region, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed);
             return undecided && before.pools.get(index.at()).is_some_and(|state| state.idle);
         }
         let own = &fleet.endpoints[endpoint.at()];

@@ -16,6 +16,7 @@ mod outliers;
 mod partition;
 mod paths;
 mod quorum;
+mod reachability;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -23,7 +24,8 @@ mod transition;
 mod visibility;
 
 pub use api::{api_probers, probe_assignments};
-pub use detectable::{Detectability, detectability};
+pub(crate) use detectable::missing_quorum;
+pub use detectable::{Detectability, detectability, unhandled_losses};
 pub use paths::probers_near;
 pub use quorum::{PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
 
@@ -57,7 +59,7 @@ pub struct HealthAssessment {
     pub recent_downs: Vec<(EndpointIx, Mono)>,
     /// Cut-off probers, sorted by vantage. Their votes are ignored.
     pub cut_off: Vec<CutOffProber>,
-    /// Regions that are unreachable from one side only, sorted by side and region.
+    /// Regions that are unreachable from one side only, sorted by side, region and service.
     pub paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
     pub passive_failures: Vec<PassiveFailure>,
@@ -82,8 +84,8 @@ pub struct HealthAssessment {
     /// Classes for which every permitted region with endpoints of the service is Down or Unknown, and at least one is
     /// Down. A region also counts as Down for a class if all of the service's endpoints in it are.
     pub all_down: Vec<ClassIx>,
-    /// Classes for which every such region is Unknown after having had a verdict. The weights stay, as always for
-    /// Unknown, but an operator must be alerted. Empty after a start, when nothing is known yet.
+    /// Classes for which every such region is Unknown after having had a verdict. Empty
+    /// after a start, when nothing is known yet.
     pub all_unknown: Vec<ClassIx>,
     /// By pool index: it has no ready pod and no traffic.
     pub idle: Vec<bool>,
@@ -176,11 +178,6 @@ impl HealthAssessment {
 /// this process's monotonic clock. The mask and the drains do not decide any verdict, only how much capacity a service
 /// would lose by one. Evaluating the same observations again before [`HealthAssessment::wake`], with this result as the state,
 /// gives the same result.
-///
-/// Staying Healthy needs less than a full quorum. If too few voters remain, or have probed a location since they
-/// started, it stays Healthy as long as two thirds of those that have, from two providers, see it respond. A response
-/// proves that the location is alive however many probers died elsewhere, and the last cloud's regions must not become
-/// Unknown when two others have failed. Down, Degraded and recovery always need the full quorum.
 #[must_use]
 pub fn evaluate(
     fleet: &Fleet,
@@ -230,11 +227,13 @@ pub fn evaluate_with_rule(
     let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
     (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
         (paths, suspected, passive_failures, apis);
+    let reach_wake = reachability::add_findings(&first_pass, &panels, &mut assessment);
     let (partition, heal_wake) =
         partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
     (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
         (partition, visibility.low_visibility.clone(), followed, outliers);
-    let wakes = [stale_at, cut_wake, paths_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
+    let wakes =
+        [stale_at, cut_wake, paths_wake, reach_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
     assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
     assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
     (assessment.all_down, assessment.all_unknown) = unservable_classes(fleet, &assessment);
@@ -373,9 +372,9 @@ impl HealthPass<'_> {
         // the edges ejected are recovering. A single outlier says nothing about its region.
         let own = match endpoint.step.health {
             Health::Down | Health::Degraded if endpoint.edges.is_outlier => match endpoint.count.outside_region {
-                VoteOutcome::Healthy | VoteOutcome::WeaklyHealthy => Health::Healthy,
+                VoteOutcome::Healthy => Health::Healthy,
                 VoteOutcome::Slow => Health::Degraded,
-                VoteOutcome::NoQuorum => Health::Unknown,
+                VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed => Health::Unknown,
                 VoteOutcome::Down { .. } => Health::Down,
             },
             Health::Down if endpoint.edges.status.is_some() && !endpoint.count.outside_region.is_down() => {
@@ -386,11 +385,15 @@ impl HealthPass<'_> {
         let provider_was_down = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));
         let for_provider = match endpoint.count.outside_provider {
             VoteOutcome::Down { .. } => Health::Down,
-            // There are too few voters on the provider as a whole, but its regions are known to be healthy.
-            VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy if own == Health::Healthy => Health::Healthy,
-            VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => Health::Unknown,
             // A provider recovers no faster than its endpoints, and recovering endpoints do not take it down.
-            VoteOutcome::Healthy | VoteOutcome::Slow if own == Health::Down && provider_was_down => Health::Down,
+            VoteOutcome::Healthy | VoteOutcome::Slow | VoteOutcome::Unconfirmed
+                if own == Health::Down && provider_was_down =>
+            {
+                Health::Down
+            }
+            // There are too few voters on the provider as a whole, but its regions are known to be healthy.
+            VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed if own == Health::Healthy => Health::Healthy,
+            VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed => Health::Unknown,
             VoteOutcome::Healthy | VoteOutcome::Slow if matches!(own, Health::Down | Health::Unknown) => {
                 Health::Unknown
             }

@@ -12,8 +12,8 @@ use tidegate_domain::{
     SuspectedPath, VantageIx, VoteKind,
 };
 
-/// A single prober's report never moves traffic.
-const NEAR_MIN: u16 = 2;
+/// A single prober's report never moves traffic on its own.
+pub(super) const NEAR_MIN: u16 = 2;
 
 /// The probers near the clients of `group`, sorted by index: those in its area and jurisdiction or, if there are fewer
 /// than two, all in its area.
@@ -43,7 +43,8 @@ pub(super) fn evaluate(
     before: &PlannerState,
     (regions, now): (&[(Health, Mono)], Mono),
 ) -> (Vec<PathFailure>, Vec<SuspectedPath>, Option<Mono>) {
-    let is_candidate = |r: &usize| views.suspect[*r] || before.paths.iter().any(|p| p.to.at() == *r);
+    let is_candidate =
+        |r: &usize| views.suspect[*r] || before.paths.iter().any(|p| p.to.at() == *r && p.service.is_none());
     let regions: Vec<(usize, bool)> =
         (0..panels.len()).filter(is_candidate).map(|r| (r, regions[r].0 == Health::Down)).collect();
     let (mut found, mut suspected, mut wake) = (Vec::new(), Vec::new(), None);
@@ -53,11 +54,10 @@ pub(super) fn evaluate(
     for (from, near) in sides(fleet) {
         for (r, is_down) in &regions {
             let to = RegionIx::from(*r);
-            let previous = before.paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
+            let previous = PathFailure::find(&before.paths, from, to, None).copied();
             let known = before.suspected_paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
             let since = known.map_or(now, |at| before.suspected_paths[at].since);
             let count = PathVotes::of(&panels[*r], views, *r, (&near, FleetVisibility::noticed_by(fleet, to, since)));
-            let previous = previous.map(|at| before.paths[at]);
             let Some(path) = count.step(previous, (from, to), *is_down, now) else { continue };
             if previous.is_none() {
                 if visibility.is_low(fleet.provider_of(to)) {
@@ -128,7 +128,7 @@ struct PathVotes {
     fresh_healthy_providers: u16,
 }
 
-fn two_thirds(count: u16, total: u16) -> bool {
+pub(super) fn two_thirds(count: u16, total: u16) -> bool {
     count > 0 && u32::from(count) * 3 >= u32::from(total) * 2
 }
 
@@ -137,7 +137,7 @@ impl PathVotes {
     fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
         let mut votes = Self::default();
         let (mut last, mut last_fresh): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
-        for (at, member) in panel.members.iter().enumerate() {
+        for (at, member) in panel.counted(false).iter().enumerate() {
             let vote = Voter::vote(member, views.vote(region, at)).kind;
             let eligible = member.targets.is_some();
             let healthy = eligible && (vote == VoteKind::Up || vote.is_gray());
@@ -197,6 +197,6 @@ impl PathVotes {
             Some(previous) => (previous.since, None),
         };
         let Self { near, failing, far_healthy: healthy, far: elsewhere, .. } = *self;
-        Some(PathFailure { from, to, since, healthy_since, failing, near, healthy, elsewhere })
+        Some(PathFailure { from, to, service: None, since, healthy_since, failing, near, healthy, elsewhere })
     }
 }

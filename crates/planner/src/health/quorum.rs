@@ -36,7 +36,8 @@ impl Quorum {
 /// With up to [`PROBE_FROM_ALL`] configured vantages, all of them probe it. Otherwise [`PROBE_FROM`] vantages outside
 /// the region are chosen by rendezvous hash of the names, so that adding or removing a vantage changes few assignments.
 /// The top-ranked vantages of three other providers come first, then the rest by rank, with at most two from the
-/// region's own provider.
+/// region's own provider unless there are too few others. With vantages in fewer than three other providers, one
+/// inside the region is added, because it may be the last that can see the region.
 #[must_use]
 pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     if fleet.vantages.len() <= PROBE_FROM_ALL {
@@ -51,11 +52,17 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
             chosen.push((*v, *p));
         }
     }
-    for (v, p) in &ranked {
-        let own_full = *p == own && chosen.iter().filter(|c| c.1 == own).count() >= OWN_PROVIDER_MAX;
-        if chosen.len() < PROBE_FROM && !own_full && chosen.iter().all(|c| c.0 != *v) {
-            chosen.push((*v, *p));
+    let few_providers = chosen.len() < 3;
+    for own_max in [OWN_PROVIDER_MAX, PROBE_FROM] {
+        for (v, p) in &ranked {
+            let own_full = *p == own && chosen.iter().filter(|c| c.1 == own).count() >= own_max;
+            if chosen.len() < PROBE_FROM && !own_full && chosen.iter().all(|c| c.0 != *v) {
+                chosen.push((*v, *p));
+            }
         }
+    }
+    if few_providers {
+        chosen.extend(self::ranked(fleet, &location, |r| r == region).first());
     }
     let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|c| c.0).collect();
     vantages.sort_unstable();
@@ -97,6 +104,9 @@ pub(super) struct Voter<'a> {
     pub(super) targets: Option<&'a [TargetState]>,
     /// The reason it is not eligible. Only meaningful if `targets` is `None`.
     pub(super) ineligible: VoteKind,
+    /// The fleet has no references and it reaches no other provider, so its own network may be what failed. It casts no
+    /// vote against a target.
+    pub(super) isolated: bool,
     pub(super) age: Option<Millis>,
     /// When its newest report arrived.
     pub(super) arrived: Option<Mono>,
@@ -104,7 +114,11 @@ pub(super) struct Voter<'a> {
 impl Voter<'_> {
     /// Its vote: `seen` if it is eligible, otherwise the reason it is not.
     pub(super) fn vote(&self, seen: VoteKind) -> Vote {
-        let kind = if self.targets.is_some() { seen } else { self.ineligible };
+        let kind = match seen {
+            _ if self.targets.is_none() => self.ineligible,
+            VoteKind::Down | VoteKind::Slow | VoteKind::UserPath if self.isolated => VoteKind::Isolated,
+            _ => seen,
+        };
         Vote { vantage: self.vantage, kind, age: self.age }
     }
     /// Its view of `endpoint`. `Unseen` if its list is too short or it is not eligible.
@@ -138,18 +152,28 @@ pub(super) fn all_voters<'a>(fleet: &Fleet, view: &'a Observations, now: Mono) -
                 stale_at = Some(stale_at.map_or(ends, |s| s.min(ends)));
             }
             let region = fleet.vantages[i].region;
+            let provider = fleet.provider_of(region);
             Voter {
                 vantage: VantageIx::from(i),
-                provider: fleet.provider_of(region),
+                provider,
                 region,
                 targets: if ineligible.is_none() { report.map(|r| r.targets.as_slice()) } else { None },
                 ineligible: ineligible.unwrap_or(VoteKind::Stale),
+                isolated: fleet.references.is_empty() && !report.is_some_and(|r| reaches_beyond(fleet, provider, r)),
                 age: report.map(|r| now.since(r.arrived)),
                 arrived: report.map(|r| r.arrived),
             }
         })
         .collect();
     (members, stale_at)
+}
+
+/// Whether the report shows a response from an endpoint outside `provider`.
+fn reaches_beyond(fleet: &Fleet, provider: ProviderIx, report: &VantageReport) -> bool {
+    let mut seen = fleet.endpoints.iter().zip(&report.targets);
+    seen.any(|(e, state)| {
+        !matches!(state, TargetState::Unseen | TargetState::Failing) && fleet.provider_of(e.region) != provider
+    })
 }
 
 /// The reason a vantage may not vote, if any. A vantage that cannot reach the reference hosts is cut off itself, so its
@@ -172,13 +196,16 @@ fn ineligibility(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, 
     }
 }
 
-/// The voters for one region: its assigned vantages outside the region. Those outside its provider come first.
+/// The vantages that probe one region: first those outside its provider, then those in the provider's other regions,
+/// then those inside it.
 #[derive(Debug, Clone)]
 pub(super) struct RegionVoters<'a> {
     pub(super) members: Vec<Voter<'a>>,
-    /// Number of `members` that are also outside the provider. These are the voters on the provider.
+    /// Number of `members` outside the provider. These are the voters on the provider.
     pub(super) foreign: usize,
-    /// The observations of the eligible voters.
+    /// Number of `members` outside the region.
+    pub(super) outside: usize,
+    /// The observations of the eligible voters outside the region or, if there are none, inside it.
     eligible: Vec<&'a [TargetState]>,
     /// Precomputed counts for when all eligible voters see a target healthy (the common case) or failing.
     all_healthy: EndpointVotes,
@@ -189,32 +216,42 @@ pub(super) struct RegionVoters<'a> {
 impl<'a> RegionVoters<'a> {
     pub(super) fn of(fleet: &Fleet, region: RegionIx, all: &[Voter<'a>], rule: &Quorum) -> Self {
         let own = fleet.provider_of(region);
-        let mut members: Vec<Voter<'a>> =
-            assigned(fleet, region).iter().map(|v| all[v.at()]).filter(|m| m.region != region).collect();
+        let mut members: Vec<Voter<'a>> = assigned(fleet, region).iter().map(|v| all[v.at()]).collect();
         // Sorted by provider, so that counting different providers needs no set.
-        members.sort_by_key(|m| (m.provider == own, m.provider, m.vantage));
+        members.sort_by_key(|m| (m.provider == own, m.region == region, m.provider, m.vantage));
         let foreign = members.iter().filter(|m| m.provider != own).count();
-        let eligible = members.iter().filter_map(|m| m.targets).collect();
-        let all_healthy = EndpointVotes::of(&members, foreign, rule, |_| TargetState::Ok);
-        let all_failing = EndpointVotes::of(&members, foreign, rule, |_| TargetState::Failing);
+        let outside = members.iter().filter(|m| m.region != region).count();
+        let last = if members[..outside].iter().any(|m| m.targets.is_some()) { outside } else { members.len() };
+        let eligible = members[..last].iter().filter_map(|m| m.targets).collect();
+        let all_healthy = EndpointVotes::of(&members, (foreign, outside), rule, |_| TargetState::Ok);
+        let all_failing = EndpointVotes::of(&members, (foreign, outside), rule, |_| TargetState::Failing);
         let mut by_vantage: Vec<usize> = (0..members.len()).collect();
         by_vantage.sort_by_key(|m| members[*m].vantage);
-        Self { members, foreign, eligible, all_healthy, all_failing, by_vantage }
+        Self { members, foreign, outside, eligible, all_healthy, all_failing, by_vantage }
+    }
+    /// Whether enough voters are eligible now to declare the region down if its whole provider fails.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.all_failing.outside_provider.is_down()
     }
     /// Counts the votes on `endpoint`.
     pub(super) fn count(&self, endpoint: EndpointIx, rule: &Quorum) -> EndpointVotes {
         let all = |state| self.eligible.iter().all(|targets| targets.get(endpoint.at()) == Some(&state));
         if all(TargetState::Ok) {
             self.all_healthy
-        } else if all(TargetState::Failing) {
+        } else if !self.all_failing.uses_inside && all(TargetState::Failing) && self.has_quorum() {
             EndpointVotes { all_healthy: false, ..self.all_failing }
         } else {
-            let votes = EndpointVotes::of(&self.members, self.foreign, rule, |voter| voter.sees(endpoint));
+            let sees = |voter: &Voter<'_>| voter.sees(endpoint);
+            let votes = EndpointVotes::of(&self.members, (self.foreign, self.outside), rule, sees);
             EndpointVotes { all_healthy: false, ..votes }
         }
     }
+    /// The members that count: those outside the region and, if `uses_inside`, the rest.
+    pub(super) fn counted(&self, uses_inside: bool) -> &[Voter<'a>] {
+        if uses_inside { &self.members } else { &self.members[..self.outside] }
+    }
     /// The votes on `endpoint`, by vantage.
-    pub(super) fn votes(&self, endpoint: EndpointIx) -> Vec<Vote> {
+    pub(super) fn votes(&self, endpoint: EndpointIx, uses_inside: bool) -> Vec<Vote> {
         let to_vote = |m: &usize| {
             let member = &self.members[*m];
             member.vote(match member.sees(endpoint) {
@@ -225,7 +262,7 @@ impl<'a> RegionVoters<'a> {
                 TargetState::Failing => VoteKind::Down,
             })
         };
-        self.by_vantage.iter().map(to_vote).collect()
+        self.by_vantage.iter().filter(|m| **m < self.counted(uses_inside).len()).map(to_vote).collect()
     }
 }
 
@@ -236,18 +273,42 @@ pub(super) struct EndpointVotes {
     pub(super) all_healthy: bool,
     /// It represents an idle pool, and counts in no verdict.
     pub(super) idle: bool,
-    /// Votes from outside the region.
+    /// The outcome rests on vantages inside the region too.
+    pub(super) uses_inside: bool,
+    /// The votes behind `outside_region`.
     pub(super) tally: VoteTally,
     pub(super) outside_region: VoteOutcome,
     pub(super) outside_provider: VoteOutcome,
 }
 impl EndpointVotes {
-    fn of<'a>(members: &[Voter<'a>], foreign: usize, rule: &Quorum, sees: impl Fn(&Voter<'a>) -> TargetState) -> Self {
+    fn of<'a>(
+        members: &[Voter<'a>],
+        (foreign, outside): (usize, usize),
+        rule: &Quorum,
+        sees: impl Fn(&Voter<'a>) -> TargetState,
+    ) -> Self {
         let mut tally = VoteTally::default();
         tally.add(&members[..foreign], &sees);
-        let outside_provider = tally.outcome(rule);
-        tally.add(&members[foreign..], &sees);
-        Self { all_healthy: true, idle: false, tally, outside_region: tally.outcome(rule), outside_provider }
+        let (outside_provider, mut everyone) = (tally.outcome(rule), tally);
+        tally.add(&members[foreign..outside], &sees);
+        let outside_region = tally.outcome(rule);
+        let votes =
+            Self { all_healthy: true, idle: false, uses_inside: false, tally, outside_region, outside_provider };
+        if !matches!(outside_region, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed) {
+            return votes;
+        }
+        everyone.add(&members[foreign..], &sees);
+        let outside_region = if everyone.down > tally.down && everyone.is_unanimously_down(rule) {
+            // A neighbour's failed probe rules out the network between regions, which is all that a second provider's
+            // vote is needed for.
+            VoteOutcome::Down { strong: true }
+        } else if tally.probed() == 0 && everyone.probed() > 0 {
+            // A vantage inside cannot see a cut at the region's border, so it counts only when no other has a result.
+            everyone.outcome_without_quorum(rule)
+        } else {
+            return votes;
+        };
+        Self { uses_inside: true, tally: everyone, outside_region, ..votes }
     }
 }
 
@@ -263,6 +324,9 @@ pub(super) struct VoteTally {
     slow_providers: u16,
     down_providers: u16,
     answering_providers: u16,
+    /// Isolated voters that get a slow response, and that see a failure. They are not among the `eligible`.
+    isolated_up: u16,
+    isolated_down: u16,
 }
 
 // Bits that record the kinds of vote for which a provider has already been counted.
@@ -277,6 +341,11 @@ impl VoteTally {
         self.voters += u16::try_from(members.len()).unwrap_or(u16::MAX);
         let (mut provider, mut counted) = (None, 0_u8);
         for m in members.iter().filter(|m| m.targets.is_some()) {
+            if m.isolated && !matches!(sees(m), TargetState::Ok) {
+                self.isolated_down += u16::from(sees(m) == TargetState::Failing);
+                self.isolated_up += u16::from(matches!(sees(m), TargetState::Slow | TargetState::UserPath));
+                continue;
+            }
             if provider != Some(m.provider) {
                 (provider, counted) = (Some(m.provider), 0);
             }
@@ -305,20 +374,26 @@ impl VoteTally {
         }
     }
 
+    fn answers(&self) -> u16 {
+        self.up + self.slow + self.isolated_up
+    }
+    /// The voters that have a result for the target.
+    fn probed(&self) -> u16 {
+        self.answers() + self.down + self.isolated_down
+    }
+    fn enough_are_eligible(&self, rule: &Quorum) -> bool {
+        self.eligible > 0 && reaches(self.eligible, self.voters, rule.eligible)
+    }
+    fn is_unanimously_down(&self, rule: &Quorum) -> bool {
+        self.down >= 2 && self.down == self.eligible && self.answers() == 0 && self.enough_are_eligible(rule)
+    }
+
     /// The outcome of the votes under `rule`. An eligible voter that has not seen the target agrees with no outcome.
     pub(super) fn outcome(&self, rule: &Quorum) -> VoteOutcome {
-        let reaches = |n: u16, total: u16, (num, den): (u32, u32)| u32::from(n) * den >= u32::from(total) * num;
-        let agree =
-            |n: u16, providers: u16| n > 0 && reaches(n, self.eligible, rule.agreeing) && providers >= rule.providers;
-        // Voters that have not seen the target yet do not count against responses that others got. Otherwise restarting
-        // probers would make a region Unknown.
-        let (answers, seen) = (self.up + self.slow, self.up + self.slow + self.down);
-        let weakly_healthy =
-            answers > 0 && reaches(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
-        let fallback = if weakly_healthy { VoteOutcome::WeaklyHealthy } else { VoteOutcome::NoQuorum };
-        if self.eligible == 0 || !reaches(self.eligible, self.voters, rule.eligible) {
-            return fallback;
-        }
+        let agree = |n: u16, providers: u16| {
+            let enough = n > 0 && reaches(n, self.eligible, rule.agreeing) && providers >= rule.providers;
+            enough && self.enough_are_eligible(rule)
+        };
         if agree(self.down, self.down_providers) {
             // INVARIANT: a strong Down needs all eligible voters but at most one, including one from every provider
             // with an eligible voter, and at least two providers (`mass_failure_needs_a_strong_vote`).
@@ -328,10 +403,18 @@ impl VoteTally {
             VoteOutcome::Down { strong }
         } else if agree(self.slow, self.slow_providers) {
             VoteOutcome::Slow
-        } else if agree(answers, self.answering_providers) {
-            VoteOutcome::Healthy
         } else {
-            fallback
+            self.outcome_without_quorum(rule)
+        }
+    }
+
+    /// A response proves that the target is alive however few probers remain, so Healthy needs no quorum.
+    fn outcome_without_quorum(&self, rule: &Quorum) -> VoteOutcome {
+        match (self.answers(), self.probed()) {
+            (_, 0) => VoteOutcome::NoQuorum,
+            (0, _) => VoteOutcome::Unconfirmed,
+            (answers, probed) if reaches(answers, probed, rule.agreeing) => VoteOutcome::Healthy,
+            _ => VoteOutcome::NoQuorum,
         }
     }
 
@@ -346,15 +429,18 @@ impl VoteTally {
     }
 }
 
+/// Whether `n` of `total` is at least the fraction.
+fn reaches(n: u16, total: u16, (numerator, denominator): (u32, u32)) -> bool {
+    u32::from(n) * denominator >= u32::from(total) * numerator
+}
+
 /// The outcome of the current votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum VoteOutcome {
-    /// No quorum either way.
+    /// No voter has a result, or the voters disagree.
     NoQuorum,
-    /// Too few voters remain, or have seen the target, for a verdict, but those that have span two providers and see it
-    /// respond. A Healthy target stays Healthy. With two clouds down, this keeps the third one's regions from becoming
-    /// Unknown when they are needed most.
-    WeaklyHealthy,
+    /// Every voter with a result sees it failing, but they are no quorum. This makes nothing Down, and keeps Down what is.
+    Unconfirmed,
     /// The target responds.
     Healthy,
     /// The target responds slowly.

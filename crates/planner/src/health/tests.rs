@@ -45,24 +45,9 @@ fn unknown_after_healthy_recovers_immediately() {
 }
 
 #[test]
-fn weak_vote_keeps_healthy_but_does_not_recover_down() {
-    let healthy = step(&was(Health::Healthy, 0, None), VoteOutcome::WeaklyHealthy, at(1), UP_AFTER);
-    assert_eq!(healthy.health, Health::Healthy);
-    let down = step(&was(Health::Down, 0, Some(at(0))), VoteOutcome::WeaklyHealthy, at(9_000), UP_AFTER);
-    assert_eq!((down.health, down.healthy_since), (Health::Unknown, None));
-}
-
-#[test]
-fn weak_vote_does_not_make_a_new_endpoint_healthy() {
-    let mut was = EndpointHealth::default();
-    for ms in [0, 500, 1_000] {
-        let weak = step(&was, VoteOutcome::WeaklyHealthy, at(ms), UP_AFTER);
-        assert_eq!(weak.health, Health::Unknown);
-        was = EndpointHealth { health: weak.health, since: at(0), healthy_since: weak.healthy_since };
-    }
-    // The first quorum still takes effect immediately.
-    assert_eq!(step(&was, VoteOutcome::Healthy, at(1_500), UP_AFTER).health, Health::Healthy);
-    assert_eq!(step(&was, VoteOutcome::Slow, at(1_500), UP_AFTER).health, Health::Degraded);
+fn unconfirmed_failure_keeps_down_but_makes_nothing_down() {
+    let after = |health| step(&was(health, 0, None), VoteOutcome::Unconfirmed, at(1), UP_AFTER).health;
+    assert_eq!([Health::Down, Health::Healthy].map(after), [Health::Down, Health::Unknown]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::quorum::{EndpointVotes, VoteOutcome};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
-    PathFrom, PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
+    PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
 };
 
 /// How long to wait before evaluating a region that took over traffic: one statistics window, so that no data from
@@ -201,7 +201,7 @@ fn is_majority(count: u32, total: u32) -> bool {
 pub(super) fn measured(view: &Observations, before: &PlannerState) -> (RegionStats, EndpointStats) {
     let lost = |t: &TrafficStats| {
         let here = (PathFrom::Group(t.group), t.region);
-        before.paths.iter().any(|p| (p.from, p.to) == here)
+        PathFailure::blocking(&before.paths, t.group, t.service, t.region).is_some()
             || before.suspected_paths.iter().any(|p| (p.from, p.to) == here)
     };
     let regions = view.traffic.iter().map(|t| ((t.service, t.region), t));
@@ -369,14 +369,13 @@ pub(super) fn by_endpoint(
 /// treated as Slow; otherwise a region with one third errors would flap between Down and Unknown.
 pub(super) fn worse(finding: VoteOutcome, edges: PassiveSignal) -> VoteOutcome {
     match (edges.status, finding) {
-        (Some(Health::Degraded), VoteOutcome::Down { strong: false } | VoteOutcome::NoQuorum) if edges.through => {
-            VoteOutcome::Slow
-        }
+        (
+            Some(Health::Degraded),
+            VoteOutcome::Down { strong: false } | VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed,
+        ) if edges.through => VoteOutcome::Slow,
         (None | Some(Health::Healthy | Health::Unknown), _) | (Some(_), VoteOutcome::Down { .. }) => finding,
         (Some(Health::Down), _) => VoteOutcome::Down { strong: false },
-        (Some(Health::Degraded), VoteOutcome::Healthy | VoteOutcome::WeaklyHealthy | VoteOutcome::Slow) => {
-            VoteOutcome::Slow
-        }
-        (Some(Health::Degraded), VoteOutcome::NoQuorum) => VoteOutcome::NoQuorum,
+        (Some(Health::Degraded), VoteOutcome::Healthy | VoteOutcome::Slow) => VoteOutcome::Slow,
+        (Some(Health::Degraded), VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed) => finding,
     }
 }

@@ -43,8 +43,8 @@ pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_aft
     match outcome {
         // Go down immediately.
         VoteOutcome::Down { .. } => to(Health::Down),
-        VoteOutcome::WeaklyHealthy if was_healthy => to(Health::Healthy),
-        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => {
+        VoteOutcome::Unconfirmed if was.health == Health::Down => to(Health::Down),
+        VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed => {
             let sentinel = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
             Transition { healthy_since: sentinel, ..to(Health::Unknown) }
         }

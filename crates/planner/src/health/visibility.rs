@@ -127,8 +127,8 @@ impl MajorityReportTimes {
 /// response still proves liveness.
 fn downgrade(finding: VoteOutcome) -> VoteOutcome {
     match finding {
-        VoteOutcome::Down { .. } => VoteOutcome::NoQuorum,
-        VoteOutcome::Slow => VoteOutcome::WeaklyHealthy,
-        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy | VoteOutcome::Healthy => finding,
+        VoteOutcome::Down { .. } => VoteOutcome::Unconfirmed,
+        VoteOutcome::Slow => VoteOutcome::Healthy,
+        VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed | VoteOutcome::Healthy => finding,
     }
 }

@@ -18,12 +18,13 @@ pub(super) fn check(lint: &mut Lint) {
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let is_exempt = lint.is_held(s.class) || lint.is_all_down(s.class);
         for w in &s.weights {
-            let here = demand[i] * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
-            load[w.region.at()] += here;
+            let (site, part) = (lint.site(s.class, w.region), u128::from(10_000 - shed(s)) * u128::from(w.share.get()));
+            let here = demand[i] * part;
+            load[w.region.at()] += site.usage(demand[i], part);
             by_backend[lint.backends.of_class(s.class) * n + w.region.at()] += here;
             exempt[w.region.at()] |= is_exempt && here > 0;
             // Every shed split leaves up to three basis points of its own demand unused there.
-            slack[w.region.at()] += if shed(s) > 0 { demand[i] * 30_000 } else { 0 };
+            slack[w.region.at()] += if shed(s) > 0 { site.usage(demand[i], 30_000) } else { 0 };
         }
     }
     let safe_limit = |r: &Region| u128::from(r.capacity.0) * u128::from(r.safe_utilisation.get()) * 10_000;
@@ -59,7 +60,8 @@ pub(super) fn check(lint: &mut Lint) {
             for r in (0..n).filter(|r| open(lint, s, RegionIx::from(*r))) {
                 let backend = lint.backends.of_class(s.class);
                 let (lower, siblings) = movable.below(lint, s, r);
-                let total_headroom = limit[r].saturating_sub(load[r]) + lower;
+                let (living, total) = lint.sites[backend * n + r].fraction();
+                let total_headroom = (limit[r].saturating_sub(load[r]) + lower) * living / total;
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
                 let own_headroom = usable.saturating_sub(by_backend[backend * n + r]) + siblings;
                 if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {

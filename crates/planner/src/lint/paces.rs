@@ -163,9 +163,9 @@ fn over_before(lint: &Lint) -> Vec<bool> {
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let Some(old) = lint.old(s) else { continue };
         for w in old.weights.iter().filter(|w| w.region.at() < n) {
-            let here = demand[i] * u128::from(10_000 - shed(old)) * u128::from(w.share.get());
-            load[w.region.at()] += here;
-            own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
+            let part = u128::from(10_000 - shed(old)) * u128::from(w.share.get());
+            load[w.region.at()] += lint.site(s.class, w.region).usage(demand[i], part);
+            own[lint.backends.of_class(s.class) * n + w.region.at()] += demand[i] * part;
         }
     }
     let is_over = |at: usize| {

@@ -12,9 +12,9 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
     let mut conditions: Vec<String> =
         passive_failures(verdict.subject, state, fleet).map(|b| failure_expiry_message(b, fleet, now)).collect();
     let by_edges = !conditions.is_empty() && !verdict.is_by_probers();
-    if let Some(why) = undetectable_reason(verdict.subject, fleet) {
+    if let Some(why) = health::missing_quorum(fleet, verdict.subject) {
         conditions.push(format!(
-            "too few probers for a verdict: {why}; `tidegate config check DIR` shows which outages can be detected"
+            "its loss gets no verdict, because {why}; a client group leaves it when that group cannot reach it"
         ));
         return conditions;
     }
@@ -25,7 +25,7 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
     let quorum = format!("{agreeing} of its {eligible} eligible vantages, from at least two providers,");
     if eligible < enough {
         conditions.push(format!(
-            "any other verdict needs {enough} of its {voters} vantages to be eligible, but only {eligible} are: \
+            "a down or degraded verdict needs {enough} of its {voters} vantages to be eligible, but only {eligible} are: \
              `tidegate members` says why"
         ));
         return conditions;
@@ -51,18 +51,6 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
     }
     conditions.extend(hierarchy_message(verdict, fleet));
     conditions
-}
-
-/// Describes what the fleet lacks, if its vantages could never form a quorum on the subject.
-fn undetectable_reason(subject: Subject, fleet: &Fleet) -> Option<String> {
-    let detection = health::detectability(fleet);
-    let region = |r: RegionIx| detection.regions.get(r.at()).map(|(_, detectable, why)| (*detectable, why));
-    let (detectable, why) = match subject {
-        Subject::Provider(p) => detection.providers.get(p.at()).map(|(_, detectable, why)| (*detectable, why)),
-        Subject::Region(r) => region(r),
-        Subject::Endpoint(e) => region(fleet.endpoints.get(e.at())?.region),
-    }?;
-    (!detectable).then(|| why.clone())
 }
 
 /// The smallest number that is at least the given fraction of `n`.

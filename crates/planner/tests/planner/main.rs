@@ -14,6 +14,7 @@ mod quorum;
 mod recovery;
 mod shedding;
 mod slow;
+mod small_fleets;
 mod speed;
 mod support;
 mod traffic;

@@ -243,16 +243,16 @@ fn path_failure_waits_for_confirmation_from_elsewhere() {
         blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
         w
     };
-    // They stay silent until their reports are stale, so nothing is found and nothing moves.
+    // They stay silent, so nothing moves while their last reports count.
     let mut w = lost();
     let original = w.plan().clone();
     for ms in (500..=3_000).step_by(500) {
         assert_eq!(tick_without(&mut w, 500, &far), (0, 2), "{ms} ms");
     }
-    for _ in 0..10 {
-        assert_eq!(tick_without(&mut w, 500, &far), nothing, "stale");
-        assert_eq!(*w.plan(), original);
-    }
+    assert_eq!(*w.plan(), original);
+    // Once their reports are stale no quorum is possible, and two probers are enough for a reachability finding.
+    assert_eq!(tick_without(&mut w, 500, &far), (2, 0), "one for each group");
+    assert!(w.state.paths.iter().all(|p| p.service.is_some()));
     // Two of five are less than half; three are enough.
     let mut w = lost();
     assert_eq!(tick_without(&mut w, 500, &far), (0, 2));

@@ -252,7 +252,7 @@ fn unknown_region_keeps_traffic_taken_from_dead_ones() {
         output.report.alarms.iter().any(|a| matches!(a, Alarm::AllDown { .. }))
     };
     for _ in 0..10 {
-        assert!(see(&mut w, TargetState::Unseen), "an operator must be alerted");
+        assert!(!see(&mut w, TargetState::Unseen), "nothing is known to fail where the traffic is");
         assert_eq!(on_aws(&w), 10_000, "at {}", w.clock);
     }
     for _ in 0..4 {
@@ -261,31 +261,18 @@ fn unknown_region_keeps_traffic_taken_from_dead_ones() {
     assert!(on_aws(&w) < 10_000, "once it is known to be down, the earlier weights apply");
 }
 
-/// Runs one cycle without any reports, and returns the number of all-down alarms.
-fn tick_without_reports(w: &mut World) -> usize {
-    let output = w.tick_with(500, |input| input.view.reports.fill(None));
-    output.report.alarms.iter().filter(|a| matches!(a, Alarm::AllDown { .. })).count()
-}
-
 #[test]
-fn all_unknown_raises_all_down_except_at_start() {
-    let mut w = World::new(payroll());
-    for _ in 0..20 {
-        assert_eq!(tick_without_reports(&mut w), 0, "at the first start nothing is known yet");
+fn silent_probers_raise_long_unknown_and_never_all_down() {
+    let mut w = World::settled(payroll());
+    let before = w.plan().clone();
+    for ms in (5_000..=70_000).step_by(5_000) {
+        let alarms = &w.tick_with(5_000, |input| input.view.reports.fill(None)).report.alarms;
+        assert!(alarms.iter().all(|a| matches!(a, Alarm::LongUnknown { .. })), "{alarms:?}");
+        assert_eq!(alarms.is_empty(), ms <= 60_000);
+        assert_eq!(*w.plan(), before, "unknown holds the plan");
     }
-    w = World::settled(payroll());
-    let before = w.plan().splits.clone();
-    for _ in 0..20 {
-        assert_eq!(tick_without_reports(&mut w), w.fleet.classes.len(), "at {}", w.clock);
-        assert_eq!(w.plan().splits, before, "unknown holds the weights");
-    }
-    w.run(10_000);
+    w.run(1_000);
     assert_eq!(w.report().alarms, []);
-    // A restarted server knows the plan, but has no verdicts yet.
-    w.restart();
-    assert_eq!(tick_without_reports(&mut w), 0);
-    w.run(10_000);
-    assert_eq!(tick_without_reports(&mut w), w.fleet.classes.len());
 }
 
 #[test]

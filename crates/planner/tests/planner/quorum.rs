@@ -264,8 +264,7 @@ fn global_stall_gives_unknown_and_recovers_immediately() {
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
 
-/// Probers in two clouds restart and have seen nothing yet. They do not outvote those that get responses, but those few
-/// cannot make a new endpoint Healthy either.
+/// Probers in two clouds restart and have seen nothing yet. They do not outvote those that get responses.
 #[test]
 fn restarted_probers_do_not_make_healthy_endpoints_unknown() {
     let fleet = payroll();
@@ -279,7 +278,7 @@ fn restarted_probers_do_not_make_healthy_endpoints_unknown() {
     let mut run = Run::healthy(fleet.clone());
     assert_eq!(healthy(&run.evaluate(&view(at(1_000)), 1_000)), fleet.endpoints.len());
     let first = evaluate(&fleet, &allow_all(&fleet), &view(at(1_000)), &PlannerState::default(), at(1_000));
-    assert_eq!(healthy(&first), 0);
+    assert_eq!(healthy(&first), fleet.endpoints.len());
 }
 
 #[test]
@@ -518,7 +517,8 @@ fn example_fleet_can_detect_every_single_outage() {
     let aws = provider(&fleet, "aws");
     alone.vantages.retain(|v| fleet.provider_of(v.region) == aws);
     let detection = detectability(&alone);
-    assert!(!detection.providers[0].1 && !detection.providers[1].1 && !detection.regions[0].1);
+    assert!(!detection.providers[0].1 && detection.providers[1].1 && detection.regions[0].1);
+    assert!(detection.providers[1].2.starts_with("no verdict, because only vantages in aws probe it from outside"));
     assert_eq!(detection.providers[3], (ProviderIx(3), true, "it has no endpoints".to_owned()));
 }
 
@@ -555,8 +555,8 @@ fn any_state() -> impl Strategy<Value = TargetState> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever one vantage reports, and whichever others are silent, nothing alive is Down and nothing dead is
-    /// Healthy.
+    /// Whatever one vantage reports, and whichever others are silent, nothing alive is Down. Nothing dead is
+    /// Healthy while another vantage reports.
     #[test]
     fn one_liar_makes_no_verdict(
         liar in 0_u16..8, silent in prop::collection::btree_set(0_u16..8, 0..7), dead in 0_usize..8,
@@ -573,9 +573,12 @@ proptest! {
             view.reports[usize::from(liar)] = Some(report(fleet, VantageIx(liar), now, |e| lie[e.at()]));
             view
         });
+        let has_witness = world.view(&fleet, at(0)).reports.iter().flatten().any(|r| r.vantage.0 != liar);
         for (e, h) in fleet.endpoints.iter().zip(&result.endpoints) {
             let dead = world.dead.contains(&fleet.provider_of(e.region));
-            prop_assert!(h.health != if dead { Health::Healthy } else { Health::Down }, "{}", e.name);
+            if !dead || has_witness {
+                prop_assert!(h.health != if dead { Health::Healthy } else { Health::Down }, "{}", e.name);
+            }
         }
     }
 

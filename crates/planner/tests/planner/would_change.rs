@@ -48,7 +48,9 @@ fn every_health_state_explains_what_would_change_it() {
     let messages = would_change(verdict, &output.state, &w.fleet, input.now);
     assert_eq!(
         messages,
-        ["any other verdict needs 3 of its 6 vantages to be eligible, but only 0 are: `tidegate members` says why"]
+        [
+            "a down or degraded verdict needs 3 of its 6 vantages to be eligible, but only 0 are: `tidegate members` says why"
+        ]
     );
 }
 
@@ -75,11 +77,10 @@ fn of_two_clouds(vantages: usize, silent: usize) -> Vec<String> {
 
 #[test]
 fn too_few_vantages_for_any_verdict_are_reported() {
-    let lacks = "too few probers for a verdict: it is probed from outside only by vantages in azure; add a vantage \
-                 in another provider; `tidegate config check DIR` shows which outages can be detected";
+    let lacks = "its loss gets no verdict, because only vantages in azure probe it from outside; a client group leaves it \
+                 when that group cannot reach it";
     assert_eq!(of_two_clouds(2, 0), [lacks]);
-    let silent =
-        "any other verdict needs 2 of its 2 vantages to be eligible, but only 1 are: `tidegate members` says why";
+    let silent = "a down or degraded verdict needs 2 of its 2 vantages to be eligible, but only 1 are: `tidegate members` says why";
     assert_eq!(of_two_clouds(3, 1), [silent]);
     assert!(
         of_two_clouds(3, 0)[0].starts_with("it is down when 2 of its 2 eligible vantages, from at least two providers")

@@ -4,8 +4,8 @@ use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse
 use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember, MilliRps,
-    Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope, TargetState,
-    TrafficStats, VantageHealth, VantageReport, Wall,
+    Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope, SiteSignal,
+    TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -21,6 +21,7 @@ mirror! {
     TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors, slow,
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
+    SiteSignal => w::SiteSignal { region, service, group, failing }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, reason, by, at; scope }
     Restore => w::Restore { service, at; scope }
@@ -65,6 +66,7 @@ impl Wire<w::View> for Observations {
             measured_demand,
             traffic,
             endpoints,
+            signals,
             lost_members,
             held_receivers,
             cost,
@@ -77,6 +79,7 @@ impl Wire<w::View> for Observations {
             measured_demand: measured_demand.to_wire(),
             traffic: traffic.to_wire(),
             endpoints: endpoints.to_wire(),
+            signals: signals.to_wire(),
             lost_members: lost_members.iter().map(|m| m.vantage.to_wire()).collect(),
             // Older records have no times, and must re-encode to the same bytes.
             lost_since: match lost_members.iter().all(|m| m.since == Mono(0)) {
@@ -96,6 +99,7 @@ impl Wire<w::View> for Observations {
             measured_demand,
             traffic,
             endpoints,
+            signals,
             lost_members,
             mut lost_since,
             held_receivers,
@@ -118,6 +122,7 @@ impl Wire<w::View> for Observations {
             measured_demand: parse("Observations.measured_demand", measured_demand)?,
             traffic: parse("Observations.traffic", traffic)?,
             endpoints: parse("Observations.endpoints", endpoints)?,
+            signals: parse("Observations.signals", signals)?,
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
             held_receivers: parse("Observations.held_receivers", held_receivers)?,
             cost: parse("Observations.cost", cost)?,

@@ -29,7 +29,7 @@ mirror! {
     PassiveFailure => w::PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges,
         rate as rate_bps, slowness }
     Slowness => w::Slowness { mean as mean_ms, baseline as baseline_ms }
-    PathFailure => w::PathFailure { to, since, healthy_since, failing, near, healthy, elsewhere; from }
+    PathFailure => w::PathFailure { to, service, since, healthy_since, failing, near, healthy, elsewhere; from }
     SuspectedPath => w::SuspectedPath { to, since; from }
     Outlier => w::Outlier { endpoint; failure }
     Diversion => w::Diversion { service, from, to, since, at, baseline as baseline_bps }

@@ -67,7 +67,7 @@ macro_rules! enums {
 enums! {
     Health { Healthy, Degraded, Down, Unknown }
     MoveKind { Safety, Voluntary, Economic }
-    VoteKind { Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath }
+    VoteKind { Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath, Isolated }
     MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits }
     CarbonMethod { AverageLifecycle, AverageDirect, Marginal }
     RampPhase { Settling, Held }

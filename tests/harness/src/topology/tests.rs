@@ -125,6 +125,7 @@ pub(crate) fn fleet() -> Fleet {
         rules: SafetyRules::default(),
         kubernetes: Default::default(),
         sidecars: Vec::new(),
+        control_plane: None,
     }
 }
 

@@ -219,6 +219,7 @@ impl Draw {
             }),
             kubernetes: Default::default(),
             sidecars: Vec::new(),
+            control_plane: None,
         }
     }
     pub(crate) fn mask(&mut self) -> PolicyMask {
@@ -294,6 +295,7 @@ impl Draw {
             traffic: self.list(Draw::traffic),
             endpoints: self.list(|d| EndpointTraffic { endpoint: d.endpoint(), traffic: d.traffic() }),
             cost: CostEvaluation::default(),
+            signals: Vec::new(),
             held_receivers: self.list(Draw::region),
             intents: self.intents(),
             wall: self.wall(),
@@ -374,6 +376,7 @@ impl Draw {
                 healthy_since: d.some(Draw::mono),
             }),
             paths: self.list(|d| PathFailure {
+                service: None,
                 from: if d.bit() { PathFrom::Group(d.group()) } else { PathFrom::Provider(ProviderIx(d.u16())) },
                 to: d.region(),
                 since: d.mono(),

@@ -1,0 +1,29 @@
+//! Validates where the servers and their store run.
+
+use super::Tables;
+use crate::diagnostic::Sink;
+use crate::raw::{At, Raw};
+use tidegate_domain::{ControlPlane, RegionIx};
+
+pub(super) fn lower(raw: &Raw, tables: &Tables, sink: &mut Sink) -> Option<ControlPlane> {
+    for doc in raw.control_planes.iter().skip(1) {
+        let what = format!("a fleet can have only one ControlPlane; `{}` is a second one", doc.name.value);
+        sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
+    }
+    let doc = raw.control_planes.first()?;
+    let (servers, store) = (&doc.spec.servers, doc.spec.store.as_ref().map_or(&[][..], |store| &store.value));
+    if servers.value.is_empty() {
+        sink.error(&doc.src, servers.line, "spec.servers", "the list is empty", "name the region of each server");
+    } else if servers.value.len() > 1 && store.is_empty() {
+        let (what, hint) =
+            ("several servers need etcd, but no member is listed", "name the region of each etcd member");
+        sink.error(&doc.src, servers.line, "spec.store", what, hint);
+    }
+    let mut regions = |names: &[At<String>], key: &str| {
+        let found = names.iter().filter_map(|name| tables.regions.at(name, &doc.src, key, sink));
+        let mut regions: Vec<RegionIx> = found.map(RegionIx::from).collect();
+        regions.sort_unstable();
+        regions
+    };
+    Some(ControlPlane { servers: regions(&servers.value, "spec.servers"), store: regions(store, "spec.store") })
+}

@@ -1,0 +1,168 @@
+//! Tracks whether each edge's latest requests to a service in a region succeeded, and what the health query reports.
+//!
+//! Unlike the statistics in `window`, these signals need no minimum number of requests and react within one report. They
+//! only confirm or contradict a prober.
+
+use crate::observe::names::NameIndex;
+use crate::protocol::input::{ClassLoad, QueriedFailure};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    Fleet, GroupIx, Mono, RegionIx, ServiceIx, SiteSignal, TargetState, TrafficStats, VantageReport,
+};
+
+type Site = (RegionIx, ServiceIx);
+
+/// One edge's latest requests to one site.
+#[derive(Debug, Clone, Copy, Default)]
+struct Outcome {
+    /// Requests in flight at the last report.
+    open: u64,
+    /// Most requests of the last report succeeded.
+    succeeding: bool,
+    /// When the last report with any requests arrived, if some of them failed or most of them hung.
+    failed_at: Option<Mono>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    issued: u64,
+    errors: u64,
+    open: u64,
+}
+
+impl Outcome {
+    fn next(self, Counts { issued, errors, open }: Counts, now: Mono) -> Self {
+        let succeeded = issued.saturating_add(self.open).saturating_sub(open).saturating_sub(errors);
+        let attempts = issued.max(succeeded.saturating_add(errors));
+        let succeeding = succeeded > attempts / 2;
+        let failed_at = match attempts {
+            // An edge sends nothing to a site that it has ejected.
+            0 => self.failed_at.filter(|at| now <= *at + TrafficStats::WINDOW),
+            _ => (errors > 0 || !succeeding).then_some(now),
+        };
+        Self { open, succeeding, failed_at }
+    }
+    fn is_failing(self) -> bool {
+        !self.succeeding && self.failed_at.is_some()
+    }
+}
+
+#[derive(Debug)]
+struct Edge {
+    group: GroupIx,
+    at: Mono,
+    sites: BTreeMap<Site, Outcome>,
+}
+
+/// Indexed by the current fleet, and cleared when it changes.
+#[derive(Debug, Default)]
+pub(crate) struct Signals {
+    edges: BTreeMap<String, Edge>,
+    /// The last result of the health query, and when it arrived.
+    queried: (Vec<QueriedFailure>, Mono),
+}
+
+impl Signals {
+    /// Records a load report. Returns whether the edge began to fail somewhere.
+    pub(crate) fn record(
+        &mut self,
+        names: &NameIndex,
+        edge: &str,
+        group: &str,
+        classes: &[ClassLoad],
+        now: Mono,
+    ) -> bool {
+        let Some(group) = names.group(group) else { return false };
+        let before = self.edges.remove(edge).map(|edge| edge.sites).unwrap_or_default();
+        let mut counts: BTreeMap<Site, Counts> = before.keys().map(|site| (*site, Counts::default())).collect();
+        for (class, load) in classes.iter().flat_map(|class| class.regions.iter().map(move |load| (class, load))) {
+            let Some(site) = names.region(&load.region).zip(names.service_of(&class.class)) else { continue };
+            let sum = counts.entry(site).or_default();
+            sum.issued = sum.issued.saturating_add(load.issued);
+            sum.errors = sum.errors.saturating_add(load.errors);
+            sum.open = sum.open.saturating_add(load.open);
+        }
+        let previous = |site: &Site| before.get(site).copied().unwrap_or_default();
+        let sites = counts.into_iter().map(|(site, counts)| (site, previous(&site).next(counts, now)));
+        let sites: BTreeMap<Site, Outcome> =
+            sites.filter(|(_, o)| o.open > 0 || o.succeeding || o.failed_at.is_some()).collect();
+        let began = sites.iter().any(|(site, outcome)| outcome.is_failing() && !previous(site).is_failing());
+        self.edges.insert(edge.to_owned(), Edge { group, at: now, sites });
+        began
+    }
+
+    /// Replaces the result of the health query. Returns whether it changed.
+    pub(crate) fn record_query(&mut self, failing: Vec<QueriedFailure>, now: Mono) -> bool {
+        let changed = self.queried.0 != failing;
+        self.queried = (failing, now);
+        changed
+    }
+
+    pub(crate) fn expire(&mut self, now: Mono) {
+        self.edges.retain(|_, edge| now <= edge.at + TrafficStats::WINDOW);
+    }
+
+    /// The signals for the sites where one of `reports` shows a failing endpoint, sorted.
+    pub(crate) fn view(&self, fleet: &Fleet, reports: &[Option<VantageReport>], now: Mono) -> Vec<SiteSignal> {
+        let doubted: BTreeSet<Site> = failing_sites(fleet, reports).collect();
+        if doubted.is_empty() {
+            return Vec::new();
+        }
+        // By site and group: the edges that fail, less those that succeed.
+        let mut balance: BTreeMap<(Site, Option<GroupIx>), i32> = BTreeMap::new();
+        for edge in self.edges.values().filter(|edge| now <= edge.at + TrafficStats::FRESH) {
+            for (site, outcome) in edge.sites.iter().filter(|(site, _)| doubted.contains(site)) {
+                if outcome.succeeding || outcome.is_failing() {
+                    *balance.entry((*site, Some(edge.group))).or_default() += if outcome.succeeding { -1 } else { 1 };
+                }
+            }
+        }
+        let (queried, at) = &self.queried;
+        for (region, service) in doubted.iter().filter(|_| !queried.is_empty() && now <= *at + TrafficStats::WINDOW) {
+            let (name, own) = (fleet.regions[region.at()].name.to_string(), fleet.services[service.at()].name.as_str());
+            if queried.iter().any(|f| f.region == name && f.service.as_deref().is_none_or(|service| service == own)) {
+                balance.insert(((*region, *service), None), 1);
+            }
+        }
+        let signal =
+            |(((region, service), group), balance)| SiteSignal { region, service, group, failing: balance > 0 };
+        balance.into_iter().map(signal).collect()
+    }
+}
+
+/// The site of each endpoint that one of `reports` shows as failing, with repetitions.
+pub(crate) fn failing_sites<'a>(
+    fleet: &'a Fleet,
+    reports: &'a [Option<VantageReport>],
+) -> impl Iterator<Item = Site> + 'a {
+    let states = reports.iter().flatten().flat_map(|report| report.targets.iter().zip(&fleet.endpoints));
+    states.filter(|(state, _)| **state == TargetState::Failing).map(|(_, e)| (e.region, e.service))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::Millis;
+
+    /// The signal after reports of (issued, errors, open), one second apart.
+    fn failing_after(reports: &[(u64, u64, u64)]) -> Option<bool> {
+        let step = |outcome: Outcome, (second, &(issued, errors, open)): (u64, &(u64, u64, u64))| {
+            outcome.next(Counts { issued, errors, open }, Mono(0) + Millis(second * 1_000))
+        };
+        let outcome = (1..).zip(reports).fold(Outcome::default(), step);
+        (outcome.succeeding || outcome.is_failing()).then_some(outcome.is_failing())
+    }
+
+    #[test]
+    fn signal_follows_the_latest_requests() {
+        let idle = (0, 0, 0);
+        assert_eq!(failing_after(&[(1, 0, 0)]), Some(false), "one success");
+        assert_eq!(failing_after(&[(100, 0, 0), (1, 1, 0)]), Some(true), "earlier successes do not count");
+        assert_eq!(failing_after(&[(100, 30, 0)]), Some(false), "the failure began late in the interval");
+        assert_eq!(failing_after(&[(100, 30, 0), idle]), Some(true), "then the edge ejected the site");
+        assert_eq!(failing_after(&[(100, 0, 2), (100, 0, 102)]), Some(true), "requests hang without a timeout");
+        assert_eq!(failing_after(&[(100, 0, 100), (5, 0, 0)]), Some(false), "they complete after a stall");
+        assert_eq!(failing_after(&[(1, 0, 0), idle]), None, "an old success proves nothing");
+        assert_eq!(failing_after(&[(1, 1, 0), idle, idle, idle, idle, idle, idle]), None, "nor does an old failure");
+    }
+}

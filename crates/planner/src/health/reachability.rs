@@ -1,0 +1,196 @@
+//! Finds the services that a client group cannot reach in a region, where the probers give no verdict.
+//!
+//! Moving one group's traffic is reversible, so it needs less evidence than a verdict. This is how fleets with probers in
+//! fewer than three providers fail over. A finding changes no verdict, and so promotes no database and removes no pod.
+
+use super::evidence::RegionView;
+use super::paths::{NEAR_MIN, probers_near, two_thirds};
+use super::quorum::{RegionVoters, VoteOutcome, Voter};
+use super::{HealthAssessment, HealthPass};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    GroupIx, Health, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, SiteSignal, VantageIx, VoteKind,
+};
+
+type Site = (RegionIx, ServiceIx);
+
+/// Adds the findings to `assessment.paths`. Returns the next time at which they could change without new input.
+pub(super) fn add_findings(
+    pass: &HealthPass<'_>,
+    panels: &[RegionVoters<'_>],
+    assessment: &mut HealthAssessment,
+) -> Option<Mono> {
+    let HealthPass { fleet, view, before, now, visibility, .. } = *pass;
+    let sites = suspect_sites(pass, panels, assessment);
+    if sites.is_empty() {
+        return None;
+    }
+    let (mut found, mut wake) = (Vec::new(), None);
+    for group in (0..fleet.groups.len()).map(GroupIx::from) {
+        let (from, near) = (PathFrom::Group(group), probers_near(fleet, group));
+        let by_region = RegionSignals::of(&view.signals, group, fleet.regions.len());
+        for (&(to, service), views) in &sites {
+            if PathFailure::find(&assessment.paths, from, to, None).is_some() {
+                continue;
+            }
+            let witnesses = Witnesses::of(&panels[to.at()], views, &near);
+            let previous = PathFailure::find(&before.paths, from, to, Some(service));
+            let evidence = by_region.evidence(&view.signals, group, (to, service));
+            let (since, healthy_since) = match previous {
+                None if witnesses.start_a_finding(evidence, visibility.is_low(fleet.provider_of(to))) => (now, None),
+                None => continue,
+                Some(old) if witnesses.see_recovery() => (old.since, Some(old.healthy_since.unwrap_or(now))),
+                Some(old) => (old.since, None),
+            };
+            let due = healthy_since.map(|since| since + fleet.rules.up_after);
+            if due.is_some_and(|due| due <= now) {
+                continue;
+            }
+            wake = wake.into_iter().chain(due).min();
+            let Tally { failing, probed: near, .. } = witnesses.strongest();
+            let service = Some(service);
+            found.push(PathFailure {
+                from,
+                to,
+                service,
+                since,
+                healthy_since,
+                failing,
+                near,
+                healthy: 0,
+                elsewhere: 0,
+            });
+        }
+    }
+    assessment.paths.extend(found);
+    assessment.paths.sort_unstable();
+    wake
+}
+
+/// Each prober's view of the sites that are not Down, and that a prober sees failing or that already have a finding.
+fn suspect_sites(
+    pass: &HealthPass<'_>,
+    panels: &[RegionVoters<'_>],
+    assessment: &HealthAssessment,
+) -> BTreeMap<Site, Vec<RegionView>> {
+    let endpoints = || pass.fleet.endpoints.iter().enumerate().filter(|(i, _)| !pass.counts[*i].idle);
+    let is_alive = |i: usize| assessment.endpoints[i].health != Health::Down;
+    let is_doubted = |i: usize| !pass.counts[i].all_healthy || pass.counts[i].outside_region != VoteOutcome::Healthy;
+    let doubted = pass.dirty().filter(|i| is_doubted(*i) && is_alive(*i)).map(|i| &pass.fleet.endpoints[i]);
+    let known = pass.before.paths.iter().filter_map(|p| Some((p.to, p.service?)));
+    let suspects: BTreeSet<Site> = doubted.map(|e| (e.region, e.service)).chain(known).collect();
+    let mut sites: BTreeMap<Site, Vec<RegionView>> = BTreeMap::new();
+    if suspects.is_empty() {
+        return sites;
+    }
+    // Endpoints that are Down are already out of the routes, so only the others count.
+    for (i, e) in endpoints().filter(|(i, e)| is_alive(*i) && suspects.contains(&(e.region, e.service))) {
+        let members = &panels[e.region.at()].members;
+        let views = sites.entry((e.region, e.service)).or_insert_with(|| vec![RegionView::default(); members.len()]);
+        members.iter().zip(views).for_each(|(member, view)| view.add(member.sees(i.into())));
+    }
+    sites
+}
+
+/// What sources other than the probers say about a site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    Confirms,
+    Contradicts,
+    None,
+}
+
+/// By region: whether a group's edges fail to reach some service there, and whether they reach some service there.
+struct RegionSignals(Vec<(bool, bool)>);
+
+impl RegionSignals {
+    fn of(signals: &[SiteSignal], group: GroupIx, regions: usize) -> Self {
+        let mut by_region = vec![(false, false); regions];
+        for signal in signals.iter().filter(|s| s.group == Some(group) && s.region.at() < regions) {
+            let (fails, reaches) = &mut by_region[signal.region.at()];
+            (*fails, *reaches) = (*fails || signal.failing, *reaches || !signal.failing);
+        }
+        Self(by_region)
+    }
+
+    /// The group's own requests to the site count first. A service without requests follows the health query, or the
+    /// group's requests to the other services that probers see failing there.
+    fn evidence(&self, signals: &[SiteSignal], group: GroupIx, (region, service): Site) -> Evidence {
+        let failing = |group: Option<GroupIx>| {
+            let at = signals.binary_search_by_key(&(region, service, group), |s| (s.region, s.service, s.group));
+            at.ok().map(|at| signals[at].failing)
+        };
+        match failing(Some(group)) {
+            Some(true) => Evidence::Confirms,
+            Some(false) => Evidence::Contradicts,
+            None if failing(None) == Some(true) || self.0[region.at()] == (true, false) => Evidence::Confirms,
+            None => Evidence::None,
+        }
+    }
+}
+
+/// The probers that have a result for a site, and how many of them see it failing.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tally {
+    probed: u16,
+    failing: u16,
+}
+
+impl Tally {
+    fn of<'a>(votes: impl Iterator<Item = (&'a Voter<'a>, &'a RegionView)>) -> Self {
+        let seen = votes.map(|(_, view)| view.vote()).filter(|vote| *vote != VoteKind::Unseen);
+        seen.fold(Self::default(), |sum, vote| Self {
+            probed: sum.probed + 1,
+            failing: sum.failing + u16::from(vote == VoteKind::Down),
+        })
+    }
+    fn fails(self) -> bool {
+        two_thirds(self.failing, self.probed)
+    }
+}
+
+/// The probers that speak for one group about one site.
+struct Witnesses {
+    /// Those near the group and outside the region. Failing that, all outside the region, and then those inside it.
+    near: Tally,
+    /// Those outside the region's provider, if they are no quorum. The last reports of probers that died with the
+    /// provider stay fresh for some seconds, and must not outvote them.
+    foreign: Tally,
+    has_quorum: bool,
+}
+
+impl Witnesses {
+    fn of(panel: &RegionVoters<'_>, views: &[RegionView], near: &[VantageIx]) -> Self {
+        let first = |count: usize| panel.members.iter().zip(views).take(count);
+        let choices = [
+            Tally::of(first(panel.outside).filter(|(member, _)| near.binary_search(&member.vantage).is_ok())),
+            Tally::of(first(panel.outside)),
+            Tally::of(first(panel.members.len())),
+        ];
+        let has_quorum = panel.has_quorum();
+        Self {
+            near: choices.into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
+            foreign: if has_quorum { Tally::default() } else { Tally::of(first(panel.foreign)) },
+            has_quorum,
+        }
+    }
+
+    /// INVARIANT: a finding needs a prober and a second source, or two probers where no quorum is possible. Successful
+    /// requests from the group prevent it (test `finding_needs_two_sources_and_no_successful_requests`).
+    fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
+        match evidence {
+            Evidence::Confirms => self.near.fails() || self.foreign.fails(),
+            Evidence::None => !self.has_quorum && !low_visibility && self.near.fails() && self.near.failing >= NEAR_MIN,
+            Evidence::Contradicts => false,
+        }
+    }
+
+    fn see_recovery(&self) -> bool {
+        two_thirds(self.near.probed - self.near.failing, self.near.probed) && !self.foreign.fails()
+    }
+
+    /// The tally to report.
+    fn strongest(&self) -> Tally {
+        if self.foreign.fails() && !self.near.fails() { self.foreign } else { self.near }
+    }
+}

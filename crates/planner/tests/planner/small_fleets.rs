@@ -1,0 +1,224 @@
+//! Fleets without a quorum of providers: two clouds, three with one lost, and one cloud.
+
+use crate::support::*;
+use crate::world::World;
+use tidegate_domain::*;
+use tidegate_planner::{health, why};
+
+const TWO_CLOUDS: &[&str] = &["aws/a", "gcp/a"];
+const THREE_CLOUDS: &[&str] = &["aws/a", "azure/a", "gcp/a"];
+const ONE_CLOUD: &[&str] = &["aws/a", "aws/b", "aws/c"];
+
+/// The services `web` and `api` with two endpoints in each region. Earlier regions are cheaper.
+fn fleet(regions: &[&str], probers_each: usize, references: bool) -> Fleet {
+    let mut builder = three_areas().group("edge", "DE", "europe");
+    for (cost, location) in (1..).zip(regions) {
+        builder = builder.region(location, "DE", "europe", 100, cost * 100);
+        for n in 0..probers_each {
+            builder = builder.vantage(&format!("{}-{n}", location.replace('/', "-")), location);
+        }
+    }
+    for service in ["web", "api"] {
+        builder =
+            builder.service(service).class("all", Permitted::Anywhere, 0, &[("edge", 10)]).endpoints_everywhere(2);
+    }
+    let mut fleet = builder.build();
+    fleet.references.retain(|_| references);
+    fleet
+}
+
+/// A signal about `web` in the region, from the edges or from the health query.
+fn signal(fleet: &Fleet, location: &str, from_edges: bool, failing: bool) -> SiteSignal {
+    SiteSignal {
+        region: region(fleet, location),
+        service: ServiceIx(0),
+        group: from_edges.then_some(GroupIx(0)),
+        failing,
+    }
+}
+
+/// Kills a region with its probers, and runs one cycle in which the edges' requests to it fail.
+fn lose(w: &mut World, location: &str) {
+    w.dead.push(region(&w.fleet, location));
+    let failing = signal(&w.fleet, location, true, true);
+    w.tick_with(500, |input| input.view.signals = vec![failing]);
+}
+
+fn spill(w: &World) -> Vec<String> {
+    w.split("web/all", "edge").spill.iter().flatten().map(|r| w.fleet.regions[r.at()].name.to_string()).collect()
+}
+
+#[test]
+fn every_small_fleet_leaves_a_dead_region_without_an_alarm() {
+    let shapes: [&[&str]; 4] = [TWO_CLOUDS, THREE_CLOUDS, ONE_CLOUD, &["aws/a", "aws/b"]];
+    for (regions, probers, references) in
+        shapes.iter().flat_map(|r| [1, 2, 6].map(|p| [(r, p, true), (r, p, false)])).flatten()
+    {
+        let case = format!("{regions:?} with {probers} probers each, references: {references}");
+        let mut w = World::with_short_dwell(fleet(regions, probers, references));
+        assert_eq!(health::unhandled_losses(&w.fleet).next(), None, "{case}");
+        assert_eq!(w.share("web/all", "edge", "aws/a"), 10_000, "{case}");
+        lose(&mut w, "aws/a");
+        w.run(1_000);
+        assert_eq!(
+            [w.share("web/all", "edge", regions[1]), w.share("api/all", "edge", regions[1])],
+            [10_000; 2],
+            "{case}"
+        );
+        let moved = w.plan().clone();
+        w.run(90_000);
+        assert_eq!((w.plan(), w.report().alarms.as_slice()), (&moved, &[][..]), "{case}");
+        assert_eq!(w.health(regions[1]), Health::Healthy, "{case}");
+        w.dead.clear();
+        w.run(60_000);
+        assert_eq!((w.share("web/all", "edge", "aws/a"), w.state.paths.len()), (10_000, 0), "{case}");
+    }
+}
+
+#[test]
+fn unreachable_cloud_gets_a_finding_and_no_verdict() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 2, true));
+    lose(&mut w, "aws/a");
+    assert_eq!(w.state.providers.iter().map(|p| p.0).collect::<Vec<_>>(), [Health::Unknown, Health::Healthy]);
+    let [finding] = &why::findings(&w.state, &w.fleet)[..] else { panic!("one finding for both services") };
+    assert_eq!(finding.name, "from edge to aws/a");
+    assert_eq!(finding.evidence, "2 of 2 probers near these clients see it failing; this affects web, api");
+    w.repeat_cycle();
+}
+
+#[test]
+fn finding_needs_two_sources_and_no_successful_requests() {
+    // Probers in the other cloud, what the edges report, what the query reports, and whether the traffic leaves.
+    for (probers, edges_fail, query_fails, leaves) in [
+        (1, None, false, false),
+        (1, Some(true), false, true),
+        (1, None, true, true),
+        (1, Some(false), true, false),
+        (2, None, false, true),
+        (2, Some(false), false, false),
+    ] {
+        let mut w = World::settled(fleet(TWO_CLOUDS, probers, true));
+        w.kill("aws");
+        let query = query_fails.then(|| signal(&w.fleet, "aws/a", false, true));
+        let signals: Vec<_> = query.into_iter().chain(edges_fail.map(|f| signal(&w.fleet, "aws/a", true, f))).collect();
+        w.tick_with(500, |input| input.view.signals = signals);
+        assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{probers} {edges_fail:?} {query_fails}");
+    }
+}
+
+#[test]
+fn edges_and_health_query_move_nothing_without_a_prober() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 1, true));
+    let (before, signals) = (w.plan().clone(), [false, true].map(|edges| signal(&w.fleet, "aws/a", edges, true)));
+    w.tick_with(500, |input| input.view.signals = signals.to_vec());
+    assert_eq!(*w.plan(), before);
+}
+
+#[test]
+fn traffic_moves_only_to_a_region_that_is_seen_healthy() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 2, true));
+    let before = w.plan().clone();
+    // The clouds cannot reach each other, and the server hears both.
+    let gcp = region(&w.fleet, "gcp/a");
+    let succeeding = [0, 1].map(|s| SiteSignal { service: ServiceIx(s), ..signal(&w.fleet, "aws/a", true, false) });
+    w.blind = (0..4).map(|v| (VantageIx(v), if v < 2 { gcp } else { region(&w.fleet, "aws/a") })).collect();
+    w.tick_with(500, |input| input.view.signals = succeeding.to_vec());
+    assert_eq!((w.plan(), w.report().alarms.as_slice()), (&before, &[][..]), "requests succeed, so nobody is paged");
+    w.tick(500);
+    assert_eq!(w.weights(), before.splits.iter().map(|s| s.weights.clone()).collect::<Vec<_>>());
+    assert!(matches!(w.report().alarms[0], Alarm::AllDown { .. }));
+}
+
+#[test]
+fn second_lost_cloud_is_left_and_the_first_stays_out() {
+    for references in [true, false] {
+        let mut w = World::settled(fleet(THREE_CLOUDS, 2, references));
+        w.kill("aws");
+        w.run(70_000);
+        assert_eq!(
+            [w.health("aws/a"), w.health("azure/a"), w.health("gcp/a")],
+            [Health::Down, Health::Healthy, Health::Healthy]
+        );
+        assert_eq!((spill(&w), w.report().alarms.len()), (vec!["gcp/a".to_owned()], 0));
+        lose(&mut w, "azure/a");
+        assert_eq!((w.share("web/all", "edge", "gcp/a"), spill(&w), w.report().alarms.len()), (10_000, vec![], 0));
+        assert_eq!((w.health("aws/a"), w.state.providers[0].0), (Health::Down, Health::Down));
+    }
+}
+
+#[test]
+fn silence_keeps_a_dead_region_out_of_the_spill_order_and_pages_nobody() {
+    let mut w = World::settled(fleet(THREE_CLOUDS, 2, true));
+    w.kill("aws");
+    w.run(5_000);
+    let before = w.plan().clone();
+    w.tick_with(500, |input| input.view.reports.fill(None));
+    assert_eq!((w.plan(), w.report().alarms.as_slice()), (&before, &[][..]));
+}
+
+#[test]
+fn failing_endpoint_is_down_when_its_neighbours_agree_with_the_others() {
+    for (regions, references, expected) in [
+        (TWO_CLOUDS, true, Health::Down),
+        (TWO_CLOUDS, false, Health::Down),
+        (ONE_CLOUD, true, Health::Down),
+        // No prober reaches another provider.
+        (ONE_CLOUD, false, Health::Unknown),
+    ] {
+        let mut w = World::settled(fleet(regions, 1, references));
+        w.run_failing(1_000, |e| e == 0);
+        assert_eq!((w.state.endpoints[0].health, w.state.providers[0].0), (expected, Health::Healthy), "{regions:?}");
+        assert_eq!(w.plan().excluded_endpoints.len(), usize::from(expected == Health::Down));
+    }
+}
+
+#[test]
+fn one_failing_service_leaves_a_region_of_a_single_cloud() {
+    let mut w = World::settled(fleet(ONE_CLOUD, 1, false));
+    w.run_failing(500, |e| e < 2);
+    assert_eq!([w.share("web/all", "edge", "aws/a"), w.share("api/all", "edge", "aws/a")], [0, 10_000]);
+}
+
+#[test]
+fn replacing_every_address_raises_no_alarm() {
+    let mut w = World::settled(fleet(THREE_CLOUDS, 2, true));
+    let old = w.fleet.clone();
+    w.fleet.endpoints.iter_mut().for_each(|e| e.port += 1);
+    w.state = tidegate_planner::remap_state(&old, &w.state, &w.fleet);
+    for probed in 0..=old.endpoints.len() {
+        let state = |e: &Endpoint| {
+            if old.endpoints[..probed].iter().any(|o| o.name == e.name) { TargetState::Ok } else { TargetState::Unseen }
+        };
+        assert_eq!(w.tick_seeing(50, |_, e| state(e)).report.alarms, [], "{probed} endpoints probed");
+    }
+}
+
+#[test]
+fn services_that_share_a_region_leave_it_when_each_loses_endpoints() {
+    let mut fleet = fleet(THREE_CLOUDS, 2, true);
+    fleet.regions[0].capacity = rps(30);
+    let mut w = World::settled(fleet);
+    let load = |w: &World| ["web/all", "api/all"].iter().map(|c| u32::from(w.share(c, "edge", "aws/a"))).sum::<u32>();
+    assert_eq!(load(&w), 20_000);
+    // Half of 80 % of 30 rps is 12 rps, which either service's 10 rps would fit alone.
+    w.run_failing(2_000, |e| e == 0 || e == 6);
+    assert_eq!(load(&w), 12_000);
+    w.repeat_cycle();
+}
+
+#[test]
+fn loss_is_unhandled_without_a_surviving_vantage_server_or_store_majority() {
+    let unhandled = |edit: &dyn Fn(&mut Fleet)| {
+        let mut fleet = fleet(THREE_CLOUDS, 1, false);
+        edit(&mut fleet);
+        health::unhandled_losses(&fleet).next()
+    };
+    let placed = |servers: &[u16], store: &[u16]| {
+        let regions = |all: &[u16]| all.iter().copied().map(RegionIx).collect();
+        unhandled(&|f| f.control_plane = Some(ControlPlane { servers: regions(servers), store: regions(store) }))
+    };
+    assert!(unhandled(&|f| f.vantages.truncate(1)).unwrap().starts_with("losing aws: no vantage would be left"));
+    assert!(placed(&[1], &[]).unwrap().starts_with("losing azure: no server would be left"));
+    assert!(placed(&[0, 2], &[0, 2, 2]).unwrap().starts_with("losing gcp: only 1 of 3 store members"));
+    assert_eq!(placed(&[0, 2], &[0, 1, 2]), None);
+}
