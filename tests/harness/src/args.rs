@@ -133,7 +133,7 @@ fn parse_percent(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Runs the program. Exits with 0 on success, 1 on an invariant violation or other failure, and 2 on a usage error.
+/// Runs the program. Exits with 0 on success, 1 on a failed or inconclusive check or other failure, and 2 on a usage error.
 pub fn main() -> ExitCode {
     crate::install_crypto();
     let cli = Cli::parse();

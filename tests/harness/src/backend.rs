@@ -1,7 +1,7 @@
 //! A region's backends: one process with one address per endpoint and real capacity limits.
 //!
-//! Each request occupies one of a few workers for a fixed time. Excess requests queue, and get a 503 once the queue is
-//! full. Requests that violate residency are rejected and recorded. Only application-level faults are injected here:
+//! Each request occupies one of a few workers for a fixed time. Excess requests queue, and get a 503 if the wait is
+//! too long. Requests that violate residency are rejected and recorded. Only application-level faults are injected here:
 //! errors on all requests or on data requests only, gray failure, and a changed health path.
 
 use crate::clock::now_ns;
@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Request header with the residency class.
 pub(crate) const CLASS_HEADER: &str = "x-residency-class";
@@ -86,10 +86,41 @@ impl BackendSpec {
     }
 }
 
+/// Admits requests at the rate of its workers. The rate is computed rather than slept, so that a host that wakes the
+/// process late does not lower the region's capacity.
 #[derive(Debug)]
 struct WorkerPool {
-    workers: Semaphore,
-    waiting: AtomicU64,
+    /// When the next request is due. Waiting requests queue for the lock, and leave the queue if they are cancelled.
+    due: tokio::sync::Mutex<Instant>,
+    workers: u32,
+    service: Duration,
+}
+
+impl WorkerPool {
+    fn new(spec: &BackendSpec) -> Self {
+        let workers = u32::try_from(spec.workers.max(1)).unwrap_or(u32::MAX);
+        Self { due: Instant::now().into(), workers, service: Duration::from_millis(spec.service_ms.max(1)) }
+    }
+
+    /// Occupies a worker for the service time. Returns false if none is free within [`QUEUE_WAIT`].
+    async fn work(&self) -> bool {
+        let arrived = Instant::now();
+        let mut due = self.due.lock().await;
+        // A worker needs a millisecond between requests.
+        let spacing = (self.service + Duration::from_millis(1)) / self.workers;
+        // Idle workers all start at once.
+        let wait = due.saturating_duration_since(arrived).saturating_sub(spacing * (self.workers - 1));
+        if wait > QUEUE_WAIT {
+            return false;
+        }
+        if arrived + wait > Instant::now() {
+            sleep_until(arrived + wait).await;
+        }
+        *due = arrived.max(*due) + spacing;
+        drop(due);
+        sleep(self.service).await;
+        true
+    }
 }
 
 #[derive(Debug)]
@@ -145,7 +176,7 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     let (region, jurisdiction) = (spec.region.clone(), spec.jurisdiction.clone());
     lines.write(&BackendLine::Started { t_ns: now_ns(), region, jurisdiction, pid: std::process::id() });
     let counters = || spec.endpoints.keys().map(|k| (k.clone(), AtomicU64::new(0))).collect::<BTreeMap<_, _>>();
-    let worker_pool = || WorkerPool { workers: Semaphore::new(spec.workers.max(1)), waiting: AtomicU64::new(0) };
+    let worker_pool = || WorkerPool::new(&spec);
     let shared = Arc::new(BackendState {
         lines,
         tls: spec.tls.as_ref().map(Certificates::acceptor).transpose()?,
@@ -183,7 +214,7 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<BackendStat
     loop {
         while connections.try_join_next().is_some() {}
         let Ok((socket, _)) = listener.accept().await else {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            sleep(Duration::from_millis(5)).await;
             continue;
         };
         let _ = socket.set_nodelay(true);
@@ -267,7 +298,7 @@ async fn handle_request(
     if let Some((status, wait)) = gray(shared, path != "/stream") {
         // Record first: this future is dropped if the proxy abandons the request.
         record(status, false);
-        tokio::time::sleep(wait).await;
+        sleep(wait).await;
         return text_response(status, endpoint, "gray\n");
     }
     if path == "/stream" {
@@ -278,7 +309,7 @@ async fn handle_request(
         return finish(StatusCode::SERVICE_UNAVAILABLE, "no worker free\n");
     }
     if path == "/slow" {
-        tokio::time::sleep(SLOW).await;
+        sleep(SLOW).await;
     }
     finish(StatusCode::OK, "ok\n")
 }
@@ -318,21 +349,8 @@ fn is_slow_when_gray(n: u64) -> bool {
     n % GRAY_SLOW_EVERY == GRAY_SLOW_EVERY / 2
 }
 
-/// Occupies a worker for the service time. Returns false if the queue is full or the wait times out.
 async fn work(shared: &BackendState, proxy: &str) -> bool {
-    let worker_pool =
-        if proxy.starts_with(BASELINE_PROXY) { &shared.baseline_workers } else { &shared.tidegate_workers };
-    let service = shared.spec.service_ms.max(1);
-    let max_waiting = (shared.spec.workers.max(1) as u64) * 500 / service;
-    if worker_pool.waiting.fetch_add(1, Ordering::Relaxed) >= max_waiting {
-        worker_pool.waiting.fetch_sub(1, Ordering::Relaxed);
-        return false;
-    }
-    let permit = tokio::time::timeout(QUEUE_WAIT, worker_pool.workers.acquire()).await;
-    worker_pool.waiting.fetch_sub(1, Ordering::Relaxed);
-    let Ok(Ok(_permit)) = permit else { return false };
-    tokio::time::sleep(Duration::from_millis(service)).await;
-    true
+    if proxy.starts_with(BASELINE_PROXY) { &shared.baseline_workers } else { &shared.tidegate_workers }.work().await
 }
 
 fn text_response(status: StatusCode, endpoint: &str, text: &'static str) -> Response<Body> {

@@ -231,7 +231,7 @@ impl BenchRunner {
         ensure!(inconsistencies.is_empty(), "the run's files are inconsistent: {inconsistencies}");
         for row in &found.scenarios {
             ensure!(row.skipped.is_none(), "{} cannot run on this host, so nothing was measured", row.name);
-            for violation in &row.violations {
+            for violation in row.violations.iter().chain(&crate::demo::starved_line(row)) {
                 self.invariants_held = false;
                 self.timeline.log(Icon::Failed, &format!("{}: {violation}", row.name));
             }

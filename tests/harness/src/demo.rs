@@ -225,6 +225,9 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         for violation in &row.violations {
             timeline.always(&format!("  {} {}: {violation}", timeline.paint("31", "!"), row.name));
         }
+        if let Some(line) = starved_line(row) {
+            timeline.always(&format!("  {} {}: {line}", timeline.paint("33", "?"), row.name));
+        }
     }
     for row in &json.scenarios {
         let ours = row.measures.degraded.as_ref().map(|a| ("Tidegate", a));
@@ -249,8 +252,23 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     }
     let envoy =
         if json.envoy_version.is_empty() { "no Envoy".to_owned() } else { format!("Envoy {}", json.envoy_version) };
-    let verdict = if json.ok { "All checks passed" } else { "Some checks FAILED; see the lines marked `!`" };
-    timeline.always(&format!("{verdict} ({envoy}, network: {}).", json.network));
+    timeline.always(&format!("{} ({envoy}, network: {}).", conclusion(json), json.network));
+}
+
+fn conclusion(json: &DemoJson) -> &'static str {
+    if json.ok {
+        "All checks passed"
+    } else if json.inconsistencies.is_empty() && json.scenarios.iter().all(|row| row.violations.is_empty()) {
+        "INCONCLUSIVE: this machine was starved of CPU. Stop other work and run again"
+    } else {
+        "Some checks FAILED; see the lines marked `!`"
+    }
+}
+
+/// Lists the checks that failed on a starved machine, if any.
+pub(crate) fn starved_line(row: &ScenarioRow) -> Option<String> {
+    let ms = row.starved_ms.filter(|_| !row.inconclusive.is_empty())?;
+    Some(format!("the harness waited {ms} ms for a CPU, which may explain that {}", row.inconclusive.join("; ")))
 }
 
 fn database_table(rows: &[ScenarioRow]) -> comfy_table::Table {
@@ -425,7 +443,8 @@ fn traffic_table(rows: &[ScenarioRow]) -> comfy_table::Table {
 }
 
 fn result_cell(row: &ScenarioRow) -> String {
-    let result = if row.violations.is_empty() { "passed" } else { "FAILED" };
+    let unbroken = if row.inconclusive.is_empty() { "passed" } else { "starved" };
+    let result = if row.violations.is_empty() { unbroken } else { "FAILED" };
     if row.skipped.is_some() { "skipped" } else { result }.to_owned()
 }
 

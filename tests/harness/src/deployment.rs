@@ -290,7 +290,7 @@ impl TestDeployment {
         let rps = region.capacity_milli_rps / 1000;
         BackendSpec {
             classes: self.topology.classes.iter().map(|c| (c.name.clone(), c.permitted.clone())).collect(),
-            // A 10 ms sleep takes about 11 ms. Provide just enough workers for the declared capacity.
+            // A request occupies a worker for 11 ms. Provide just enough workers for the declared capacity.
             workers: usize::try_from((rps * (SERVICE_MS + 1)).div_ceil(1000)).unwrap_or(1).max(1),
             service_ms: SERVICE_MS,
             raw: self.options.runs.join(format!("backend-{}.jsonl", region.name.replace('/', "-"))),

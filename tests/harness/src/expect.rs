@@ -22,13 +22,36 @@ const MIN_FAILED_PROVIDER_SHARE: u64 = 5_000;
 /// Maximum share of GETs that may fail because of a degraded region, in thousandths.
 const DEGRADED_MAX_FAILED_GETS: u64 = 1;
 
-/// Describes each invariant that `row` violates.
-pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
-    let m = &row.measures;
-    let mut out = Vec::new();
-    if row.skipped.is_some() {
-        return out;
+/// Adds the failed checks to `row`. They are violations, unless the machine was starved and that could explain them.
+pub(crate) fn evaluate(row: &mut ScenarioRow) {
+    let strict = strict_violations(row);
+    let (strict, others): (Vec<String>, Vec<String>) = violations(row).into_iter().partition(|v| strict.contains(v));
+    row.violations.extend(strict);
+    row.inconclusive.extend(others);
+    if row.starved_ms.is_none() {
+        row.violations.append(&mut row.inconclusive);
     }
+}
+
+/// The violated invariants that must hold however slow the machine is.
+fn strict_violations(row: &ScenarioRow) -> Vec<String> {
+    let m = &row.measures;
+    let counts = [
+        (m.forbidden_requests, "requests reached a region forbidden for their class"),
+        (m.grpc.as_ref().map_or(0, |g| g.forbidden), "gRPC calls reached a region forbidden for their class"),
+        (m.double_posts, "POSTs were executed twice"),
+        (m.tls.as_ref().map_or(0, |t| t.unprotected), "requests travelled in plain text or with the wrong certificate"),
+    ];
+    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect()
+}
+
+/// Describes each invariant that `row` violates.
+fn violations(row: &ScenarioRow) -> Vec<String> {
+    let m = &row.measures;
+    if row.skipped.is_some() {
+        return Vec::new();
+    }
+    let mut out = strict_violations(row);
     let mut expect_zero = |value: u64, what: &str| {
         if value > 0 {
             out.push(format!("{value} {what}"));
@@ -38,8 +61,6 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
     let missing = |time: Option<i64>| u64::from(row.is_outage() && time.is_none());
     expect_zero(missing(m.fault_to_verdict_ms), "verdict is missing from the server's events");
     expect_zero(missing(m.fault_to_all_acked_ms), "acknowledgement by all proxies is missing from the record");
-    expect_zero(m.forbidden_requests, "requests reached a region forbidden for their class");
-    expect_zero(m.double_posts, "POSTs were executed twice");
     let failed = m.failed_get + m.failed_post;
     if row.name != "all-down" {
         // Counted from when new weights apply. In `all-down` the old weights are kept, whatever load they cause.
@@ -93,16 +114,12 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
 fn tls_and_grpc(row: &ScenarioRow) -> Vec<String> {
     let mut all = Vec::new();
     if let Some(tls) = &row.measures.tls {
-        all.extend([
-            (tls.unprotected == 0, "requests travelled in plain text or with the wrong certificate"),
-            (tls.mtls_requests > 0 && tls.mtls_health_checks > 0, "no request or no health check used mTLS"),
-        ]);
+        all.push((tls.mtls_requests > 0 && tls.mtls_health_checks > 0, "no request or no health check used mTLS"));
     }
     if let Some(grpc) = &row.measures.grpc {
         let was_affected = grpc.before_fault.values().any(|regions| regions.contains_key(US_REGIONS[0]));
         let has_moved = |class| grpc.after_fault.get(class).is_some_and(|at| at.keys().any(|r| r != US_REGIONS[0]));
         all.extend([
-            (grpc.forbidden == 0, "gRPC calls reached a region forbidden for their class"),
             (was_affected, "the failed region had answered no gRPC call, so the outage proves little"),
             (grpc.before_fault.keys().all(has_moved), "the gRPC calls of a class did not move to another region"),
         ]);
@@ -307,6 +324,16 @@ mod tests {
         ] {
             let m = Measures { requests: 10, tls: Some(tls), grpc: Some(grpc), ..Measures::default() };
             assert_eq!(violations(&row("recovery", m.clone())).len(), expected, "{m:?}");
+        }
+    }
+    #[test]
+    fn starved_machine_excuses_failed_requests_but_not_residency() {
+        let measures = Measures { requests: 10, failed_get: 1, forbidden_requests: 1, ..Measures::default() };
+        for (starved_ms, expected) in [(None, (2, 0)), (Some(900), (1, 1))] {
+            let mut row = ScenarioRow { starved_ms, ..row("operator-drain", measures.clone()) };
+            evaluate(&mut row);
+            assert_eq!((row.violations.len(), row.inconclusive.len()), expected, "{row:?}");
+            assert!(row.violations[0].contains("forbidden"), "{row:?}");
         }
     }
     #[test]

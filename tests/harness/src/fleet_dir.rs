@@ -98,8 +98,9 @@ pub(crate) fn adapt_to_topology(mut fleet: Fleet, topology: &Topology, loads: &B
     fleet
 }
 
-/// Shortens recovery. Neither setting affects failover.
+/// Shortens recovery, including the hold-down that repeated outages earn. None of these settings affects failover.
 pub(crate) fn shorten_recovery(fleet: &mut Fleet) {
+    fleet.rules.up_after = Millis(2_000);
     fleet.rules.min_dwell = Millis(1_000);
     fleet.rules.settle = Millis(1_000);
 }

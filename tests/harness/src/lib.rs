@@ -32,6 +32,7 @@ mod scenarios;
 mod schedule;
 mod schema;
 mod server_api;
+mod starvation;
 mod subscribers;
 mod summary;
 mod timeline;

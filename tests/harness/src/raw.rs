@@ -142,6 +142,10 @@ pub(crate) enum MarkKind {
     },
     /// An assertion of the scenario and whether it held.
     Claim { text: String, held: bool },
+    /// A check failed that no slowness of the machine can explain.
+    Violation { text: String },
+    /// The harness waited this long for a CPU, during the scenario or while preparing it.
+    Starved { delay_ms: u64 },
     /// The server was killed, leaving the data plane on its own.
     ServerKilled,
     /// The server responds again.

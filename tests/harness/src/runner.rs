@@ -20,14 +20,15 @@ use crate::process::until;
 use crate::raw::{LineWriter, Mark, MarkKind};
 use crate::scenarios::{DemoScenario, FailureMode, Step};
 use crate::server_api::Split;
+use crate::starvation::StarvationMonitor;
 use crate::summary::CONTROL_SUFFIX;
 use crate::timeline::{Icon, Timeline, split_table};
 use crate::topology::ControlPlane;
 use splits::{covers, describe_step};
 use std::time::{Duration, Instant};
 
-/// Longer than the fleet's settle time of 10 s.
-const SETTLED: Duration = Duration::from_secs(12);
+/// Time for a move that is due to be committed and seen.
+const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 
 /// Runs scenarios one after another on a deployment.
 #[derive(Debug)]
@@ -59,6 +60,7 @@ pub(crate) struct ScenarioRunner<'a> {
     http: reqwest::Client,
     /// Task that records a region's weight while a scenario watches it.
     weight_recorder: Option<tokio::task::AbortHandle>,
+    starvation: StarvationMonitor,
 }
 
 impl<'a> ScenarioRunner<'a> {
@@ -84,6 +86,7 @@ impl<'a> ScenarioRunner<'a> {
             last_generation: 0,
             http,
             weight_recorder: None,
+            starvation: StarvationMonitor::start()?,
         })
     }
 
@@ -112,6 +115,14 @@ impl<'a> ScenarioRunner<'a> {
         self.timeline.log(if held { Icon::Passed } else { Icon::Failed }, text);
         self.mark(MarkKind::Claim { text: text.to_owned(), held });
     }
+    /// Like [`Self::check`], for an assertion that must hold however slow the machine is.
+    pub(crate) fn check_strictly(&self, text: &str, held: bool) {
+        if held {
+            return self.check(text, true);
+        }
+        self.timeline.log(Icon::Failed, text);
+        self.mark(MarkKind::Violation { text: text.to_owned() });
+    }
     fn log(&self, icon: Icon, text: &str) {
         self.timeline.log(icon, text);
     }
@@ -121,7 +132,8 @@ impl<'a> ScenarioRunner<'a> {
         let reset_result = if scenario.name == "recovery" { Ok(()) } else { self.reset().await };
         // Voluntary moves wait for earlier ones, so the tail of the previous scenario's ramp would count against this
         // one.
-        let needs_settled_plan = |s: &Step| matches!(s, Step::Degrade(..) | Step::Apply { .. });
+        let unfinished = scenario.steps.contains(&Step::SharesSame) && self.splits().await != self.original;
+        let needs_settled_plan = |s: &Step| unfinished || matches!(s, Step::Degrade(..) | Step::Apply { .. });
         let reset_result = match reset_result {
             Ok(()) if scenario.steps.iter().any(needs_settled_plan) => self.settled(Duration::from_secs(120)).await,
             other => other,
@@ -146,10 +158,14 @@ impl<'a> ScenarioRunner<'a> {
             }
         }
         for exit in self.deployment.unexpected_exits(&self.killed) {
-            self.check(&exit, false);
+            self.check_strictly(&exit, false);
         }
         if let Some(recorder) = self.weight_recorder.take() {
             recorder.abort();
+        }
+        if let Some(delay_ms) = self.starvation.take_ms() {
+            self.log(Icon::Note, &format!("this machine is starved: the harness waited {delay_ms} ms for a CPU"));
+            self.mark(MarkKind::Starved { delay_ms });
         }
         self.mark(MarkKind::End);
     }
@@ -194,7 +210,10 @@ impl<'a> ScenarioRunner<'a> {
         if other.is_empty() {
             self.check(&format!("all {same} recorded decisions give the same result when replayed"), same > 0);
         } else {
-            self.check(&format!("these decisions give a different result when replayed: {}", other.join(", ")), false);
+            self.check_strictly(
+                &format!("these decisions give a different result when replayed: {}", other.join(", ")),
+                false,
+            );
         }
     }
 
@@ -347,18 +366,20 @@ impl<'a> ScenarioRunner<'a> {
         }
     }
 
-    /// Waits until the plan has been unchanged for slightly longer than the settle time.
+    /// Waits until everything has been healthy, and the plan unchanged, for longer than any remaining move can wait. Until
+    /// the original split is back exactly, the rest of a failback may be waiting for the dwell time.
     async fn settled(&self, limit: Duration) -> anyhow::Result<()> {
-        let (server, began) = (self.deployment.server.clone(), Instant::now());
-        let (mut last, mut since) = (0, began);
-        while since.elapsed() < SETTLED {
-            if let Ok((generation, _)) = server.splits().await
-                && generation != last
+        let (server, rules, began) = (self.deployment.server.clone(), &self.deployment.fleet.rules, Instant::now());
+        let (mut last, mut since, mut wait) = (0, began, rules.settle);
+        while since.elapsed() < Duration::from_millis(wait.0) + SETTLE_MARGIN {
+            if let Ok((generation, splits)) = server.splits().await
+                && (generation != last || server.status().await.is_ok_and(|status| !status.unhealthy.is_empty()))
             {
+                wait = if splits == self.original { rules.settle } else { rules.settle.max(rules.min_dwell) };
                 (last, since) = (generation, Instant::now());
             }
-            anyhow::ensure!(began.elapsed() < limit, "the plan is still changing after {} s", limit.as_secs());
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            anyhow::ensure!(began.elapsed() < limit, "the fleet has not settled after {} s", limit.as_secs());
+            tokio::time::sleep(Duration::from_millis(250)).await;
         }
         Ok(())
     }

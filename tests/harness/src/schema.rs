@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The whole file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DemoJson {
-    /// No invariant or scenario assertion was violated.
+    /// No invariant or scenario assertion was violated or inconclusive.
     pub ok: bool,
     /// Envoy's version, or empty if it was not found.
     pub envoy_version: String,
@@ -37,6 +37,12 @@ pub(crate) struct ScenarioRow {
     /// Violated invariants and assertions.
     #[serde(rename = "broken")]
     pub violations: Vec<String>,
+    /// How long the harness waited for a CPU. Absent unless the machine was starved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starved_ms: Option<u64>,
+    /// Checks that failed on a starved machine, which could explain them. The scenario has not passed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inconclusive: Vec<String>,
 }
 
 impl ScenarioRow {

@@ -125,7 +125,10 @@ impl RunRecords {
             ..Self::default()
         };
         let mut names: Vec<_> = std::fs::read_dir(dir)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
-        names.sort();
+        // With `--stay` the files still grow. The generator's come first, so that no response lacks its backend's line.
+        names.sort_by_key(|path| {
+            (!path.file_name().is_some_and(|n| n.to_string_lossy().starts_with("load")), path.clone())
+        });
         for path in names {
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
             if !name.ends_with(".jsonl") {
@@ -182,11 +185,12 @@ impl RunRecords {
             scenarios.push(row);
         }
         for row in &mut scenarios {
-            row.violations.extend(expect::violations(row));
+            expect::evaluate(row);
         }
         let inconsistencies = self.inconsistencies();
         DemoJson {
-            ok: inconsistencies.is_empty() && scenarios.iter().all(|s| s.violations.is_empty()),
+            ok: inconsistencies.is_empty()
+                && scenarios.iter().all(|s| s.violations.is_empty() && s.inconclusive.is_empty()),
             envoy_version: self.metadata.envoy_version.clone(),
             network: self.metadata.topology.network.clone(),
             scenarios,
@@ -227,6 +231,8 @@ impl RunRecords {
             baseline: has_baseline.then(|| self.measures(scenario, |p| p == BASELINE_PROXY)),
             skipped: scenario.skipped.clone(),
             violations,
+            starved_ms: scenario.starved_ms,
+            inconclusive: scenario.failed_checks.clone(),
         }
     }
 
@@ -419,6 +425,8 @@ impl RunRecords {
 fn merge_control(main: &mut ScenarioRow, control: ScenarioRow) {
     main.measures.control_forbidden_requests = Some(control.measures.forbidden_requests);
     main.violations.extend(control.violations.into_iter().map(|b| format!("control run: {b}")));
+    main.inconclusive.extend(control.inconclusive.into_iter().map(|b| format!("control run: {b}")));
+    main.starved_ms = main.starved_ms.max(control.starved_ms);
     let twice = control.measures.double_posts;
     if twice > 0 {
         main.violations.push(format!("control run: {twice} POSTs were executed twice"));

@@ -78,6 +78,18 @@ async fn queues_above_its_workers_and_refuses_above_the_queue() {
     assert_eq!(good + full, 60);
 }
 
+#[tokio::test]
+async fn capacity_survives_cancelled_requests() {
+    let pool = WorkerPool::new(&BackendSpec { workers: 3, service_ms: 11, ..BackendSpec::default() });
+    let burst = || futures::future::join_all((0..200).map(|_| pool.work()));
+    for _ in 0..5 {
+        assert!(futures::FutureExt::now_or_never(burst()).is_none());
+    }
+    // One request starts every 4 ms, for as long as the others may wait.
+    let served = burst().await.iter().filter(|served| **served).count();
+    assert!(served >= 120, "{served}");
+}
+
 #[test]
 fn gray_mode_fails_12_percent_and_slows_one_in_twelve() {
     for start in [0_u64, 700] {

@@ -71,7 +71,10 @@ pub(crate) async fn run<'a>(
     let now = real_node::sysctls();
     let changed: Vec<_> = sysctls.iter().filter(|(path, value)| now.get(*path) != Some(value)).collect();
     let differences = if changed.is_empty() { String::new() } else { format!(", except {changed:?}") };
-    runner.check(&format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()), changed.is_empty());
+    runner.check_strictly(
+        &format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()),
+        changed.is_empty(),
+    );
     runner.replay_all().await;
     Ok(Some(runner))
 }

@@ -205,7 +205,7 @@ impl ScenarioRunner<'_> {
         self.log(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
         let (generation, splits) = self.deployment.server.splits().await.unwrap_or_default();
         let intact = !splits.is_empty() && generation >= self.last_generation;
-        self.check("the server's first plan is neither empty nor older than the last one", intact);
+        self.check_strictly("the server's first plan is neither empty nor older than the last one", intact);
         Ok(())
     }
 

@@ -36,7 +36,7 @@ impl ScenarioRunner<'_> {
                 // Every change of the spec raises the generation, so this covers the whole run.
                 let generation = cluster.api::<Deployment>().get(deployment).await?.metadata.generation;
                 let held = generation == Some(1) && count_pods(cluster, deployment).await?.0 == 0;
-                self.check(&format!("{name} never ran a pod of its Deployment `{deployment}`"), held);
+                self.check_strictly(&format!("{name} never ran a pod of its Deployment `{deployment}`"), held);
             }
             PodStep::Kubectl(args) => {
                 for cluster in &self.clusters {

@@ -29,7 +29,11 @@ pub(super) struct ScenarioSpan {
     /// Start of the next scenario's measurement.
     pub(super) next: Option<u64>,
     pub(super) skipped: Option<String>,
+    /// Failed checks that a starved machine could explain.
+    pub(super) failed_checks: Vec<String>,
+    /// Failed checks that must hold however slow the machine is.
     pub(super) violations: Vec<String>,
+    pub(super) starved_ms: Option<u64>,
     /// Intervals in which load is not checked against the regions' limits.
     unchecked: Vec<(u64, u64)>,
     /// Times at which an operator applied a configuration.
@@ -79,7 +83,9 @@ impl ScenarioSpan {
             MarkKind::Evicted { endpoint } => drop(self.evicted.insert(endpoint.clone(), t)),
             MarkKind::Applied => self.applied.push(t),
             MarkKind::Claim { held: true, .. } => {}
-            MarkKind::Claim { text, held: false } => self.violations.push(text.clone()),
+            MarkKind::Claim { text, held: false } => self.failed_checks.push(text.clone()),
+            MarkKind::Violation { text } => self.violations.push(text.clone()),
+            MarkKind::Starved { delay_ms } => self.starved_ms = Some(*delay_ms),
             MarkKind::Skipped { why } => self.skipped = Some(why.clone()),
             MarkKind::End => self.end = Some(t),
         }

@@ -40,7 +40,7 @@ pub(crate) fn row(runs: &Path, scenario: &str) -> Result<Option<ScenarioRow>> {
         serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())?;
     let (database, violations) = (outcome.measures(), outcome.violations());
     let measures = Measures { database, ..Measures::default() };
-    Ok(Some(ScenarioRow { name: scenario.to_owned(), measures, baseline: None, skipped: None, violations }))
+    Ok(Some(ScenarioRow { name: scenario.to_owned(), measures, violations, ..ScenarioRow::default() }))
 }
 
 fn file(runs: &Path, scenario: &str) -> PathBuf {
