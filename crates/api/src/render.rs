@@ -346,6 +346,7 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
         evidence: f.evidence.clone(),
     };
     all.extend(found.iter().filter(|f| matches!(f.kind, "path" | "api" | "gossip" | "service")).map(finding_line));
+    all.extend(found.iter().filter(|f| f.status == "held down").map(finding_line));
     all
 }
 

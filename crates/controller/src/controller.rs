@@ -230,8 +230,9 @@ impl Controller {
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
         let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
-        if let (true, LoadEvent::Reported { group, classes, .. }) = (accepted, load) {
-            self.observed.demand.record(&self.observed.names, group, classes, at);
+        if let (true, LoadEvent::Reported { edge, group, classes, .. }) = (accepted, load) {
+            let until = self.observed.loads.covered_until(edge).unwrap_or(at);
+            self.observed.demand.record(&self.observed.names, group, classes, until);
             if !self.rollouts.take_canary_report(load, at) {
                 self.observed.window.record(&live.fleet, &self.observed.names, load, at);
             }

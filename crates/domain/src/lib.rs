@@ -75,7 +75,8 @@ pub use rollout::RolloutStage;
 pub use route::{Header, HeaderEdits, JwtProvider, Redirect, Route, RouteOptions, UrlChange};
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
-    CycleInput, CycleOutput, DisplacedShare, EndpointHealth, PidState, PlannerState, Ramp, RampPhase, WeightSnapshot,
+    CycleInput, CycleOutput, DisplacedShare, EndpointHealth, LoweredWeight, PidState, PlannerState, Ramp, RampPhase,
+    Reversal, SharedSlowdown, WeightSnapshot,
 };
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};

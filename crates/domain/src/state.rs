@@ -1,13 +1,13 @@
 //! The planner's state between cycles, and the complete input and output of a cycle, which is the unit of replay.
 
 use crate::fleet::Fleet;
-use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
+use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx, ServiceIx};
 use crate::mask::{MoveKind, PolicyMask};
 use crate::observation::Observations;
 use crate::plan::Plan;
 use crate::pods::PoolState;
 use crate::report::CycleReport;
-use crate::time::Mono;
+use crate::time::{Millis, Mono};
 use crate::units::Bps;
 use crate::verdict::{
     ApiImpairment, CutOffProber, Diversion, FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure,
@@ -23,6 +23,25 @@ pub struct EndpointHealth {
     pub since: Mono,
     /// While not yet Healthy: when a quorum began to see it healthy without interruption.
     pub healthy_since: Option<Mono>,
+    /// How often it recently recovered from failing its health checks, at most [`Self::RECOVERIES_MAX`].
+    pub recoveries: u8,
+}
+impl EndpointHealth {
+    pub const RECOVERIES_MAX: u8 = 5;
+
+    /// Whether it is Down again soon after recovering.
+    #[must_use]
+    pub fn is_held_down(&self) -> bool {
+        self.health == Health::Down && self.recoveries > 0
+    }
+    /// How long it must pass its checks to recover. A hold-down starts at four times `up_after`, because a prober that
+    /// has seen earlier failures takes longer to report the next, which makes a flapping endpoint's good periods look
+    /// longer than they are. It then doubles.
+    #[must_use]
+    pub fn recovery_delay(&self, up_after: Millis) -> Millis {
+        let factor = if self.is_held_down() { 2 << self.recoveries.min(Self::RECOVERIES_MAX) } else { 1 };
+        Millis(up_after.0.saturating_mul(factor))
+    }
 }
 
 /// The progress of a class's voluntary or economic move at one group.
@@ -68,6 +87,31 @@ pub struct DisplacedShare {
     pub share: Bps,
 }
 
+/// The last time that a split lowered its weight in a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoweredWeight {
+    pub class: ClassIx,
+    pub group: GroupIx,
+    pub region: RegionIx,
+    pub at: Mono,
+}
+
+/// An optional move of a class that raised a [`LoweredWeight`] again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reversal {
+    pub class: ClassIx,
+    pub at: Mono,
+}
+
+/// A period in which a service responds slowly wherever it runs, so that no region is to blame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SharedSlowdown {
+    pub service: ServiceIx,
+    pub since: Mono,
+    /// When it ends, unless probers see it again.
+    pub until: Mono,
+}
+
 /// The plan from before the first Down verdict of a mass-failure window. It is the fallback when every region is down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WeightSnapshot {
@@ -101,6 +145,10 @@ pub struct PlannerState {
     /// Shares that safety moves and drains took from splits that have not reached their goal since. Sorted, one per
     /// split and region.
     pub displaced: Vec<DisplacedShare>,
+    /// Weights that each split lowered recently, since its last reversal. Sorted.
+    pub lowered: Vec<LoweredWeight>,
+    /// Recent reversals, whose number is limited (I19). Sorted.
+    pub reversals: Vec<Reversal>,
     /// Probers whose votes are ignored because they are cut off, sorted by vantage.
     pub cut_off: Vec<CutOffProber>,
     /// Regions that are unreachable from one side, sorted by side and region.
@@ -118,6 +166,8 @@ pub struct PlannerState {
     pub diversions: Vec<Diversion>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed_failures: Vec<FollowedFailure>,
+    /// Sorted by service.
+    pub slowdowns: Vec<SharedSlowdown>,
     /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted.
     pub low_visibility: Vec<LowVisibility>,
     /// Indexed by pool.

@@ -310,7 +310,7 @@ pub struct Verdict {
 /// An observed problem that is not a global verdict on a location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// One of `prober`, `path`, `place` (a service in a region), `endpoint`, `service`, `api` and `gossip`.
+    /// One of `prober`, `path`, `place` (a service in a region), `region`, `endpoint`, `service`, `api` and `gossip`.
     pub kind: &'static str,
     /// The affected object, such as the prober `aws-1`.
     pub name: String,

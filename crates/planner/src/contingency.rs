@@ -133,7 +133,7 @@ fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
     let now = *now;
     let assumed = |e: usize| if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy };
     let each: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
-    let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, healthy_since: None };
+    let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, ..EndpointHealth::default() };
     let backends = Backends::of(fleet);
     let alive = |c: ClassIx, r: RegionIx| {
         let mut members = backends.members(fleet);

@@ -10,9 +10,11 @@ use crate::explain;
 use crate::failback;
 use crate::follow;
 use crate::health;
+use crate::hold_down;
 use crate::ledger;
 use crate::pace;
 use crate::pods::Assume;
+use crate::reversals;
 use crate::safety;
 use tidegate_domain::{
     CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
@@ -21,6 +23,11 @@ use tidegate_domain::{
 /// Evaluates health, plans and explains the result. Depends only on `input`.
 #[must_use]
 pub fn cycle(input: &CycleInput) -> CycleOutput {
+    let output = evaluate_and_decide(input);
+    hold_down::waived(input, &output).map_or(output, |input| evaluate_and_decide(&input))
+}
+
+fn evaluate_and_decide(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
     let assessment = health::evaluate(fleet, mask, view, state, *now);
     let output = decide(PlanQuery::new(input, &assessment, Assume::ReadyPods));
@@ -80,6 +87,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     draft.wake_at(q.health.wake);
     let (moved, forced) = last_moves(&q, &report.moves);
     let (returning, displaced) = (failback::returning(&context, &draft), failback::displaced(&context, &draft));
+    let (lowered, reversals) = reversals::record(&context, &draft, &plan);
     let state = PlannerState {
         endpoints: q.health.endpoints.clone(),
         regions: q.health.regions.clone(),
@@ -92,6 +100,8 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         forced,
         returning,
         displaced,
+        lowered,
+        reversals,
         cut_off: q.health.cut_off.clone(),
         paths: q.health.paths.clone(),
         passive_failures: q.health.passive_failures.clone(),
@@ -102,6 +112,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         low_visibility: q.health.low_visibility.clone(),
         diversions: follow::diversions(&context, &draft),
         followed_failures: q.health.followed_failures.clone(),
+        slowdowns: q.health.slowdowns.clone(),
         pools: q.state.pools.clone(),
     };
     CycleOutput { state, verdicts: Vec::new(), report, wake: draft.wake }

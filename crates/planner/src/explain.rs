@@ -62,10 +62,10 @@ fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
     let fleet = cx.q.fleet;
     let mut up = vec![None; fleet.services.len() * cx.regions];
     for (i, e) in fleet.endpoints.iter().enumerate() {
-        let healthy_since = cx.q.health.endpoints.get(i).and_then(|h| h.healthy_since);
-        if let Some(since) = healthy_since {
+        let health = cx.q.health.endpoints.get(i);
+        if let Some(due) = health.and_then(|h| Some(h.healthy_since? + h.recovery_delay(fleet.rules.up_after))) {
             let at = &mut up[e.service.at() * cx.regions + e.region.at()];
-            *at = Some(at.map_or(since + fleet.rules.up_after, |a: Mono| a.min(since + fleet.rules.up_after)));
+            *at = Some(at.map_or(due, |a: Mono| a.min(due)));
         }
     }
     up

@@ -24,6 +24,7 @@ mod explain;
 mod failback;
 mod follow;
 mod goal;
+mod hold_down;
 mod ledger;
 mod pace;
 mod padding;
@@ -32,7 +33,9 @@ mod pods;
 mod previous;
 mod relocate;
 mod remap;
+mod reversals;
 mod safety;
+mod slowdown;
 mod unsettled;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};

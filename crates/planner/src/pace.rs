@@ -12,6 +12,7 @@ use crate::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share
 use crate::pid;
 use crate::pods::Assume;
 use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
+use crate::reversals;
 use crate::unsettled::UnsettledMoves;
 use tidegate_domain::{AutomationSwitch, Millis, Mono, MoveKind, PidState, Reason, RegionIx, StayReason, Wall};
 
@@ -132,15 +133,16 @@ fn step_away(
     // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
     let settles_at = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original));
     let no_headroom = || "the other regions cannot hold the rest".to_owned();
-    let refusal = settles_at.map(|until| Reason::Unsettled { left: until.since(cx.q.now) }).or_else(|| {
+    let unsettled = settles_at.map(|until| (Reason::Unsettled { left: until.since(cx.q.now) }, settles_at));
+    let refusal = unsettled.or_else(|| reversals::blocker(cx, split, &gains)).or_else(|| {
         follows(cx, split, &losses, &gains)
             .or_else(|| (placed < step && placed < PARTIAL_STEP_MIN).then(no_headroom))
             .or_else(|| too_few(cx, split, &original, &draft.now))
-            .map(|rule| Reason::Assertion { rule })
+            .map(|rule| (Reason::Assertion { rule }, None))
     });
-    if let Some(reason) = refusal {
+    if let Some((reason, until)) = refusal {
         undo(cx, &mut draft.now, split, &original);
-        return draft.wait(split, reason, settles_at);
+        return draft.wait(split, reason, until);
     }
     if placed < step {
         draft.wait(split, Reason::Assertion { rule: no_headroom() }, None);
@@ -252,7 +254,7 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
             until.map(|until| (Reason::Unsettled { left: until.since(cx.q.now) }, Some(until)))
         }
     };
-    match gate.or_else(|| step_blocker(cx, split)) {
+    match gate.or_else(|| step_blocker(cx, split)).or_else(|| reversals::blocker(cx, split, &gains)) {
         Some((reason, until)) => draft.wait(split, reason, until),
         None => step(cx, draft, split, goal, kind, &gains),
     }

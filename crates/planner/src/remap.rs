@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use tidegate_domain::{
     ApiImpairment, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, DisplacedShare, Diversion,
-    EndpointIx, Fleet, FollowedFailure, GroupIx, Layout, LowVisibility, Mono, MoveHistory, Outlier, Partition,
-    PassiveFailure, PathFailure, PathFrom, Plan, PlannerState, PoolIx, ProviderIx, Ramp, RegionIx, Replicas, ServiceIx,
-    Serving, SuspectedPath, VantageIx, Weight, WeightSnapshot, apportion,
+    EndpointIx, Fleet, FollowedFailure, GroupIx, Layout, LowVisibility, LoweredWeight, Mono, MoveHistory, Outlier,
+    Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannerState, PoolIx, ProviderIx, Ramp, RegionIx, Replicas,
+    Reversal, ServiceIx, Serving, SharedSlowdown, SuspectedPath, VantageIx, Weight, WeightSnapshot, apportion,
 };
 
 struct IndexMap {
@@ -108,6 +108,10 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         displaced: sorted(&state.displaced, |d| {
             Some(DisplacedShare { class: class(d.class)?, group: group(d.group)?, region: region(d.region)?, ..*d })
         }),
+        lowered: sorted(&state.lowered, |l| {
+            Some(LoweredWeight { class: class(l.class)?, group: group(l.group)?, region: region(l.region)?, ..*l })
+        }),
+        reversals: sorted(&state.reversals, |r| Some(Reversal { class: class(r.class)?, ..*r })),
         cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: vantage(c.vantage)?, ..*c })),
         paths: sorted(&state.paths, |p| Some(PathFailure { from: side(p.from)?, to: region(p.to)?, ..*p })),
         passive_failures: sorted(&state.passive_failures, failure),
@@ -129,6 +133,7 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         followed_failures: sorted(&state.followed_failures, |f| {
             Some(FollowedFailure { service: service(f.service)?, from: region(f.from)?, to: region(f.to)?, ..*f })
         }),
+        slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: service(s.service)?, ..*s })),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
     }
 }

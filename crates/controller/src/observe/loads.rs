@@ -20,6 +20,8 @@ const EDGE_TTL: Millis = Millis(3_600_000);
 /// An edge that has lost its servers routes by its last weights, so its last reported load counts as in use for this
 /// long.
 const LAST_USE: Millis = Millis(600_000);
+/// A longer gap between the time that reports cover and their arrival means that some were lost rather than delayed.
+const BACKLOG_MAX: Millis = Millis(30_000);
 /// Maximum edges tracked, with or without a stream.
 const EDGES_MAX: usize = 20_000;
 
@@ -55,6 +57,8 @@ struct Edge {
     last_seen: Mono,
     /// Time of the last load report.
     at: Option<Mono>,
+    /// The estimated end of the time that the stream's reports have covered.
+    covered: Option<Mono>,
     rows: BTreeMap<ClassRegion, Row>,
     unlisted: BTreeMap<ClassRegion, UnlistedLoad>,
 }
@@ -263,6 +267,12 @@ impl Loads {
         view.in_flight.sort_unstable();
     }
 
+    /// When the interval of the edge's latest report ended. After a stall of the server or the network, several reports
+    /// arrive at once, and would look like a surge if all were counted at that time.
+    pub(crate) fn covered_until(&self, edge: &str) -> Option<Mono> {
+        self.edges.get(edge)?.covered
+    }
+
     /// Applies a load event from an edge of `server` (`None` for this one). Returns false if it is from a superseded
     /// stream or the edge limit is reached.
     pub(crate) fn record(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, now: Mono) -> bool {
@@ -281,11 +291,16 @@ impl Loads {
         }
         let known = Arc::make_mut(known);
         if known.server.as_ref() != server || known.stream != stream {
-            (known.server, known.stream, known.opened) = (server.cloned(), stream, now);
+            (known.server, known.stream, known.opened, known.covered) = (server.cloned(), stream, now, None);
         }
         (known.open, known.last_seen) = (!matches!(load, LoadEvent::Gone { .. }), now);
         if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
+            // The extra eighth makes up for clock drift and dropped reports.
+            let interval =
+                classes.iter().map(|class| Millis(class.interval.0.saturating_add(class.interval.0 / 8))).max();
+            let next = known.covered.zip(interval).map(|(covered, interval)| covered + interval);
+            known.covered = Some(next.filter(|next| *next < now && now.since(*next) < BACKLOG_MAX).unwrap_or(now));
             let keys = listed.by_group.get(group);
             known.replace_rows(listed.rows(classes), &|key| keys.is_some_and(|p| p.contains(key)), now);
         }

@@ -19,6 +19,10 @@ impl RequestCounts {
     pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
         Self { issued: issued.max(errors), errors, timed: (timed, took.0) }
     }
+    /// Only the successful requests, without their latency.
+    pub(crate) fn successes(self) -> Self {
+        Self { issued: self.issued.saturating_sub(self.errors), ..Self::default() }
+    }
     pub(crate) fn add(&mut self, other: Self) {
         self.issued = self.issued.saturating_add(other.issued);
         self.errors = self.errors.saturating_add(other.errors);

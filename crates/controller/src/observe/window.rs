@@ -22,6 +22,9 @@ const REPORTS_MAX: usize = 32;
 /// Maximum edges tracked.
 const EDGES_MAX: usize = 20_000;
 
+/// Reports are requested every second. One that covers more than this is late, because the edge was stalled.
+const LATE: Millis = Millis(1_250);
+
 /// Selects the rows to sum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RowSelector<'a> {
@@ -35,6 +38,7 @@ pub(crate) enum RowSelector<'a> {
 #[derive(Debug, Clone)]
 struct Report {
     at: Mono,
+    late: bool,
     stats: RequestStats,
     classes: Vec<(ClassIx, RequestStats)>,
     sites: Vec<(Site, RequestCounts)>,
@@ -173,15 +177,22 @@ impl TrafficWindow {
             let site = (known.service, known.region);
             Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors, row.timed, row.took)))
         });
-        let (sites, endpoints) =
+        let (mut sites, mut endpoints) =
             (sorted::folded(sites, RequestCounts::add), sorted::folded(rows.collect(), RequestCounts::add));
         let stats = canary::request_stats(classes);
         let by_class =
             |load: &ClassLoad| Some((names.class(&load.class)?, canary::request_stats(slice::from_ref(load))));
+        let late = classes.iter().any(|class| class.interval > LATE);
         let classes = sorted::folded(classes.iter().filter_map(by_class).collect(), RequestStats::append);
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
-        known.reports.push_back(Report { at: now, stats, classes, sites, endpoints });
+        // A stalled edge times out on responses that were waiting for it, and then sends its backlog in one burst.
+        // Neither says anything about a region.
+        if late || known.reports.back().is_some_and(|previous| previous.late) {
+            let counts = sites.iter_mut().map(|row| &mut row.1).chain(endpoints.iter_mut().map(|row| &mut row.1));
+            counts.for_each(|counts| *counts = counts.successes());
+        }
+        known.reports.push_back(Report { at: now, late, stats, classes, sites, endpoints });
         if known.reports.len() > REPORTS_MAX {
             known.reports.pop_front();
         }

@@ -47,6 +47,8 @@ pub(crate) fn with_previous_weights(input: &CycleInput, output: CycleOutput) -> 
         forced: before.forced.clone(),
         returning: before.returning.clone(),
         displaced: before.displaced.clone(),
+        lowered: before.lowered.clone(),
+        reversals: before.reversals.clone(),
         ..state
     };
     report.moves.clear();

@@ -159,8 +159,9 @@ impl Findings {
     ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
         let PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, .. } = output.state;
-        let state =
-            PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, ..observed.clone() };
+        let (lowered, reversals) = (output.state.lowered, output.state.reversals);
+        let observed = PlannerState { lowered, reversals, ..observed.clone() };
+        let state = PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, ..observed };
         let (verdicts, report) = ((*self.verdicts).clone(), (*self.report).clone());
         CycleOutput { state, verdicts, report, wake }
     }

@@ -8,4 +8,5 @@ mod election;
 mod findings;
 mod random;
 mod rollout;
+mod stalls;
 mod world;

@@ -34,7 +34,7 @@ use std::collections::BTreeSet;
 use tidegate_domain::{
     ApiImpairment, Backends, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
     LowVisibility, Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask,
-    ProviderIx, RegionIx, ServiceIx, Subject, SuspectedPath, Verdict,
+    ProviderIx, RegionIx, ServiceIx, SharedSlowdown, Subject, SuspectedPath, Verdict,
 };
 use traffic::PassiveSignal;
 pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
@@ -73,6 +73,8 @@ pub struct HealthAssessment {
     pub low_visibility: Vec<LowVisibility>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed_failures: Vec<FollowedFailure>,
+    /// Services that are slow wherever they run, sorted.
+    pub slowdowns: Vec<SharedSlowdown>,
     /// Providers, regions and endpoints, each in index order. Locations without endpoints have no verdict. Votes are
     /// filled in for providers, regions and endpoints that are not Healthy.
     pub verdicts: Vec<Verdict>,
@@ -118,6 +120,7 @@ impl HealthAssessment {
             suspected_paths: state.suspected_paths.clone(),
             low_visibility: state.low_visibility.clone(),
             followed_failures: state.followed_failures.clone(),
+            slowdowns: state.slowdowns.clone(),
             idle: state.pools.iter().map(|p| p.idle).collect(),
             ..Self::default()
         }
@@ -145,7 +148,7 @@ impl HealthAssessment {
         for (e, health) in self.endpoints.iter_mut().enumerate().filter(|(_, h)| h.health != Health::Down) {
             let endpoint = EndpointIx::from(e);
             if is_within(fleet, endpoint, lost_subjects) {
-                *health = EndpointHealth { health: Health::Down, since: now, healthy_since: None };
+                *health = EndpointHealth { health: Health::Down, since: now, healthy_since: None, ..*health };
                 fresh.push((endpoint, now));
             }
         }
@@ -214,16 +217,20 @@ pub fn evaluate_with_rule(
     let visibility = FleetVisibility::of(fleet, &voters, &counts, before, now);
     visibility.gate(fleet, &mut counts);
 
-    let (sums, single) = traffic::measured(view, before);
+    let (mut sums, mut single) = traffic::measured(view, before);
+    let (slowdowns, slowdown_wake) =
+        traffic::discard_shared(fleet, view, (&mut sums, &mut single, &mut counts), before, now);
     let (followed, follow_wake) = followed::evaluate(&sums, before, now);
-    let (passive_failures, passive_wake) = traffic::evaluate(fleet, &sums, &counts, before, (&followed, now));
+    let (passive_failures, passive_wake) =
+        traffic::evaluate(fleet, (&sums, &view.traffic), &counts, before, (&followed, now));
     let (outliers, outlier_wake) = outliers::evaluate(fleet, (&sums, &single), &counts, before, now);
     let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
     let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
     let (counts, edges, visibility) = (counts.as_slice(), edge_signals.as_slice(), &visibility);
     let first_pass = HealthPass { fleet, mask, view, before, now, visibility, counts, edges, dirty, softened: false };
     let mut assessment = repeat_until_stable(&first_pass);
-    (assessment.cut_off, assessment.idle) = (cut_off, idle);
+    (assessment.cut_off, assessment.idle, assessment.slowdowns) = (cut_off, idle, slowdowns);
+    assessment.wake = assessment.wake.into_iter().chain(slowdown_wake).min();
     let views = RegionViews::views(fleet, &panels, counts);
     let (paths, suspected, paths_wake) =
         paths::evaluate(fleet, &panels, &views, visibility, before, (&assessment.regions, now));
@@ -473,9 +480,7 @@ impl HealthPass<'_> {
             let healthy = step.health == Health::Healthy && !evidence.count.outside_provider.is_down();
             step = Transition { health: Health::Down, healthy_since: healthy.then_some(PRESUMED_HEALTHY), wake: None };
         }
-        let same = was.health == step.health && !transition::is_unevaluated(&was);
-        let since = if same { was.since } else { self.now };
-        EndpointHealth { health: step.health, since, healthy_since: step.healthy_since }
+        transition::apply(&was, step, evidence.edges.status.is_some(), self.now, self.fleet.rules.up_after)
     }
 
     /// Pairs each location's health with the time it last changed. `location_of` maps a region to its location.

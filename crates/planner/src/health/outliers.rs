@@ -42,7 +42,8 @@ pub(super) fn evaluate(
     }
     // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
     let is_dead = |e: EndpointIx| counts.get(e.at()).is_none_or(|c| c.outside_region.is_strong());
-    let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
+    let is_explained = |f: &PassiveFailure| regions.get(&(f.service, f.region)).is_some_and(|sum| sum.explains(f));
+    let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint) && !is_explained(&o.failure));
     // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();

@@ -11,7 +11,7 @@ fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }
 fn was(health: Health, since: u64, healthy_since: Option<Mono>) -> EndpointHealth {
-    EndpointHealth { health, since: at(since), healthy_since }
+    EndpointHealth { health, since: at(since), healthy_since, recoveries: 0 }
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn weak_vote_does_not_make_a_new_endpoint_healthy() {
     for ms in [0, 500, 1_000] {
         let weak = step(&was, VoteOutcome::WeaklyHealthy, at(ms), UP_AFTER);
         assert_eq!(weak.health, Health::Unknown);
-        was = EndpointHealth { health: weak.health, since: at(0), healthy_since: weak.healthy_since };
+        was = EndpointHealth { health: weak.health, since: at(0), healthy_since: weak.healthy_since, ..was };
     }
     // The first quorum still takes effect immediately.
     assert_eq!(step(&was, VoteOutcome::Healthy, at(1_500), UP_AFTER).health, Health::Healthy);

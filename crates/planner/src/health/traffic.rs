@@ -3,10 +3,11 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
+use crate::slowdown;
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
-    PathFrom, PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
+    PathFrom, PlannerState, RegionIx, ServiceIx, SharedSlowdown, Slowness, TrafficStats,
 };
 
 /// How long to wait before evaluating a region that took over traffic: one statistics window, so that no data from
@@ -20,6 +21,11 @@ pub(crate) const ERRORS_MIN: u64 = 5;
 const HOLD: Millis = Millis(60_000);
 /// Each relapse doubles [`HOLD`], at most this many times.
 const RELAPSES_MAX: u8 = 5;
+
+/// A shared slowdown causes timeouts, but a region with this error rate has a problem of its own.
+const OUTAGE_RATE: Bps = Bps::clamped(9_000);
+/// How much earlier than probers the edges may see a shared slowdown.
+const EDGES_LEAD: Millis = Millis(3_000);
 
 /// Statistics from all edges by service and region, excluding endpoints that have their own rows.
 pub(super) type RegionStats = BTreeMap<(ServiceIx, RegionIx), EdgeStats>;
@@ -43,6 +49,8 @@ pub(super) struct EdgeStats {
     errors_contradicted: bool,
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
+    /// Since when the problems here are shared with all other regions.
+    shared_since: Option<Mono>,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
@@ -147,7 +155,7 @@ impl EdgeStats {
         let shows_errors = |affected: u32, rate: Bps| {
             enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
-        if self.edges < EDGES_MIN {
+        if self.edges < EDGES_MIN || (self.shared_since.is_some() && self.rate() < OUTAGE_RATE) {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
             Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
@@ -158,6 +166,10 @@ impl EdgeStats {
         } else {
             None
         }
+    }
+    /// Whether the failure was only the first sign of a shared slowdown.
+    pub(super) fn explains(&self, failure: &PassiveFailure) -> bool {
+        failure.rate < OUTAGE_RATE && self.shared_since.is_some_and(|since| failure.since + EDGES_LEAD > since)
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
@@ -221,15 +233,46 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
     sums
 }
 
+/// Discards the votes for slowness and the edges' problems of each service that is slow everywhere. Returns those
+/// slowdowns, and the next time at which one ends.
+///
+/// INVARIANT: a shared slowdown makes no region Degraded (test `shared_stalls_during_a_drain_and_restore_move_nothing`).
+pub(super) fn discard_shared(
+    fleet: &Fleet,
+    view: &Observations,
+    (sums, endpoint_stats, counts): (&mut RegionStats, &mut EndpointStats, &mut [EndpointVotes]),
+    before: &PlannerState,
+    now: Mono,
+) -> (Vec<SharedSlowdown>, Option<Mono>) {
+    let is_suspect = |i: usize| (!counts[i].idle).then_some(!counts[i].all_healthy);
+    let (slowdowns, wake) = slowdown::evaluate(fleet, view, &before.slowdowns, is_suspect, now);
+    if slowdowns.is_empty() {
+        return (slowdowns, wake);
+    }
+    let since = |service| slowdowns.binary_search_by_key(&service, |s| s.service).ok().map(|at| slowdowns[at].since);
+    sums.iter_mut().for_each(|((service, _), sum)| sum.shared_since = since(*service));
+    for (endpoint, sum) in endpoint_stats {
+        sum.shared_since = fleet.endpoints.get(endpoint.at()).and_then(|e| since(e.service));
+    }
+    for (_, count) in fleet.endpoints.iter().zip(counts).filter(|(e, _)| since(e.service).is_some()) {
+        for outcome in [&mut count.outside_region, &mut count.outside_provider] {
+            if *outcome == VoteOutcome::Slow {
+                *outcome = VoteOutcome::Healthy;
+            }
+        }
+    }
+    (slowdowns, wake)
+}
+
 /// Returns the current passive failures, and the next time at which they could change without new input.
 ///
 /// INVARIANT: a new failure needs all of these (test `passive_failure_requires_all_conditions`):
 /// - At least two edges sent enough requests, and most of them see the problem.
 /// - No client group has significantly better results.
-/// - A sibling region is healthy.
+/// - A sibling region is healthy, and not only for other edges.
 pub(super) fn evaluate(
     fleet: &Fleet,
-    sums: &RegionStats,
+    (sums, rows): (&RegionStats, &[TrafficStats]),
     counts: &[EndpointVotes],
     before: &PlannerState,
     (followed, now): (&[FollowedFailure], Mono),
@@ -240,6 +283,7 @@ pub(super) fn evaluate(
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
     let through = |site: &(ServiceIx, RegionIx)| sums.get(site).is_some_and(EdgeStats::gets_through);
     found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
+    found.retain(|site, failure| !sums.get(site).is_some_and(|sum| sum.explains(failure)));
     for ((service, region), sum) in sums {
         let key = (*service, *region);
         let Some(problem) = sum.problem() else { continue };
@@ -247,6 +291,7 @@ pub(super) fn evaluate(
         if is_seen_down(fleet, counts, key, sum.gets_through())
             || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
+            || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, key, problem.slowness.is_some()))
         {
             continue;
         }
@@ -304,6 +349,21 @@ fn has_healthy_sibling(
         elsewhere && matches!(c.outside_region, VoteOutcome::Healthy)
     };
     fleet.endpoints.iter().zip(counts).any(seen_healthy)
+}
+
+/// Whether the client groups that use the region have the problem in every region that they use, in several providers.
+/// Their own edges are then the likely cause, whatever other groups see.
+fn fails_everywhere(
+    fleet: &Fleet,
+    rows: &[TrafficStats],
+    (service, region): (ServiceIx, RegionIx),
+    check_latency: bool,
+) -> bool {
+    let own = rows.iter().filter(|t| t.service == service);
+    let groups: Vec<_> = own.clone().filter(|t| t.region == region).map(|t| t.group).collect();
+    let others = summed(own.filter(|t| t.region != region && groups.contains(&t.group)).map(|t| (t.region, t)));
+    others.keys().any(|other| fleet.provider_of(*other) != fleet.provider_of(region))
+        && !others.values().any(|sum| sum.is_healthy(check_latency))
 }
 
 /// The passive health check signal for one endpoint, or for its service and region.

@@ -1,4 +1,5 @@
-//! The state machine from vote outcome to verdict: down quickly, up slowly, and Unknown without a quorum.
+//! The state machine from vote outcome to verdict: down quickly, up slowly, and Unknown without a quorum. An endpoint
+//! that fails again soon after recovering is held down for exponentially longer.
 //!
 //! Also aggregates endpoint health into region and provider health.
 
@@ -12,6 +13,9 @@ pub(crate) const PRESUMED_HEALTHY: Mono = Mono(0);
 /// Sentinel for `EndpointHealth::healthy_since`: no quorum has voted on the endpoint since the server learned of it. The
 /// first quorum takes effect immediately, but there is no Healthy state yet that fewer votes could maintain.
 const NO_QUORUM_YET: Mono = Mono(1);
+
+/// One recovery is forgotten for each period of this many times `up_after` in which the endpoint's verdict lets it serve.
+const STABLE_FACTOR: u64 = 16;
 
 /// The next state of one endpoint, based on its own votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +47,9 @@ pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_aft
     match outcome {
         // Go down immediately.
         VoteOutcome::Down { .. } => to(Health::Down),
+        _ if was.is_held_down() && was.healthy_since != Some(PRESUMED_HEALTHY) => {
+            held_down(was, outcome, now, up_after)
+        }
         VoteOutcome::WeaklyHealthy if was_healthy => to(Health::Healthy),
         VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => {
             let sentinel = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
@@ -66,6 +73,47 @@ pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_aft
             }
         }
     }
+}
+
+/// A flapping endpoint stays Down until a quorum has seen it respond, however slowly, for its whole delay. Its probers
+/// disagree at every flap, so passing through Unknown must not end the hold-down.
+fn held_down(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Millis) -> Transition {
+    let down = Transition { health: Health::Down, healthy_since: None, wake: None };
+    let health = match outcome {
+        VoteOutcome::Healthy => Health::Healthy,
+        VoteOutcome::Slow => Health::Degraded,
+        VoteOutcome::Down { .. } | VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => return down,
+    };
+    let start = was.healthy_since.unwrap_or(now);
+    // After the usual delay, the hold-down is waived if a class needs the endpoint.
+    match [up_after, was.recovery_delay(up_after)].into_iter().map(|delay| start + delay).find(|due| *due > now) {
+        None => Transition { health, ..down },
+        wake => Transition { healthy_since: Some(start), wake, ..down },
+    }
+}
+
+/// The verdict to store after `step`. A recovery from a `passive` failure is not counted, since those have their own
+/// exponential hold time.
+pub(super) fn apply(
+    was: &EndpointHealth,
+    step: Transition,
+    passive: bool,
+    now: Mono,
+    up_after: Millis,
+) -> EndpointHealth {
+    let same = was.health == step.health && !is_unevaluated(was);
+    let since = if same { was.since } else { now };
+    let mut new = EndpointHealth { health: step.health, since, healthy_since: step.healthy_since, ..*was };
+    let serves = |h: &EndpointHealth| matches!(h.health, Health::Healthy | Health::Degraded);
+    let has_failed =
+        |h: &EndpointHealth| !serves(h) && h.healthy_since != Some(PRESUMED_HEALTHY) && !never_had_quorum(h);
+    if serves(was) && !same {
+        let periods = now.since(was.since).0 / up_after.0.saturating_mul(STABLE_FACTOR).max(1);
+        new.recoveries = was.recoveries.saturating_sub(u8::try_from(periods).unwrap_or(u8::MAX));
+    } else if has_failed(was) && !has_failed(&new) && !passive {
+        new.recoveries = was.recoveries.saturating_add(1).min(EndpointHealth::RECOVERIES_MAX);
+    }
+    new
 }
 
 /// Counts of one region's endpoints by health.

@@ -42,7 +42,7 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
         }
         Health::Degraded | Health::Down if by_edges => {}
         Health::Degraded | Health::Down => {
-            let delay = fleet.rules.up_after;
+            let delay = recovery_delay(verdict.subject, state, fleet);
             let left = healthy_since(verdict.subject, state).map(|since| delay.0.saturating_sub(now.since(since).0));
             let left = left.map_or_else(String::new, |left| format!("; that takes another {}", Millis(left)));
             conditions
@@ -94,6 +94,13 @@ fn hierarchy_message(verdict: &Verdict, fleet: &Fleet) -> Option<String> {
             Some(format!("{rule} {regions} down"))
         }
     }
+}
+
+/// The longest recovery delay of the subject's endpoints.
+fn recovery_delay(subject: Subject, state: &PlannerState, fleet: &Fleet) -> Millis {
+    let all = state.endpoints.iter().take(fleet.endpoints.len()).enumerate();
+    let own = all.filter(|(e, _)| health::is_within(fleet, (*e).into(), &[subject]));
+    own.map(|(_, h)| h.recovery_delay(fleet.rules.up_after)).max().unwrap_or(fleet.rules.up_after)
 }
 
 /// When an endpoint began responding again. `None` if it has not, or has no recovery delay.

@@ -4,6 +4,7 @@ mod api;
 mod cut_off;
 mod failback;
 mod fixtures;
+mod flapping;
 mod invariants;
 mod outliers;
 mod pacing;

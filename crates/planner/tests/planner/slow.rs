@@ -142,3 +142,52 @@ fn slowness_that_follows_the_traffic_goes_back() {
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), if continues { 0 } else { start });
     }
 }
+
+/// The probers see the slowdown in one region at a time, and never in enough of the others for a verdict.
+#[test]
+fn slowdown_that_all_providers_share_degrades_no_region() {
+    let mut w = World::steady(payroll());
+    let (weights, regions) = (w.weights(), w.fleet.regions.len());
+    for step in 0..60 {
+        let slow = |v: VantageIx, r: RegionIx| r.at() == step / 4 % regions || (v.at() + r.at()).is_multiple_of(3);
+        w.tick_seeing(500, |v, e| if slow(v, e.region) { TargetState::Slow } else { TargetState::Ok });
+        assert!(w.state.endpoints.iter().all(|e| e.health == Health::Healthy));
+        assert_eq!(w.repeat_cycle().state.slowdowns, w.state.slowdowns);
+    }
+    assert_eq!(w.weights(), weights);
+    assert_eq!(why::findings(&w.state, &w.fleet)[0].status, "slow everywhere");
+    // Errors count again ten seconds later. Until then, only an outage does.
+    let errors = |errors| [Row { failing: 3, errors, ..row(AWS, 0) }, row(AZURE, 0)];
+    let (clock, during) = (w.clock, w.state.clone());
+    for (after, rows, expected) in
+        [(9_500, errors(2_000), false), (0, errors(2_800), true), (10_000, errors(2_000), true)]
+    {
+        tick(&mut w, after, &rows);
+        assert_eq!(w.health(AWS) == Health::Down, expected, "after {after} ms");
+        (w.clock, w.state) = (clock, during.clone());
+    }
+}
+
+#[test]
+fn failure_that_edges_see_just_before_a_shared_slowdown_is_withdrawn() {
+    for (lead, withdrawn) in [(1_000, true), (5_000, false)] {
+        let mut w = World::steady(payroll());
+        w.traffic = traffic(&w.fleet, &[row(AWS, 3), row(AZURE, 0)]);
+        w.tick(500);
+        w.tick_seeing(lead, |_, _| TargetState::Slow);
+        assert_eq!(w.state.passive_failures.is_empty(), withdrawn, "{lead} ms earlier");
+    }
+}
+
+#[test]
+fn slow_provider_is_left_although_its_probers_see_everything_slow() {
+    let mut w = World::steady(payroll());
+    let (fleet, aws) = (w.fleet.clone(), provider(&w.fleet, "aws"));
+    for _ in 0..60 {
+        w.tick_seeing(500, |v, e| {
+            let slow = [e.region, fleet.vantages[v.at()].region].iter().any(|r| fleet.provider_of(*r) == aws);
+            if slow { TargetState::Slow } else { TargetState::Ok }
+        });
+    }
+    assert_eq!((w.state.slowdowns.len(), w.provider_share("payroll/eu", "edge-de", "aws")), (0, 0));
+}

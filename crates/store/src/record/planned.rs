@@ -3,9 +3,9 @@
 use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, values};
 use tidegate_domain::{
     ApiCause, ApiImpairment, ClassIx, ClassSplit, CutOffCause, CutOffProber, CycleInput, CycleOutput, DisplacedShare,
-    Diversion, EndpointHealth, EndpointIx, FollowedFailure, Health, LowVisibility, Mono, Outlier, Partition,
-    PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, Ramp, Serving, Slowness, Subject,
-    SuspectedPath, Verdict, Vote, WeightSnapshot,
+    Diversion, EndpointHealth, EndpointIx, FollowedFailure, Health, LowVisibility, LoweredWeight, Mono, Outlier,
+    Partition, PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, Ramp, Reversal, Serving,
+    SharedSlowdown, Slowness, Subject, SuspectedPath, Verdict, Vote, WeightSnapshot,
 };
 use tidegate_proto::record as w;
 
@@ -21,8 +21,8 @@ mirror! {
     Plan => w::Plan { fleet, splits, excluded_endpoints, replicas }
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,
-        returning, displaced, cut_off, paths, passive_failures, outliers, apis, partition, suspected_paths,
-        low_visibility, diversions, followed_failures, pools }
+        returning, displaced, lowered, reversals, cut_off, paths, passive_failures, outliers, apis, partition,
+        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, pools }
     CutOffProber => w::CutOff { vantage, since, healthy_since; cause }
     Partition => w::Partition { since, lost }
     ApiImpairment => w::ApiImpairment { provider, since; cause }
@@ -37,7 +37,10 @@ mirror! {
         rate as rate_bps, slow }
     LowVisibility => w::LowVisibility { provider, until }
     DisplacedShare => w::DisplacedShare { class, group, region, share as share_bps }
-    EndpointHealth => w::EndpointHealth { health, since, healthy_since }
+    EndpointHealth => w::EndpointHealth { health, since, healthy_since, recoveries }
+    LoweredWeight => w::LoweredWeight { class, group, region, at }
+    SharedSlowdown => w::SharedSlowdown { service, since, until }
+    Reversal => w::Reversal { class, at }
     WeightSnapshot => w::WeightSnapshot { at; plan }
     Vote => w::Vote { vantage, kind, age as age_ms }
     Verdict => w::Verdict { health, since, voters, eligible, agreeing, agreeing_providers, votes; subject }

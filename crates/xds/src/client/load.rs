@@ -374,9 +374,11 @@ impl LoadReporter {
                     Ok(None) => return (true, "the server closed the stream".to_owned()),
                     Err(status) => return (true, status_text(&status)),
                 },
-                now = every.tick() => {
+                _ = every.tick() => {
                     // If the server is not reading, the counts go into a later report.
                     let Ok(permit) = requests.try_reserve() else { continue };
+                    // After a stall, the tick's own time is the one that was missed.
+                    let now = Instant::now();
                     let period = now.saturating_duration_since(self.reported_at);
                     self.reported_at = now;
                     permit.send(self.state.report(self.source.totals(), period));

@@ -53,7 +53,7 @@ fn outage(fleet: &Fleet) -> PlannerState {
     let service = fleet.classes[CLASS.at()].service;
     let health = |e: &tidegate_domain::Endpoint| {
         let health = if (e.service, e.region) == (service, RegionIx(0)) { Health::Down } else { Health::Healthy };
-        EndpointHealth { health, since: NOW, healthy_since: None }
+        EndpointHealth { health, since: NOW, ..EndpointHealth::default() }
     };
     PlannerState { endpoints: fleet.endpoints.iter().map(health).collect(), ..PlannerState::default() }
 }

@@ -340,6 +340,7 @@ impl Draw {
                 health: d.health(),
                 since: d.mono(),
                 healthy_since: d.some(Draw::mono),
+                recoveries: 0,
             }),
             regions: self.list(|d| (d.health(), d.mono())),
             providers: self.list(|d| (d.health(), d.mono())),
@@ -359,6 +360,9 @@ impl Draw {
             returning: self.list(Draw::region),
             forced: self.list(|d| d.some(Draw::mono)),
             displaced: self.list(Draw::displaced),
+            lowered: Vec::new(),
+            reversals: Vec::new(),
+            slowdowns: Vec::new(),
             cut_off: self.list(|d| CutOffProber {
                 vantage: VantageIx(d.u16()),
                 since: d.mono(),

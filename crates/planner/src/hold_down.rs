@@ -1,0 +1,85 @@
+//! Waives and describes the hold-down of flapping endpoints. The delay itself is part of `health::transition`.
+
+use crate::health::PRESUMED_HEALTHY;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    Alarm, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFrom, PlannerState,
+    RegionIx,
+};
+
+/// The input to plan again from, if `output` holds down endpoints that a class cannot do without. An endpoint that
+/// serves half of the time is better than none.
+///
+/// INVARIANT: a hold-down never keeps a class all-down or shed (test `last_region_is_not_held_down`).
+pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+    let (fleet, state) = (&*input.fleet, &output.state);
+    let endpoints = || fleet.endpoints.iter().zip(&state.endpoints);
+    let has_recovered = |h: &EndpointHealth| {
+        h.health == Health::Down && h.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now)
+    };
+    let is_held = |h: &EndpointHealth| has_recovered(h) && h.healthy_since != Some(PRESUMED_HEALTHY);
+    if !state.endpoints.iter().any(is_held) {
+        return None;
+    }
+    let unserved = unserved_classes(output);
+    let is_needed = |e: &Endpoint| {
+        fleet.services[e.service.at()].classes.iter().any(|c| unserved.contains(c) && fleet.permits(*c, e.region))
+    };
+    // Other services' endpoints can keep a needed endpoint's region or provider Down.
+    let down_provider = |e: &Endpoint| is_down(state, e.region).then(|| fleet.provider_of(e.region));
+    let needed = endpoints().filter(|(e, h)| has_recovered(h) && is_needed(e));
+    let providers: BTreeSet<_> = needed.filter_map(|(e, _)| down_provider(e)).collect();
+    let mut waived: Option<CycleInput> = None;
+    for (i, (e, _)) in endpoints().enumerate().filter(|(_, (_, h))| is_held(h)) {
+        if (is_needed(e) || down_provider(e).is_some_and(|p| providers.contains(&p)))
+            && let Some(health) = waived.get_or_insert_with(|| input.clone()).state.endpoints.get_mut(i)
+        {
+            health.healthy_since = Some(PRESUMED_HEALTHY);
+        }
+    }
+    waived
+}
+
+/// The classes that are all-down, shed, or routed to a region that their clients cannot reach.
+fn unserved_classes(output: &CycleOutput) -> BTreeSet<ClassIx> {
+    let mut classes = BTreeSet::new();
+    for alarm in &output.report.alarms {
+        if let Alarm::AllDown { class } | Alarm::Shedding { class, .. } = alarm {
+            classes.insert(*class);
+        }
+    }
+    for path in &output.state.paths {
+        let splits = output.state.plan.iter().flat_map(|plan| &plan.splits);
+        let stranded = splits.filter(|s| path.from == PathFrom::Group(s.group) && s.share(path.to).get() > 0);
+        classes.extend(stranded.map(|s| s.class));
+    }
+    classes
+}
+
+fn is_down(state: &PlannerState, region: RegionIx) -> bool {
+    state.regions.get(region.at()).is_some_and(|(health, _)| *health == Health::Down)
+}
+
+/// One finding for each endpoint that is held down, or a single one for a region that is Down as a whole.
+pub(crate) fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
+    let finding = |kind, name: String, health: &EndpointHealth| {
+        let (delay, usual) = (health.recovery_delay(fleet.rules.up_after), fleet.rules.up_after);
+        let evidence =
+            format!("it failed again soon after recovering, so it must pass checks for {delay}, not {usual}");
+        Finding { kind, name, status: "held down", since: health.since, evidence }
+    };
+    let (mut found, mut regions) = (Vec::new(), BTreeMap::new());
+    for (endpoint, health) in fleet.endpoints.iter().zip(&state.endpoints).filter(|(_, h)| h.is_held_down()) {
+        if health.healthy_since == Some(PRESUMED_HEALTHY) {
+            continue;
+        }
+        if is_down(state, endpoint.region) {
+            regions.entry(endpoint.region).or_insert(health);
+        } else {
+            found.push(finding("endpoint", endpoint.name.to_string(), health));
+        }
+    }
+    let regions =
+        regions.into_iter().map(|(r, health)| finding("region", fleet.regions[r.at()].name.to_string(), health));
+    regions.chain(found).collect()
+}

@@ -1,0 +1,92 @@
+//! Bounds the moves that undo each other (I19).
+//!
+//! A move is a reversal if it raises a weight that the split lowered within the window, since its previous reversal.
+//! Every oscillation consists of reversals, whatever causes it. Moves away from a region that is down, drained or
+//! returns errors are never counted or delayed.
+
+use crate::context::PlanningContext;
+use crate::draft::Draft;
+use tidegate_domain::{
+    ClassSplit, Health, LoweredWeight, Millis, Mono, MoveKind, PassiveFailure, Plan, Reason, RegionIx, Reversal, Weight,
+};
+
+/// Maximum optional reversals of one class within the window.
+const REVERSALS_MAX: usize = 4;
+/// Length of the window, in settle times.
+const WINDOW_SETTLES: u64 = 30;
+/// Smaller changes of a weight, in basis points, are rounding.
+const CHANGE_MIN: u16 = 100;
+
+fn window(cx: &PlanningContext) -> Millis {
+    Millis(cx.q.fleet.rules.settle.0.saturating_mul(WINDOW_SETTLES))
+}
+
+/// The reason a paced step that fills `gains` must wait, and until when.
+pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<(Reason, Option<Mono>)> {
+    let (class, all) = (cx.class_of(split), &cx.q.state.reversals);
+    let own = &all[all.partition_point(|r| r.class < class)..all.partition_point(|r| r.class <= class)];
+    let until = own[own.len().checked_sub(REVERSALS_MAX)?].at + window(cx);
+    if until <= cx.q.now || !reverses(cx, split, gains.iter().copied()) || !is_optional(cx, split) {
+        return None;
+    }
+    let (window, left) = (window(cx), until.since(cx.q.now));
+    let rule =
+        format!("at most {REVERSALS_MAX} moves in {window} may undo earlier ones; the next may follow in {left}");
+    Some((Reason::Assertion { rule }, Some(until)))
+}
+
+/// The lowered weights and the reversals after this cycle. Expired entries are dropped at the next move.
+pub(crate) fn record(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> (Vec<LoweredWeight>, Vec<Reversal>) {
+    let (mut lowered, mut reversals, at) = (Vec::new(), cx.q.state.reversals.clone(), cx.q.now);
+    let mut reversed = vec![false; cx.splits()];
+    for (split, new) in plan.splits.iter().enumerate().filter(|(split, _)| draft.changed(*split)) {
+        let Some(old) = cx.active_split(split).filter(|old| !old.weights.is_empty()) else { continue };
+        let (class, group) = (new.class, new.group);
+        lowered.extend(higher(old, new).map(|region| LoweredWeight { class, group, region, at }));
+        reversed[split] = reverses(cx, split, higher(new, old));
+        if reversed[split] && draft.kind(split) != MoveKind::Safety && is_optional(cx, split) {
+            reversals.push(Reversal { class, at });
+        }
+    }
+    let split_of = |l: &LoweredWeight| l.class.at() * cx.groups + l.group.at();
+    let moved = !lowered.is_empty();
+    let is_recent = |time: Mono| !moved || time + window(cx) > at;
+    let is_known = |l: &LoweredWeight| split_of(l) < cx.splits() && l.region.at() < cx.regions;
+    lowered.extend(cx.q.state.lowered.iter().filter(|l| is_known(l) && !reversed[split_of(l)] && is_recent(l.at)));
+    // An operator's restore does not count as undoing the drain.
+    lowered.retain(|l| is_known(l) && cx.location(split_of(l), l.region).drain.is_none());
+    // The sort is stable, so this cycle's entry for a weight is the one that stays.
+    lowered.sort_by_key(|l| (l.class, l.group, l.region));
+    lowered.dedup_by_key(|l| (l.class, l.group, l.region));
+    reversals.retain(|r| is_recent(r.at));
+    reversals.sort();
+    reversals.dedup();
+    (lowered, reversals)
+}
+
+/// The regions that have more weight in `a` than in `b`.
+fn higher<'a>(a: &'a ClassSplit, b: &'a ClassSplit) -> impl Iterator<Item = RegionIx> + 'a {
+    let is_higher = |w: &&Weight| w.share.get() >= b.share(w.region).get() + CHANGE_MIN;
+    a.weights.iter().filter(is_higher).map(|w| w.region)
+}
+
+/// Whether raising these weights undoes a recent move of the split.
+fn reverses(cx: &PlanningContext, split: usize, mut raised: impl Iterator<Item = RegionIx>) -> bool {
+    let (class, group, all) = (cx.class_of(split), cx.group_of(split), &cx.q.state.lowered);
+    raised.any(|region| {
+        let found = all.binary_search_by_key(&(class, group, region), |l| (l.class, l.group, l.region));
+        found.is_ok_and(|i| all[i].at + window(cx) > cx.q.now)
+    })
+}
+
+/// Whether the split could stay where it is: none of its regions is drained or returns errors.
+fn is_optional(cx: &PlanningContext, split: usize) -> bool {
+    !cx.weighted_regions(split).filter(|region| region.at() < cx.regions).any(|region| {
+        let has_errors = |f: &PassiveFailure| {
+            (f.service, f.region) == (cx.service_of(split), region)
+                && f.health != Health::Healthy
+                && f.slowness.is_none()
+        };
+        cx.location(split, region).drain.is_some() || cx.q.health.passive_failures.iter().any(has_errors)
+    })
+}
