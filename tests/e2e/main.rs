@@ -30,4 +30,5 @@ mod start;
 mod store_outage;
 mod tls;
 mod tutorial;
+mod two_clouds;
 mod upgrade;

@@ -21,7 +21,7 @@ pub enum TargetState {
     Failing,
 }
 
-/// The cause of a target's last failed probe. For display only; no rule depends on it.
+/// The cause of a target's last failed probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeFailure {
     Refused,
@@ -40,6 +40,10 @@ pub enum ProbeFailure {
     Status(u16),
 }
 impl ProbeFailure {
+    #[must_use]
+    pub fn is_timeout(self) -> bool {
+        matches!(self, Self::NoConnection | Self::NoAnswer)
+    }
     /// The code used on the wire and in records.
     #[must_use]
     pub fn code(self) -> u32 {

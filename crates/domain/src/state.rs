@@ -153,6 +153,8 @@ pub struct PlannerState {
     pub cut_off: Vec<CutOffProber>,
     /// Regions that are unreachable from one side, sorted by side, region and service.
     pub paths: Vec<PathFailure>,
+    /// Path failures that ended recently, at the time `since`. Sorted like `paths`.
+    pub ended_paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
     pub passive_failures: Vec<PassiveFailure>,
     /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.

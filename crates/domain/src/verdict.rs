@@ -2,6 +2,7 @@
 
 use crate::fleet::Fleet;
 use crate::ids::{EndpointIx, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
+use crate::state::EndpointHealth;
 use crate::time::{Millis, Mono};
 use crate::units::Bps;
 
@@ -140,6 +141,8 @@ pub struct PathFailure {
     pub since: Mono,
     /// When that side began to see it healthy again without interruption.
     pub healthy_since: Option<Mono>,
+    /// How often it recently ended and began again.
+    pub recoveries: u8,
     /// Probers on that side that see it failing.
     pub failing: u16,
     /// Eligible probers on that side.
@@ -151,6 +154,13 @@ pub struct PathFailure {
 }
 
 impl PathFailure {
+    /// How long that side must see it healthy for the failure to end. It grows like a flapping endpoint's.
+    #[must_use]
+    pub fn recovery_delay(&self, up_after: Millis) -> Millis {
+        EndpointHealth { health: Health::Down, recoveries: self.recoveries, ..EndpointHealth::default() }
+            .recovery_delay(up_after)
+    }
+
     /// The entry of the sorted `paths` with exactly this side, region and service.
     #[must_use]
     pub fn find(paths: &[Self], from: PathFrom, to: RegionIx, service: Option<ServiceIx>) -> Option<&Self> {

@@ -104,6 +104,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         reversals,
         cut_off: q.health.cut_off.clone(),
         paths: q.health.paths.clone(),
+        ended_paths: q.health.ended_paths.clone(),
         passive_failures: q.health.passive_failures.clone(),
         outliers: q.health.outliers.clone(),
         apis: q.health.apis.clone(),

@@ -3,15 +3,31 @@
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Alarm, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFrom, PlannerState,
-    RegionIx,
+    Alarm, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFailure,
+    PlannerState, RegionIx,
 };
 
-/// The input to plan again from, if `output` holds down endpoints that a class cannot do without. An endpoint that
+/// The input to plan again from, if `output` holds down endpoints or paths that a class cannot do without. An endpoint that
 /// serves half of the time is better than none.
 ///
 /// INVARIANT: a hold-down never keeps a class all-down or shed (test `last_region_is_not_held_down`).
 pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+    let (fleet, mut waived) = (&*input.fleet, waived_endpoints(input, output));
+    let has_recovered =
+        |p: &&PathFailure| p.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now);
+    let unserved = std::cell::LazyCell::new(|| unserved_classes(fleet, output));
+    for path in output.state.paths.iter().filter(has_recovered) {
+        let serves = |c: &ClassIx| path.service.is_none_or(|s| s == fleet.classes[c.at()].service);
+        if unserved.iter().any(|c| serves(c) && fleet.permits(*c, path.to)) {
+            let paths = &mut waived.get_or_insert_with(|| input.clone()).state.paths;
+            let same = paths.iter_mut().find(|p| (p.from, p.to, p.service) == (path.from, path.to, path.service));
+            same.into_iter().for_each(|p| p.healthy_since = Some(PRESUMED_HEALTHY));
+        }
+    }
+    waived
+}
+
+fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
     let (fleet, state) = (&*input.fleet, &output.state);
     let endpoints = || fleet.endpoints.iter().zip(&state.endpoints);
     let has_recovered = |h: &EndpointHealth| {
@@ -21,7 +37,7 @@ pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleIn
     if !state.endpoints.iter().any(is_held) {
         return None;
     }
-    let unserved = unserved_classes(output);
+    let unserved = unserved_classes(fleet, output);
     let is_needed = |e: &Endpoint| {
         fleet.services[e.service.at()].classes.iter().any(|c| unserved.contains(c) && fleet.permits(*c, e.region))
     };
@@ -41,17 +57,17 @@ pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleIn
 }
 
 /// The classes that are all-down, shed, or routed to a region that their clients cannot reach.
-fn unserved_classes(output: &CycleOutput) -> BTreeSet<ClassIx> {
+fn unserved_classes(fleet: &Fleet, output: &CycleOutput) -> BTreeSet<ClassIx> {
     let mut classes = BTreeSet::new();
     for alarm in &output.report.alarms {
         if let Alarm::AllDown { class } | Alarm::Shedding { class, .. } = alarm {
             classes.insert(*class);
         }
     }
-    for path in &output.state.paths {
-        let splits = output.state.plan.iter().flat_map(|plan| &plan.splits);
-        let stranded = splits.filter(|s| path.from == PathFrom::Group(s.group) && s.share(path.to).get() > 0);
-        classes.extend(stranded.map(|s| s.class));
+    for split in output.state.plan.iter().flat_map(|plan| &plan.splits) {
+        let service = fleet.classes[split.class.at()].service;
+        let is_cut = |region| PathFailure::blocking(&output.state.paths, split.group, service, region).is_some();
+        classes.extend(split.receivers().any(is_cut).then_some(split.class));
     }
     classes
 }

@@ -87,6 +87,10 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         PathFrom::Group(g) => group(g).map(PathFrom::Group),
         PathFrom::Provider(p) => provider(p).map(PathFrom::Provider),
     };
+    let path = |p: &PathFailure| {
+        let service = p.service.map_or(Some(None), |s| service(s).map(Some))?;
+        Some(PathFailure { from: side(p.from)?, to: region(p.to)?, service, ..*p })
+    };
     let failure =
         |f: &PassiveFailure| Some(PassiveFailure { service: service(f.service)?, region: region(f.region)?, ..*f });
     let by_class = |times: &[Option<Mono>]| reindex(|i| Some(class(i.into())?.at()), times, new.classes.len());
@@ -113,10 +117,8 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         }),
         reversals: sorted(&state.reversals, |r| Some(Reversal { class: class(r.class)?, ..*r })),
         cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: vantage(c.vantage)?, ..*c })),
-        paths: sorted(&state.paths, |p| {
-            let service = p.service.map_or(Some(None), |s| service(s).map(Some))?;
-            Some(PathFailure { from: side(p.from)?, to: region(p.to)?, service, ..*p })
-        }),
+        paths: sorted(&state.paths, path),
+        ended_paths: sorted(&state.ended_paths, path),
         passive_failures: sorted(&state.passive_failures, failure),
         outliers: sorted(&state.outliers, |o| {
             Some(Outlier { endpoint: endpoint(o.endpoint)?, failure: failure(&o.failure)? })

@@ -6,8 +6,8 @@
 use crate::health::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Finding, Fleet, Millis, Mono, Observations, PlannerState, RegionIx, ServiceIx, SharedSlowdown, TargetState,
-    TrafficStats,
+    Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx, ServiceIx,
+    SharedSlowdown, TargetState, TrafficStats, VantageReport,
 };
 
 /// How long a slowdown outlasts its last sign: one window for the backlog to clear, and one to leave the statistics.
@@ -15,31 +15,67 @@ const AFTERMATH: Millis = Millis(2 * TrafficStats::WINDOW.0);
 /// A failure domain is affected if one in this many of the responses to its probes is slow.
 const SLOW_ONE_IN: u64 = 10;
 
-/// The current slowdowns, and the next time at which one ends. `is_suspect` says whether any prober sees a problem with
-/// the endpoint of that index; it is `None` for an endpoint that does not count.
+/// An endpoint whose probes time out for longer than this is failing, even if all others are too.
+const STALL_MAX: Millis = Millis(10_000);
+/// Timeouts count again this long after the last sign of a slowdown. Not all endpoints recover at the same moment.
+const TIMEOUT_AFTERMATH: Millis = Millis(2_000);
+
+/// The result of [`evaluate`].
+pub(crate) struct Slowdowns {
+    pub(crate) services: Vec<SharedSlowdown>,
+    /// The indexes of those services' endpoints whose only failures are timeouts that the slowdown explains.
+    pub(crate) stalled: Vec<usize>,
+    /// When either list could next change.
+    pub(crate) wake: Option<Mono>,
+}
+
+/// `is_suspect` says whether any prober sees a problem with the endpoint of that index; it is `None` for an endpoint that
+/// does not count.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
-    before: &[SharedSlowdown],
+    before: &PlannerState,
     is_suspect: impl Fn(usize) -> Option<bool>,
     now: Mono,
-) -> (Vec<SharedSlowdown>, Option<Mono>) {
+) -> Slowdowns {
     let mut found: BTreeMap<ServiceIx, SharedSlowdown> =
-        before.iter().filter(|s| s.until > now).map(|s| (s.service, *s)).collect();
+        before.slowdowns.iter().filter(|s| s.until > now).map(|s| (s.service, *s)).collect();
     let candidates = candidates(fleet, &is_suspect);
-    if !candidates.is_empty() {
-        let reports = view.reports.iter().take(fleet.vantages.len()).map(Option::as_ref).zip(&fleet.vantages);
-        let eligible = reports.filter(|(report, _)| not_eligible(fleet, *report, now).is_none());
-        let probers: Vec<_> = eligible.filter_map(|(report, v)| Some((v.region, report?.targets.as_slice()))).collect();
-        for (service, endpoints) in candidates {
-            if is_shared(fleet, &endpoints, &probers) {
-                let until = now + AFTERMATH;
-                found.entry(service).or_insert(SharedSlowdown { service, since: now, until }).until = until;
-            }
+    if candidates.is_empty() && found.is_empty() {
+        return Slowdowns { services: Vec::new(), stalled: Vec::new(), wake: None };
+    }
+    let reports = view.reports.iter().take(fleet.vantages.len()).map(Option::as_ref).zip(&fleet.vantages);
+    let eligible = reports.filter(|(report, _)| not_eligible(fleet, *report, now).is_none());
+    let probers: Vec<_> = eligible.filter_map(|(report, v)| Some((v.region, report?))).collect();
+    // Until when the endpoint's timeouts may be put down to a stall.
+    let excused_until = |e: usize| match before.endpoints.get(e) {
+        Some(was) if was.health == Health::Down => None,
+        Some(was) if was.health == Health::Unknown => Some(was.since + STALL_MAX).filter(|until| *until > now),
+        _ => Some(now + STALL_MAX),
+    };
+    for (service, mut endpoints) in candidates {
+        endpoints.retain(|e| excused_until(*e).is_some());
+        if is_shared(fleet, &endpoints, &probers) {
+            let until = now + AFTERMATH;
+            found.entry(service).or_insert(SharedSlowdown { service, since: now, until }).until = until;
         }
     }
-    let wake = found.values().map(|s| s.until).min();
-    (found.into_values().collect(), wake)
+    let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).min());
+    for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| is_suspect(*i) == Some(true)) {
+        let Some(slowdown) = found.get(&e.service) else { continue };
+        let left = Millis(slowdown.until.since(now).0.saturating_sub(AFTERMATH.0 - TIMEOUT_AFTERMATH.0));
+        let failing = probers.iter().filter(|(_, report)| report.targets.get(i) == Some(&TargetState::Failing));
+        let only_timeouts = failing.map(|(_, report)| times_out(report, i)).reduce(|a, b| a && b) == Some(true);
+        if let Some(until) = excused_until(i).filter(|_| left.0 > 0 && only_timeouts) {
+            stalled.push(i);
+            wake = wake.into_iter().chain([until, now + left]).min();
+        }
+    }
+    Slowdowns { services: found.into_values().collect(), stalled, wake }
+}
+
+fn times_out(report: &VantageReport, endpoint: usize) -> bool {
+    report.cause(endpoint).is_some_and(ProbeFailure::is_timeout)
 }
 
 /// The endpoints of the services that have a suspect one in each of their providers. This keeps the check cheap.
@@ -60,20 +96,21 @@ fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTr
     found
 }
 
-/// Whether the endpoints respond slowly in every failure domain in which they respond. The domains are the providers,
+/// Whether the endpoints respond slowly or time out in every failure domain in which they respond. The domains are the providers,
 /// or the regions of a service that has only one provider.
 ///
 /// INVARIANT: the probers of one domain alone never make another look slow, since the problem could be their own
 /// (test `slow_provider_is_left_although_its_probers_see_everything_slow`).
-fn is_shared(fleet: &Fleet, endpoints: &[usize], probers: &[(RegionIx, &[TargetState])]) -> bool {
+fn is_shared(fleet: &Fleet, endpoints: &[usize], probers: &[(RegionIx, &VantageReport)]) -> bool {
     let providers: BTreeSet<_> = endpoints.iter().map(|e| fleet.provider_of(fleet.endpoints[*e].region)).collect();
     let domain = |region: RegionIx| if providers.len() > 1 { fleet.provider_of(region).at() } else { region.at() };
     // By the endpoints' domain and the probers': slow responses, and all responses.
     let mut counts: BTreeMap<usize, BTreeMap<usize, (u64, u64)>> = BTreeMap::new();
     for e in endpoints {
-        for (region, targets) in probers {
-            let slow = match targets.get(*e) {
+        for (region, report) in probers {
+            let slow = match report.targets.get(*e) {
                 Some(TargetState::Slow) => 1,
+                Some(TargetState::Failing) if times_out(report, *e) => 1,
                 Some(TargetState::Ok | TargetState::UserPath) => 0,
                 Some(TargetState::Failing | TargetState::Unseen) | None => continue,
             };

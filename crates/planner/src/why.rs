@@ -233,12 +233,15 @@ fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
     };
     let services = failures.iter().filter_map(|p| Some(fleet.services.get(p.service?.at())?.name.to_string()));
     let services = list_names("; this affects", &services.collect::<Vec<_>>()).unwrap_or_default();
+    let delay = first.recovery_delay(fleet.rules.up_after);
+    let held =
+        if first.recoveries > 0 { format!("; held down until it has been reached for {delay}") } else { String::new() };
     Some(Finding {
         kind: "path",
         name: format!("from {from} to {}", fleet.regions.get(first.to.at())?.name),
         status: "failing",
         since: first.since,
-        evidence: path_message((first.failing, first.near), side, (first.healthy, first.elsewhere)) + &services,
+        evidence: path_message((first.failing, first.near), side, (first.healthy, first.elsewhere)) + &services + &held,
     })
 }
 

@@ -75,7 +75,18 @@ pub(crate) fn verdict(subject: Subject, health: Health) -> Verdict {
 }
 
 pub(crate) fn path_failure(from: PathFrom, to: RegionIx, since: Mono) -> PathFailure {
-    PathFailure { from, to, service: None, since, healthy_since: None, failing: 2, near: 2, healthy: 4, elsewhere: 4 }
+    PathFailure {
+        from,
+        to,
+        service: None,
+        recoveries: 0,
+        since,
+        healthy_since: None,
+        failing: 2,
+        near: 2,
+        healthy: 4,
+        elsewhere: 4,
+    }
 }
 
 /// The same report from every vantage. All of them are eligible to vote.

@@ -111,6 +111,7 @@ fn all_findings() -> PlannerState {
     let cut = |vantage, cause| CutOffProber { vantage: VantageIx(vantage), since: SINCE, cause, healthy_since: None };
     let path = |from| PathFailure {
         service: None,
+        recoveries: 0,
         from,
         to: RegionIx(1),
         since: SINCE,

@@ -216,6 +216,8 @@ pub struct Prober {
     references_at: Mono,
     confirm_at: Mono,
     changed: bool,
+    /// Nearly all targets became late together.
+    stalled: bool,
 }
 
 impl Prober {
@@ -235,6 +237,7 @@ impl Prober {
             references_at: Mono(0),
             confirm_at: Mono(0),
             changed: false,
+            stalled: false,
         }
     }
 
@@ -307,6 +310,11 @@ impl Prober {
 
     /// The reported state of a target. Only the health check can make it failing; a bad user path alone makes it gray.
     fn state(&self, target: usize) -> TargetState {
+        // Targets of one stall would fail one after another, and the first would look like an outage. Reporting them as
+        // slow for one more probe lets the server see that all are affected.
+        if self.stalled && self.health.slots[target].is_late() == Some(true) {
+            return TargetState::Slow;
+        }
         let state_in = |set: &ProbeSet| set.slots[target].tracker.state();
         match (state_in(&self.health), state_in(&self.user_path)) {
             (TargetState::Ok, TargetState::Slow | TargetState::Failing) => TargetState::UserPath,
@@ -455,6 +463,10 @@ impl Prober {
         if recovered {
             // The user path failed along with the whole endpoint, so reset it and evaluate it again.
             self.user_path.slots[target].tracker.forget();
+        }
+        if self.stalled || self.health.slots[target].is_late() == Some(true) {
+            let stalled = self.health.is_stalled();
+            self.changed |= std::mem::replace(&mut self.stalled, stalled) != stalled;
         }
         let changed = Some(self.state(target)).filter(|now| *now != before);
         self.changed |= changed.is_some();

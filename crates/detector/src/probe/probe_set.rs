@@ -44,6 +44,10 @@ impl ProbeSlot {
     pub(crate) fn timeout(&self, tuning: &Tuning) -> Millis {
         self.check.as_ref().map_or(Millis(0), |check| self.tracker.timeout(check, tuning))
     }
+    /// As [`TargetTracker::is_late`].
+    pub(crate) fn is_late(&self) -> Option<bool> {
+        self.tracker.is_late(self.check.as_ref()?)
+    }
     /// As [`TargetTracker::reached`].
     pub(crate) fn reached(&mut self, opened_us: u64, tuning: &Tuning) -> bool {
         self.check.as_ref().is_some_and(|check| self.tracker.reached(opened_us, check, tuning))
@@ -93,6 +97,13 @@ impl ProbeSet {
     /// The shortest interval among probed targets.
     pub(crate) fn shortest_interval(&self) -> Option<Millis> {
         self.slots.iter().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
+    }
+
+    /// Whether three quarters of the targets that were answering, and more than one, are late at the same time.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let answering = self.slots.iter().filter_map(ProbeSlot::is_late);
+        let (late, all) = answering.fold((0, 0), |(late, all), is_late| (late + usize::from(is_late), all + 1));
+        late > 1 && late * 4 >= all * 3
     }
 
     /// Clears slow and failing states. Returns whether there were any.

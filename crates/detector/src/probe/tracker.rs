@@ -49,6 +49,8 @@ pub(crate) struct TargetTracker {
     failed: u8,
     slow: u8,
     healthy: u8,
+    /// The latest probe timed out.
+    timed_out: bool,
     /// Consecutive probes that could not be sent.
     skipped: u8,
     history: History,
@@ -67,6 +69,13 @@ impl TargetTracker {
     /// Whether the target is failing or intermittent, as opposed to merely slow.
     pub(crate) fn fails(&self) -> bool {
         self.state == TargetState::Failing || self.history.is_intermittent()
+    }
+
+    /// Whether the latest probe timed out or was slow. `None` for a target without a result, and for one that has failed
+    /// for longer than it takes to be reported as failing.
+    pub(crate) fn is_late(&self, check: &HealthCheck) -> Option<bool> {
+        let is_recent = self.state != TargetState::Unseen && self.failed <= check.unhealthy_after;
+        is_recent.then_some(self.timed_out || self.slow > 0)
     }
 
     /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
@@ -118,7 +127,7 @@ impl TargetTracker {
         self.failed = extend(self.failed, !outcome.is_good());
         self.slow = extend(self.slow, slow);
         self.healthy = extend(self.healthy, outcome.is_good() && !slow);
-        self.skipped = 0;
+        (self.skipped, self.timed_out) = (0, outcome == Outcome::Silent);
         self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
         let before = self.state;
         let first = before == TargetState::Unseen;

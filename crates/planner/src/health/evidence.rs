@@ -75,7 +75,7 @@ impl RegionViews {
             }
             suspect[r] = true;
             for (member, view) in panels[r].members.iter().zip(&mut views[r]) {
-                view.add(member.sees(EndpointIx::from(i)));
+                view.add(counts[i].seen_by(member, i.into()));
             }
         }
         for (views, healthy) in views.iter_mut().zip(&healthy) {

@@ -61,6 +61,8 @@ pub struct HealthAssessment {
     pub cut_off: Vec<CutOffProber>,
     /// Regions that are unreachable from one side only, sorted by side, region and service.
     pub paths: Vec<PathFailure>,
+    /// For [`PlannerState::ended_paths`].
+    pub ended_paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
     pub passive_failures: Vec<PassiveFailure>,
     /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.
@@ -115,6 +117,7 @@ impl HealthAssessment {
             recent_downs: state.recent_downs.clone(),
             cut_off: state.cut_off.clone(),
             paths: state.paths.clone(),
+            ended_paths: state.ended_paths.clone(),
             passive_failures: state.passive_failures.clone(),
             outliers: state.outliers.clone(),
             apis: state.apis.clone(),
@@ -235,6 +238,7 @@ pub fn evaluate_with_rule(
     (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
         (paths, suspected, passive_failures, apis);
     let reach_wake = reachability::add_findings(&first_pass, &panels, &mut assessment);
+    assessment.ended_paths = paths::ended(fleet, before, &assessment.paths, now);
     let (partition, heal_wake) =
         partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
     (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =

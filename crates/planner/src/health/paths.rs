@@ -6,10 +6,11 @@
 
 use super::evidence::RegionViews;
 use super::quorum::{RegionVoters, Voter, probers_in};
+use super::transition::STABLE_FACTOR;
 use super::visibility::FleetVisibility;
 use tidegate_domain::{
-    Fleet, GroupIx, Health, Mono, PassiveFailure, PathFailure, PathFrom, PlannerState, ProviderIx, RegionIx,
-    SuspectedPath, VantageIx, VoteKind,
+    EndpointHealth, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, PathFailure, PathFrom, PlannerState,
+    ProviderIx, RegionIx, SuspectedPath, VantageIx, VoteKind,
 };
 
 /// A single prober's report never moves traffic on its own.
@@ -78,16 +79,43 @@ pub(super) fn evaluate(
                     continue;
                 }
             }
-            // It ends after the same recovery delay as a region's verdict.
-            let due = path.healthy_since.map(|since| since + fleet.rules.up_after);
-            if due.is_some_and(|due| due <= now) {
-                continue;
-            }
-            wake = wake.into_iter().chain(due).min();
-            found.push(path);
+            found.extend(unless_recovered(fleet, before, path, now, &mut wake));
         }
     }
     (found, suspected, wake)
+}
+
+/// Returns the failure, unless its side has seen it healthy for long enough. Lowers `wake` to when that will be.
+pub(super) fn unless_recovered(
+    fleet: &Fleet,
+    before: &PlannerState,
+    path: PathFailure,
+    now: Mono,
+    wake: &mut Option<Mono>,
+) -> Option<PathFailure> {
+    let find = |paths| PathFailure::find(paths, path.from, path.to, path.service);
+    let relapse = || find(&before.ended_paths).map(|old| old.recoveries.saturating_add(1));
+    let recoveries = find(&before.paths).map(|old| old.recoveries).or_else(relapse).unwrap_or(0);
+    let path = PathFailure { recoveries: recoveries.min(EndpointHealth::RECOVERIES_MAX), ..path };
+    let Some(since) = path.healthy_since else { return Some(path) };
+    // After the usual delay, the hold-down is waived if a class needs the region.
+    let delays = [fleet.rules.up_after, path.recovery_delay(fleet.rules.up_after)];
+    let due = delays.into_iter().map(|delay| since + delay).find(|due| *due > now)?;
+    *wake = wake.iter().copied().chain([due]).min();
+    Some(path)
+}
+
+/// The failures that recovered recently and are not among the `current` ones. Each is remembered for one stable period
+/// per recovery.
+pub(super) fn ended(fleet: &Fleet, before: &PlannerState, current: &[PathFailure], now: Mono) -> Vec<PathFailure> {
+    let period =
+        |p: &PathFailure| Millis(fleet.rules.up_after.0.saturating_mul(STABLE_FACTOR * (u64::from(p.recoveries) + 1)));
+    let earlier = before.ended_paths.iter().copied().filter(|p| now < p.since + period(p));
+    let new = before.paths.iter().filter(|p| p.healthy_since.is_some()).map(|p| PathFailure { since: now, ..*p });
+    let mut ended: Vec<PathFailure> =
+        earlier.chain(new).filter(|p| PathFailure::find(current, p.from, p.to, p.service).is_none()).collect();
+    ended.sort_unstable();
+    ended
 }
 
 /// The earliest time at which a path to the region may fail: normally once the region has been healthy for
@@ -197,6 +225,17 @@ impl PathVotes {
             Some(previous) => (previous.since, None),
         };
         let Self { near, failing, far_healthy: healthy, far: elsewhere, .. } = *self;
-        Some(PathFailure { from, to, service: None, since, healthy_since, failing, near, healthy, elsewhere })
+        Some(PathFailure {
+            from,
+            to,
+            service: None,
+            since,
+            healthy_since,
+            recoveries: 0,
+            failing,
+            near,
+            healthy,
+            elsewhere,
+        })
     }
 }

@@ -273,6 +273,8 @@ pub(super) struct EndpointVotes {
     pub(super) all_healthy: bool,
     /// It represents an idle pool, and counts in no verdict.
     pub(super) idle: bool,
+    /// Its probes time out as part of a slowdown that all regions share.
+    stalled: bool,
     /// The outcome rests on vantages inside the region too.
     pub(super) uses_inside: bool,
     /// The votes behind `outside_region`.
@@ -281,6 +283,19 @@ pub(super) struct EndpointVotes {
     pub(super) outside_provider: VoteOutcome,
 }
 impl EndpointVotes {
+    /// Leaves the endpoint without a verdict, unless enough voters still get a response.
+    pub(super) fn excuse_timeouts(&mut self) {
+        self.stalled = true;
+        for outcome in [&mut self.outside_region, &mut self.outside_provider] {
+            if !matches!(outcome, VoteOutcome::Healthy | VoteOutcome::Slow) {
+                *outcome = VoteOutcome::NoQuorum;
+            }
+        }
+    }
+    /// What `voter` sees of `endpoint`, which these votes are on. An excused timeout counts as no result.
+    pub(super) fn seen_by(&self, voter: &Voter<'_>, endpoint: EndpointIx) -> TargetState {
+        Some(voter.sees(endpoint)).filter(|state| !(self.stalled && *state == TargetState::Failing)).unwrap_or_default()
+    }
     fn of<'a>(
         members: &[Voter<'a>],
         (foreign, outside): (usize, usize),
@@ -292,8 +307,15 @@ impl EndpointVotes {
         let (outside_provider, mut everyone) = (tally.outcome(rule), tally);
         tally.add(&members[foreign..outside], &sees);
         let outside_region = tally.outcome(rule);
-        let votes =
-            Self { all_healthy: true, idle: false, uses_inside: false, tally, outside_region, outside_provider };
+        let votes = Self {
+            all_healthy: true,
+            idle: false,
+            stalled: false,
+            uses_inside: false,
+            tally,
+            outside_region,
+            outside_provider,
+        };
         if !matches!(outside_region, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed) {
             return votes;
         }

@@ -4,7 +4,7 @@
 //! fewer than three providers fail over. A finding changes no verdict, and so promotes no database and removes no pod.
 
 use super::evidence::RegionView;
-use super::paths::{NEAR_MIN, probers_near, two_thirds};
+use super::paths::{NEAR_MIN, probers_near, two_thirds, unless_recovered};
 use super::quorum::{RegionVoters, VoteOutcome, Voter};
 use super::{HealthAssessment, HealthPass};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,24 +42,11 @@ pub(super) fn add_findings(
                 Some(old) if witnesses.see_recovery() => (old.since, Some(old.healthy_since.unwrap_or(now))),
                 Some(old) => (old.since, None),
             };
-            let due = healthy_since.map(|since| since + fleet.rules.up_after);
-            if due.is_some_and(|due| due <= now) {
-                continue;
-            }
-            wake = wake.into_iter().chain(due).min();
-            let Tally { failing, probed: near, .. } = witnesses.strongest();
-            let service = Some(service);
-            found.push(PathFailure {
-                from,
-                to,
-                service,
-                since,
-                healthy_since,
-                failing,
-                near,
-                healthy: 0,
-                elsewhere: 0,
-            });
+            let Tally { failing, probed: near } = witnesses.strongest();
+            let (service, recoveries, healthy, elsewhere) = (Some(service), 0, 0, 0);
+            let path =
+                PathFailure { from, to, service, since, healthy_since, recoveries, failing, near, healthy, elsewhere };
+            found.extend(unless_recovered(fleet, before, path, now, &mut wake));
         }
     }
     assessment.paths.extend(found);
@@ -87,7 +74,7 @@ fn suspect_sites(
     for (i, e) in endpoints().filter(|(i, e)| is_alive(*i) && suspects.contains(&(e.region, e.service))) {
         let members = &panels[e.region.at()].members;
         let views = sites.entry((e.region, e.service)).or_insert_with(|| vec![RegionView::default(); members.len()]);
-        members.iter().zip(views).for_each(|(member, view)| view.add(member.sees(i.into())));
+        members.iter().zip(views).for_each(|(member, view)| view.add(pass.counts[i].seen_by(member, i.into())));
     }
     sites
 }

@@ -3,7 +3,7 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown;
+use crate::slowdown::{self, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
@@ -233,7 +233,7 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
     sums
 }
 
-/// Discards the votes for slowness and the edges' problems of each service that is slow everywhere. Returns those
+/// Discards the timeouts, the votes for slowness and the edges' problems of each service that is slow everywhere. Returns those
 /// slowdowns, and the next time at which one ends.
 ///
 /// INVARIANT: a shared slowdown makes no region Degraded (test `shared_stalls_during_a_drain_and_restore_move_nothing`).
@@ -245,7 +245,8 @@ pub(super) fn discard_shared(
     now: Mono,
 ) -> (Vec<SharedSlowdown>, Option<Mono>) {
     let is_suspect = |i: usize| (!counts[i].idle).then_some(!counts[i].all_healthy);
-    let (slowdowns, wake) = slowdown::evaluate(fleet, view, &before.slowdowns, is_suspect, now);
+    let Slowdowns { services: slowdowns, stalled, wake } = slowdown::evaluate(fleet, view, before, is_suspect, now);
+    stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
     }

@@ -15,7 +15,7 @@ pub(crate) const PRESUMED_HEALTHY: Mono = Mono(0);
 const NO_QUORUM_YET: Mono = Mono(1);
 
 /// One recovery is forgotten for each period of this many times `up_after` in which the endpoint's verdict lets it serve.
-const STABLE_FACTOR: u64 = 16;
+pub(super) const STABLE_FACTOR: u64 = 16;
 
 /// The next state of one endpoint, based on its own votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -180,6 +180,51 @@ fn one_failing_service_leaves_a_region_of_a_single_cloud() {
 }
 
 #[test]
+fn flapping_cloud_is_held_down_unless_it_is_needed() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 2, true));
+    let mut returns = 0;
+    for _ in 0..6 {
+        w.kill("aws");
+        w.run(8_000);
+        w.dead.clear();
+        w.run(8_000);
+        returns += usize::from(w.state.paths.is_empty());
+    }
+    assert_eq!(returns, 1);
+    assert!(why::findings(&w.state, &w.fleet)[0].evidence.ends_with("held down until it has been reached for 18s"));
+    lose(&mut w, "gcp/a");
+    assert_eq!(w.share("web/all", "edge", "aws/a"), 10_000);
+}
+
+/// Runs cycles in which the probes of the matching endpoints time out.
+fn time_out(w: &mut World, ms: u64, matches: impl Fn(&Endpoint) -> bool) {
+    for _ in 0..ms / 500 {
+        w.tick_with(500, |input| {
+            for (i, _) in (0..).zip(&input.fleet.endpoints).filter(|(_, e)| matches(e)) {
+                for report in input.view.reports.iter_mut().flatten() {
+                    report.targets[i as usize] = TargetState::Failing;
+                    report.causes.push((i, ProbeFailure::NoAnswer));
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn timeouts_in_every_region_are_a_stall_for_ten_seconds() {
+    for regions in [TWO_CLOUDS, THREE_CLOUDS, ONE_CLOUD] {
+        let mut w = World::settled(fleet(regions, 2, true));
+        let (before, first) = (w.plan().clone(), region(&w.fleet, "aws/a"));
+        time_out(&mut w, 6_000, |_| true);
+        time_out(&mut w, 1_000, |e| e.region == first);
+        assert_eq!((w.plan(), w.report().alarms.as_slice()), (&before, &[][..]), "{regions:?}");
+        w.run(1_000);
+        time_out(&mut w, 12_000, |_| true);
+        assert!(matches!(w.report().alarms[0], Alarm::AllDown { .. }), "{regions:?}");
+    }
+}
+
+#[test]
 fn replacing_every_address_raises_no_alarm() {
     let mut w = World::settled(fleet(THREE_CLOUDS, 2, true));
     let old = w.fleet.clone();

@@ -22,14 +22,14 @@ mirror! {
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,
         returning, displaced, lowered, reversals, cut_off, paths, passive_failures, outliers, apis, partition,
-        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, pools }
+        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, ended_paths, pools }
     CutOffProber => w::CutOff { vantage, since, healthy_since; cause }
     Partition => w::Partition { since, lost }
     ApiImpairment => w::ApiImpairment { provider, since; cause }
     PassiveFailure => w::PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges,
         rate as rate_bps, slowness }
     Slowness => w::Slowness { mean as mean_ms, baseline as baseline_ms }
-    PathFailure => w::PathFailure { to, service, since, healthy_since, failing, near, healthy, elsewhere; from }
+    PathFailure => w::PathFailure { to, service, recoveries, since, healthy_since, failing, near, healthy, elsewhere; from }
     SuspectedPath => w::SuspectedPath { to, since; from }
     Outlier => w::Outlier { endpoint; failure }
     Diversion => w::Diversion { service, from, to, since, at, baseline as baseline_bps }

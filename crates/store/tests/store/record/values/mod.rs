@@ -365,6 +365,7 @@ impl Draw {
             lowered: Vec::new(),
             reversals: Vec::new(),
             slowdowns: Vec::new(),
+            ended_paths: Vec::new(),
             cut_off: self.list(|d| CutOffProber {
                 vantage: VantageIx(d.u16()),
                 since: d.mono(),
@@ -381,6 +382,7 @@ impl Draw {
             }),
             paths: self.list(|d| PathFailure {
                 service: None,
+                recoveries: 0,
                 from: if d.bit() { PathFrom::Group(d.group()) } else { PathFrom::Provider(ProviderIx(d.u16())) },
                 to: d.region(),
                 since: d.mono(),
