@@ -109,8 +109,16 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The etcd used by {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota"
-          description: From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. The journal only grows, so this will not clear by itself.
+          description: From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. Check that retention is on and that etcd compacts.
           runbook: docs/runbooks/store-full.md
+      - alert: TidegateRetentionFailing
+        expr: tidegate_retention_failing == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot archive or prune history"
+          description: Nothing is pruned, so the store grows until this is fixed. Failover still works. `tidegate check` on that server shows the cause.
+          runbook: docs/runbooks/archive.md
       - alert: TidegateBackupOld
         # A restarted server forgets the last backup time, but Prometheus keeps it. Also fires for a new fleet with no backup.
         expr: max(max_over_time(tidegate_last_backup_seconds[7d])) < time() - 7 * 86400

@@ -351,8 +351,22 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'The etcd used by s1 is at 75% of its quota'
-              description: 'From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. The journal only grows, so this will not clear by itself.'
+              description: 'From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. Check that retention is on and that etcd compacts.'
               runbook: 'docs/runbooks/store-full.md'
+  - name: TidegateRetentionFailing fires for a lasting failure only
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_retention_failing{instance="s1"}', values: '1x20' }
+      - { series: 'tidegate_retention_failing{instance="s2"}', values: '1x5 0 1x14' }
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: TidegateRetentionFailing
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 cannot archive or prune history'
+              description: 'Nothing is pruned, so the store grows until this is fixed. Failover still works. `tidegate check` on that server shows the cause.'
+              runbook: 'docs/runbooks/archive.md'
   # Test time starts at 0, so a week earlier is -604800.
   - name: TidegateBackupOld fires when no server was asked for one for a week
     interval: 1m

@@ -166,13 +166,15 @@ pub(crate) enum Verb {
         denied: bool,
     },
     /// Show operator actions and verify the journal's hash chain.
-    Audit,
-    /// List recorded decisions.
+    Audit(crate::history::ArchiveArg),
+    /// List the decisions that the store retains.
     Decisions,
     /// Rerun a recorded decision and check that the output is byte-identical.
     Replay {
         /// Decision ID, or `all` for every decision.
         id: String,
+        #[command(flatten)]
+        source: crate::history::ArchiveArg,
     },
     /// Check, compare, apply and roll back the configuration.
     #[command(subcommand)]

@@ -8,8 +8,36 @@ use crate::ui::{out, print_each, short, show, state, table, when};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
 use tidegate_api::{Audit, DecisionDetail, EventLine, Replay};
+use tidegate_controller::{EventNotification, notification_from_entry};
+use tidegate_store::archive::{Archive, ArchiveError, Span};
+use tidegate_store::record::{self, Entry, EntryBody};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ArchiveArg {
+    /// Read this archive directory instead of asking a server. Name a file in it to read the history that ends there.
+    #[arg(long, value_name = "DIR|FILE")]
+    archive: Option<PathBuf>,
+}
+
+fn archive_failure(error: &ArchiveError) -> Failure {
+    Failure::new(error.to_string(), "see `tidegate explain runbook archive`")
+}
+
+/// Opens an archive and returns its spans, from the journal's first entry on.
+fn open_archive(path: &Path) -> Result<(Archive, Vec<Span>), Failure> {
+    let (archive, end) = Archive::open(path).map_err(|error| archive_failure(&error))?;
+    let chain = archive.chain(end).map_err(|error| archive_failure(&error))?;
+    let others = archive.files().unwrap_or_default().iter().filter(|file| !chain.contains(file)).count();
+    eprintln!("reading the archive up to entry {}, whose hash is {}", end.link.sequence, hex(&end.link.hash));
+    if others > 0 {
+        eprintln!("not reading {others} other files, which are newer or were abandoned by a restore");
+    }
+    Ok((archive, chain))
+}
 
 pub(crate) fn line(e: &EventLine) -> String {
     let decision = e.decision.map_or(String::new(), |d| format!(" [decision {d}]"));
@@ -110,7 +138,31 @@ async fn follow_with_resume(
     }
 }
 
-pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
+/// Describes an entry if it is an operator's action.
+fn operator_action(entry: &Entry) -> Option<EventLine> {
+    let EntryBody::Event(event) = &entry.body else { return None };
+    (!RESERVED_SUBJECTS.contains(&event.subject.0.as_str())).then(|| {
+        let EventNotification { sequence, at, mono, decision, kind, about, by, text } = notification_from_entry(entry);
+        EventLine { sequence, at_ms: at.0, mono_ns: mono.0, kind: kind.to_owned(), decision, about, by, text }
+    })
+}
+
+fn audit_archive(path: &Path) -> Result<Audit, Failure> {
+    let (archive, chain) = open_archive(path)?;
+    let mut audit = Audit { api_version: tidegate_api::VERSION.to_owned(), ..Audit::default() };
+    for span in chain {
+        match archive.read(span) {
+            Ok(segment) => {
+                audit.entries_checked += segment.entries.len() as u64;
+                audit.actions.extend(segment.entries.iter().filter_map(operator_action));
+            }
+            Err(error) => audit.chain_error = audit.chain_error.or(Some(error.to_string())),
+        }
+    }
+    Ok(Audit { chain_intact: audit.chain_error.is_none(), ..audit })
+}
+
+async fn audit_server(client: &Client) -> Result<Audit, Failure> {
     let mut audit: Audit = client.get("/v1/audit").await?;
     while let Some(after) = audit.next {
         let page: Audit = client.get(&format!("/v1/audit?after={after}")).await?;
@@ -122,6 +174,18 @@ pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
         // Stop if the cursor does not advance, to avoid looping forever.
         audit.next = next.filter(|n| *n > after);
     }
+    Ok(audit)
+}
+
+pub(crate) async fn audit(
+    client: impl FnOnce() -> Result<Client, Failure>,
+    out: Output,
+    source: &ArchiveArg,
+) -> Result<u8, Failure> {
+    let audit = match &source.archive {
+        Some(path) => audit_archive(path)?,
+        None => audit_server(&client()?).await?,
+    };
     show(out, &audit, |a| {
         print_each("", a.actions.iter().map(line));
         match &a.chain_error {
@@ -139,12 +203,13 @@ struct Decisions {
     decisions: Vec<DecisionDetail>,
 }
 
-/// Fetches all recorded decisions, page by page.
-async fn every_decision(client: &Client) -> Result<Vec<DecisionDetail>, Failure> {
+/// Fetches the decisions in the store, and with `archived` also those in the server's archive, page by page.
+async fn every_decision(client: &Client, archived: bool) -> Result<Vec<DecisionDetail>, Failure> {
     let mut all: Vec<DecisionDetail> = Vec::new();
+    let source = if archived { "&archived=true" } else { "" };
     loop {
         let after = all.last().map_or(0, |d| d.line.id);
-        let page: Decisions = client.get(&format!("/v1/decisions?after={after}")).await?;
+        let page: Decisions = client.get(&format!("/v1/decisions?after={after}{source}")).await?;
         let before = all.len();
         all.extend(page.decisions.into_iter().filter(|d| d.line.id > after));
         if all.len() == before {
@@ -154,7 +219,7 @@ async fn every_decision(client: &Client) -> Result<Vec<DecisionDetail>, Failure>
 }
 
 pub(crate) async fn decisions(client: &Client, out: Output) -> Result<u8, Failure> {
-    let all = every_decision(client).await?;
+    let all = every_decision(client, false).await?;
     let decisions = Decisions { api_version: tidegate_api::VERSION.to_owned(), decisions: all };
     show(out, &decisions, |d| {
         let lines = d.decisions.iter().map(|d| &d.line);
@@ -171,15 +236,57 @@ struct Replayed {
     replays: Vec<Replay>,
 }
 
-pub(crate) async fn replay(client: &Client, out: Output, id: &str) -> Result<u8, Failure> {
-    let ids = match id {
-        "all" => every_decision(client).await?.iter().map(|d| d.line.id).collect(),
-        _ => vec![decision_id(id)?],
+/// Replays the decision `wanted`, or all, with this program's planner.
+fn replay_archive(path: &Path, wanted: Option<u64>) -> Result<Vec<Replay>, Failure> {
+    let (archive, chain) = open_archive(path)?;
+    let holds_wanted = |span: &Span| wanted.is_none_or(|id| span.after.decision < id && id <= span.last.decision);
+    let mut replays = Vec::new();
+    for span in chain.into_iter().filter(holds_wanted) {
+        let segment = archive.read(span).map_err(|error| archive_failure(&error))?;
+        for decision in segment.decisions().filter(|decision| wanted.is_none_or(|id| id == decision.id)) {
+            let blob = |hash| segment.blob(hash);
+            let outcome = record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle)
+                .map_err(|error| Failure::new(error.to_string(), "use the version that made the decision"))?;
+            replays.push(Replay {
+                api_version: tidegate_api::VERSION.to_owned(),
+                id: decision.id,
+                same: outcome.same,
+                other_planner: outcome.other_planner,
+                expected: hex(&outcome.expected_hash),
+                got: hex(&outcome.got_hash),
+                bytes: record::encode_cycle_output(&outcome.output).len() as u64,
+            });
+        }
+    }
+    match wanted.filter(|_| replays.is_empty()) {
+        Some(id) => Err(Failure::usage(format!("the archive has no decision {id}"), "omit --archive to ask a server")),
+        None => Ok(replays),
+    }
+}
+
+async fn replay_on_server(client: &Client, wanted: Option<u64>) -> Result<Vec<Replay>, Failure> {
+    let ids = match wanted {
+        Some(id) => vec![id],
+        None => every_decision(client, true).await?.iter().map(|d| d.line.id).collect(),
     };
     let mut replays = Vec::new();
     for id in ids {
         replays.push(client.post::<Replay>(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await?);
     }
+    Ok(replays)
+}
+
+pub(crate) async fn replay(
+    client: impl FnOnce() -> Result<Client, Failure>,
+    out: Output,
+    id: &str,
+    source: &ArchiveArg,
+) -> Result<u8, Failure> {
+    let wanted = (id != "all").then(|| decision_id(id)).transpose()?;
+    let replays = match &source.archive {
+        Some(path) => replay_archive(path, wanted)?,
+        None => replay_on_server(&client()?, wanted).await?,
+    };
     let replayed = Replayed { api_version: tidegate_api::VERSION, replays };
     show(out, &replayed, |replayed| {
         for r in &replayed.replays {

@@ -94,7 +94,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Explain { .. }
         | Verb::Plan { .. }
         | Verb::Drains
-        | Verb::Audit
+        | Verb::Audit(_)
         | Verb::Decisions
         | Verb::Events { follow: false, .. }
         | Verb::Config(ConfigVerb::Check { .. } | ConfigVerb::Diff { .. } | ConfigVerb::History)
@@ -155,9 +155,9 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Provider(ProviderVerb::Api(args)) => actions::provider_api(&client()?, out, args).await,
         Verb::Automation(args) => actions::automation(&client()?, out, args).await,
         Verb::Events { follow, last, denied } => history::events(&client()?, out, *follow, *last, *denied).await,
-        Verb::Audit => history::audit(&client()?, out).await,
+        Verb::Audit(source) => history::audit(client, out, source).await,
         Verb::Decisions => history::decisions(&client()?, out).await,
-        Verb::Replay { id } => history::replay(&client()?, out, id).await,
+        Verb::Replay { id, source } => history::replay(client, out, id, source).await,
         Verb::Store(StoreVerb::Backup { file }) => store::backup(&client()?, out, file).await,
         Verb::Store(StoreVerb::Verify { file }) => store::verify(out, file),
         Verb::Config(verb) => config::config(client, out, verb).await,

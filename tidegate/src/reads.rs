@@ -293,6 +293,7 @@ fn title(check: &str) -> &str {
         "the gossip is whole" => "gossip is not partitioned",
         "the server's certificate lasts" => "the server's certificate is valid",
         "the store keeps writes" => "the store accepts writes",
+        "history is archived and pruned" => "docs/runbooks/archive.md",
         "one server drives" => "a leader is elected",
         "the servers hear each other" => "the servers reach each other",
         "automation acts" => "automation is on",

@@ -17,6 +17,7 @@ pages!(
     "README",
     "all-down",
     "api-trouble",
+    "archive",
     "automation-off",
     "bad-rollout",
     "blocked-behind",

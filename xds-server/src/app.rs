@@ -8,6 +8,7 @@ use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::lock;
 use crate::metrics::Metrics;
+use crate::retention::Retention;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -36,6 +37,7 @@ pub(crate) struct App {
     pub(crate) gossip: ArcSwap<tidegate_detector::gossip::task::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
     /// Resolved host names, including those not published yet.
@@ -80,6 +82,7 @@ impl App {
         let paging = Arc::new(Paging::new(&flags.name, &flags.paging, clock::now));
         let names = Arc::new(HostResolver::new(Arc::clone(&store), clock::now));
         Self {
+            retention: Arc::new(Retention::new(flags.archive_dir())),
             flags,
             identity,
             model: ArcSwapOption::empty(),

@@ -64,6 +64,8 @@ pub(crate) struct Serve {
     /// Restore a backup, or a copy of a store directory, into the empty store given by --store, then exit.
     #[arg(long, value_name = "FILE|DIR", requires = "store")]
     pub(crate) restore: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) history: crate::retention::Flags,
     /// Directory of database files. This server coordinates their failover while it is the leader. Requires etcd.
     #[arg(long, value_name = "DIR")]
     pub(crate) databases: Option<PathBuf>,
@@ -113,6 +115,18 @@ pub(crate) struct Serve {
 }
 
 impl Serve {
+    /// The sibling of the store directory whose name ends in `suffix`. `None` for etcd.
+    pub(crate) fn beside_store(&self, suffix: &str) -> Option<PathBuf> {
+        let dir = self.store.as_ref().filter(|store| !store.to_string_lossy().starts_with("etcd://"))?;
+        let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        Some(dir.with_file_name(format!("{name}-{suffix}")))
+    }
+
+    pub(crate) fn archive_dir(&self) -> PathBuf {
+        let dir = self.history.archive_dir.clone().or_else(|| self.beside_store("archive"));
+        dir.unwrap_or_else(|| "/var/lib/tidegate/store-archive".into())
+    }
+
     /// This server's advertised addresses and identity.
     pub(crate) fn me(&self, identity: Option<Arc<Identity>>) -> LocalServer {
         let url = |configured: &Option<String>, at: SocketAddr, tls: bool| {

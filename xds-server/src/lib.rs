@@ -16,6 +16,7 @@ mod flags;
 mod http;
 mod metrics;
 mod observations;
+mod retention;
 mod run;
 mod start;
 mod targets;

@@ -35,6 +35,9 @@ pub(crate) struct Metrics {
     pub(crate) widenings_refused: IntCounter,
     /// Start time of the latest complete backup, in Unix seconds.
     pub(crate) last_backup: IntGauge,
+    pub(crate) retention_failing: IntGauge,
+    pub(crate) retention_limit: IntGauge,
+    pub(crate) retention_sealed: IntGauge,
 }
 
 /// The state that one scrape is built from.
@@ -119,6 +122,14 @@ impl Metrics {
             last_backup: make.register_gauge(
                 "last_backup_seconds",
                 "Unix time of the latest complete backup taken from this server; 0 if none since startup.",
+            )?,
+            retention_failing: make
+                .register_gauge("retention_failing", "1 while this server cannot archive or prune history.")?,
+            retention_limit: make
+                .register_gauge("retention_limit_bytes", "Size limit of the store's history; 0 if retention is off.")?,
+            retention_sealed: make.register_gauge(
+                "retention_sealed_bytes",
+                "Size of the store's history, excluding the newest segment; 0 if retention is off.",
             )?,
             counted,
         })

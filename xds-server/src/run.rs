@@ -6,7 +6,7 @@ use crate::cluster::{self as peers, ServerContext};
 use crate::databases::DatabaseDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::{clock, discovery, http, observations, start, targets};
+use crate::{clock, discovery, http, observations, retention, start, targets};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
@@ -62,6 +62,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
     let store = start::store(&flags).await?;
     start::migrate_store(&flags, &store).await?;
+    retention::initialise(&*store)?;
     let metrics = Metrics::new()?;
     let (committed, named) = (persist::documents(&*store)?, flags.take_revision.as_deref());
     let candidate = start::initial_candidate(&config_dir, committed, named, &metrics.widenings_refused)?;
@@ -127,7 +128,8 @@ async fn begin_shutdown(app: &Arc<App>) -> Duration {
     spread
 }
 
-/// Starts the tasks that act on the latest snapshot: alerts, database failover and feeds. Returns the saved cost state.
+/// Starts the tasks that act on the latest snapshot: alerts, database failover, retention and feeds. Returns the
+/// saved cost state.
 fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
     let alert_inputs = move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()));
@@ -140,6 +142,7 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));
+    tasks.spawn(retention::run(Arc::clone(app)));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));
@@ -338,7 +341,9 @@ impl Loop {
     fn run_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
+                let pins = Arc::clone(&self.app.retention.pins);
                 self.spawn_store_call(move |store| {
+                    let _pinned = pins.pin(&blobs);
                     let answer = persist::write(store, end_revision, puts, &blobs, safety, term);
                     Input::Stored { number, answer }
                 });

@@ -66,11 +66,7 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
 /// Backs up the store and migrates it to this build's layout, unless a live server could not read the result.
 pub(crate) async fn migrate_store(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
     let behind = crate::cluster::outdated_servers(store).await?;
-    let beside = flags.store.as_ref().filter(|_| !store.is_shared()).map(|dir| {
-        let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        dir.with_file_name(format!("{name}-backups"))
-    });
-    let folder = flags.store_backups.clone().or(beside).filter(|_| behind.is_empty());
+    let folder = flags.store_backups.clone().or_else(|| flags.beside_store("backups")).filter(|_| behind.is_empty());
     let (store, head) =
         (Arc::clone(store), BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() });
     let migration = tokio::task::spawn_blocking(move || layout::migrate(&*store, folder.as_deref(), &head)).await?;

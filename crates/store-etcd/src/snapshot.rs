@@ -16,12 +16,17 @@ pub(crate) struct EtcdSnapshot {
 
 impl EtcdSnapshot {
     /// Keys from `from` on that begin with `prefix`.
-    fn page(&self, from: Vec<u8>, prefix: &str, limit: usize) -> Result<GetResponse, StoreError> {
+    fn page(&self, from: Vec<u8>, prefix: &str, limit: usize, options: GetOptions) -> Result<GetResponse, StoreError> {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let options =
-            GetOptions::new().with_range(end_of(prefix)).with_limit(limit).with_revision(signed(self.revision));
+        let options = options.with_range(end_of(prefix)).with_limit(limit).with_revision(signed(self.revision));
         let inner = Arc::clone(&self.inner);
         wait(&self.runtime, async move { inner.read(from, options).await.map_err(|error| error.into_store_error()) })
+    }
+
+    fn blob_page(&self, after: Option<BlobHash>, limit: usize, options: GetOptions) -> Result<GetResponse, StoreError> {
+        let prefix = self.inner.keys.blob("");
+        let from = after.map_or(prefix.clone().into_bytes(), |hash| successor(self.inner.keys.blob(hash)));
+        self.page(from, &prefix, limit, options)
     }
 }
 
@@ -35,16 +40,12 @@ impl Snapshot for EtcdSnapshot {
         self.revision
     }
     fn rows(&self, after: &str, limit: usize) -> Result<Vec<(String, Row)>, StoreError> {
-        let page = self.page(successor(self.inner.keys.key(after)), &self.inner.keys.key(""), limit)?;
+        let page =
+            self.page(successor(self.inner.keys.key(after)), &self.inner.keys.key(""), limit, GetOptions::new())?;
         page.kvs().iter().map(|found| Ok((self.inner.keys.strip_prefix(found.key())?, row(found)))).collect()
     }
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError> {
-        let prefix = self.inner.keys.blob("");
-        let page = self.page(
-            after.map_or(prefix.clone().into_bytes(), |hash| successor(self.inner.keys.blob(hash))),
-            &prefix,
-            limit,
-        )?;
+        let page = self.blob_page(after, limit, GetOptions::new())?;
         let verified = |found: &etcd_client::KeyValue| {
             let hash = BlobHash::of(found.value());
             if found.key() != self.inner.keys.blob(hash).as_bytes() {
@@ -53,5 +54,14 @@ impl Snapshot for EtcdSnapshot {
             Ok((hash, found.value().to_vec()))
         };
         page.kvs().iter().map(verified).collect()
+    }
+    fn blob_hashes(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<BlobHash>, StoreError> {
+        let (page, prefix) =
+            (self.blob_page(after, limit, GetOptions::new().with_keys_only())?, self.inner.keys.blob(""));
+        let hash = |found: &etcd_client::KeyValue| {
+            let key = String::from_utf8_lossy(found.key());
+            key.strip_prefix(&prefix).and_then(BlobHash::parse).ok_or_else(|| self.inner.damaged(&key))
+        };
+        page.kvs().iter().map(hash).collect()
     }
 }

@@ -448,13 +448,13 @@ impl Inner {
             hint: "stop the servers and restore a backup",
         }
     }
-    async fn remove_blobs(&self, hashes: Vec<BlobHash>) -> Result<u64, StoreError> {
+    async fn remove_blobs(&self, hashes: Vec<BlobHash>, when: Vec<Compare>) -> Result<u64, StoreError> {
         let mut removed = 0;
         hashes.iter().for_each(|hash| self.cache().remove(*hash));
         let all: std::collections::BTreeSet<BlobHash> = hashes.into_iter().collect();
         let all: Vec<TxnOp> = all.into_iter().map(|hash| TxnOp::delete(self.keys.blob(hash), None)).collect();
         for chunk in all.chunks(tidegate_store::OPS_MAX) {
-            let answer = self.commit(&[], chunk).await.map_err(EtcdCallError::into_store_error)?;
+            let answer = self.commit(&when, chunk).await.map_err(EtcdCallError::into_store_error)?;
             removed += answer.op_responses().iter().map(deleted).sum::<u64>();
         }
         Ok(removed)
@@ -583,6 +583,8 @@ impl Store for Etcd {
             if urgency == Urgency::Ordinary && inner.usage().only_reserve_left() {
                 return Err(StoreError::Full { works: ONLY_RESERVE_LEFT });
             }
+            // An unanswered deletion must not take effect after a blob was found to exist.
+            inner.settle().await.map_err(EtcdCallError::into_store_error)?;
             run_concurrently(blobs, |(hash, bytes)| Arc::clone(&inner).put_blob(hash, bytes)).await.map(|_| ())
         })
     }
@@ -593,9 +595,10 @@ impl Store for Etcd {
         let hashes = hashes.to_vec();
         self.run(|inner| async move { run_concurrently(hashes, |hash| Arc::clone(&inner).get_blob(hash)).await })
     }
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[tidegate_store::Compare]) -> Result<u64, StoreError> {
         let hashes = hashes.to_vec();
-        self.run(|inner| async move { inner.remove_blobs(hashes).await })
+        let when = when.iter().map(|c| self.inner.keys.compare(&c.key, &c.condition)).collect();
+        self.run(|inner| async move { inner.remove_blobs(hashes, when).await })
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         let (revision, inner) = (self.revision()?, Arc::clone(&self.inner));

@@ -252,8 +252,8 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         hashes.iter().map(|hash| self.get_blob(*hash)).collect()
     }
-    /// Deletes unreferenced blobs and returns how many existed.
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError>;
+    /// Deletes unreferenced blobs, each atomically with the compares, and returns how many it deleted.
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError>;
     /// Returns a point-in-time view of the whole store, valid while it is held.
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError>;
     /// Returns the store's health without touching the disk. Never fails.
@@ -272,6 +272,8 @@ pub trait Snapshot: Send {
     fn rows(&self, after: &str, limit: usize) -> Result<Vec<(String, Row)>, StoreError>;
     /// Returns up to `limit` blobs after `after`, in hash order.
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError>;
+    /// Like [`Self::blobs`], without their contents.
+    fn blob_hashes(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<BlobHash>, StoreError>;
 }
 
 /// Runs blocking work on `store` outside the async runtime. Fails with [`StoreError::Unavailable`] during shutdown.

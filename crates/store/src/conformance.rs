@@ -1,6 +1,6 @@
 //! The conformance checks that every backend must pass. A check panics on failure.
 
-use crate::api::{Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
+use crate::api::{Compare, Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
 use crate::error::StoreError;
 use crate::record::{BLOB_MAX, Batch, BlobHash};
 use crate::{Clock, Watch, WatchEndedError};
@@ -372,7 +372,13 @@ fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
     assert_eq!(must(store.get_blob(hash)), Some(large));
     let other = must(store.put_blob(b"other", Urgency::Ordinary));
     assert_ne!(other, hash);
-    assert_eq!(must(store.remove_blobs(&[hash, hash])), 1);
+    let snapshot = must(store.snapshot());
+    let (low, high) = (hash.min(other), hash.max(other));
+    assert_eq!(must(snapshot.blob_hashes(None, 1)), [low]);
+    assert_eq!(must(snapshot.blob_hashes(Some(low), 9)), [high]);
+    let when = |condition| [Compare { key: "a".to_owned(), condition }];
+    assert_eq!(must(store.remove_blobs(&[hash], &when(Condition::Present))), 0, "a failed compare removes nothing");
+    assert_eq!(must(store.remove_blobs(&[hash, hash], &when(Condition::Absent))), 1);
     assert_eq!(must(store.get_blob(hash)), None);
     assert_eq!(must(store.get_blob(other)), Some(b"other".to_vec()));
     let more = [b"one".to_vec(), b"other".to_vec(), vec![8; BLOB_MAX]].map(|bytes| (BlobHash::of(&bytes), bytes));
@@ -380,7 +386,7 @@ fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
     let names = [more[2].0, hash, more[0].0, more[2].0];
     let found = [Some(more[2].1.clone()), None, Some(more[0].1.clone()), Some(more[2].1.clone())];
     assert!(must(store.get_blobs(&names)) == found, "blobs are returned in the requested order");
-    must(store.remove_blobs(&[more[2].0]));
+    must(store.remove_blobs(&[more[2].0], &[]));
     assert_eq!(must(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
     assert_eq!(must(store.range("")).1, vec![], "blobs are not keys");
     let key = put(store, "a", "");

@@ -5,6 +5,7 @@
 //! on the disk, so async code must use [`off_runtime`].
 
 mod api;
+pub mod archive;
 #[doc(hidden)]
 pub mod conformance;
 pub mod embedded;

@@ -3,7 +3,7 @@
 
 use crate::Clock;
 use crate::api::{
-    HealthMode, LeaseId, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
+    Compare, HealthMode, LeaseId, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
 };
 use crate::error::StoreError;
 use crate::record::{Batch, BlobHash, Row};
@@ -164,8 +164,11 @@ impl Store for Memory {
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(self.inner().blobs.get(&hash).cloned())
     }
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError> {
         let mut inner = self.inner();
+        if !when.iter().all(|c| c.condition.holds(inner.keys.get(&c.key))) {
+            return Ok(0);
+        }
         Ok(hashes.iter().filter(|hash| inner.blobs.remove(hash).is_some()).count() as u64)
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
@@ -204,5 +207,8 @@ impl Snapshot for MemorySnapshot {
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError> {
         let rest = self.blobs.iter().filter(|(hash, _)| Some(**hash) > after);
         Ok(rest.take(limit).map(|(hash, bytes)| (*hash, bytes.clone())).collect())
+    }
+    fn blob_hashes(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<BlobHash>, StoreError> {
+        Ok(self.blobs.keys().copied().filter(|hash| Some(*hash) > after).take(limit).collect())
     }
 }

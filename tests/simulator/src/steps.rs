@@ -137,7 +137,7 @@ impl Store for ReplayStore<'_> {
     fn revoke(&self, _: LeaseId) -> Result<u64, StoreError> {
         no_answer("a lease")
     }
-    fn remove_blobs(&self, _: &[BlobHash]) -> Result<u64, StoreError> {
+    fn remove_blobs(&self, _: &[BlobHash], _: &[tidegate_store::Compare]) -> Result<u64, StoreError> {
         no_answer("removing blobs")
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {

@@ -1,6 +1,7 @@
 //! End-to-end tests of the CLI's output and exit codes. This file has the helpers and the offline commands; `online`
 //! uses a mock server.
 
+mod archive;
 mod backtest;
 mod cost;
 mod online;

@@ -286,7 +286,7 @@ fn identical_replay(id: u64) -> Reply {
 /// Serves decisions 1 to 5, two per page, and a three-page audit log whose second page is broken.
 fn paged(request: &str) -> Reply {
     if let Some(after) = request.strip_prefix("GET /v1/decisions?after=") {
-        let after: u64 = after.parse().expect("a number");
+        let after: u64 = after.trim_end_matches("&archived=true").parse().expect("a number");
         let page: Vec<DecisionDetail> = (after + 1..=5).take(2).map(decision_of).collect();
         return json(&serde_json::json!({ "api_version": VERSION, "decisions": page }));
     }

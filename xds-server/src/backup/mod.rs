@@ -87,7 +87,8 @@ impl fmt::Display for RestoreSummary {
 
 /// Whether a key is durable state, and not tied to a running server or restore.
 fn is_durable(key: &str) -> bool {
-    ![keys::LEADER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
+    ![keys::LEADER, keys::RESTORING].contains(&key)
+        && ![keys::SERVERS, keys::ARCHIVED].iter().any(|p| key.starts_with(p))
 }
 
 /// Writes `snapshot` to `out`, omitting keys tied to running servers. A failed backup lacks its trailer, so readers

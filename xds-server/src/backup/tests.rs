@@ -173,8 +173,8 @@ impl Store for UnansweringStore {
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         self.store.get_blob(hash)
     }
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
-        self.store.remove_blobs(hashes)
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[tidegate_store::Compare]) -> Result<u64, StoreError> {
+        self.store.remove_blobs(hashes, when)
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         self.store.snapshot()

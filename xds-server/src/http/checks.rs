@@ -27,7 +27,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         alertmanagers: app.paging.statuses(),
         cost: app.market.checks(&model),
     };
-    Ok(Json(api::checks::checks(&status, &inputs)))
+    let mut checks = api::checks::checks(&status, &inputs);
+    checks.checks.extend(app.retention.warning());
+    Ok(Json(checks))
 }
 
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have

@@ -4,8 +4,8 @@ use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
 use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
-use crate::clock;
 use crate::cluster::{decision_head, event_line};
+use crate::{clock, retention};
 use anyhow::Result;
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -21,6 +21,7 @@ use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
 use tidegate_store::Store;
+use tidegate_store::archive::ArchiveError;
 use tidegate_store::record::{Entry, EntryBody, encode_cycle_output, read_input};
 use tokio_stream::wrappers::BroadcastStream;
 use utoipa::{IntoParams, ToSchema};
@@ -40,7 +41,7 @@ pub(super) struct EventQuery {
     /// Keep the stream open and send new events.
     #[serde(default)]
     follow: bool,
-    /// Return journal events after this sequence number.
+    /// Return journal events after this sequence number, as far as the store retains them.
     from: Option<u64>,
     /// Maximum number of past events. Does not limit new events when following.
     limit: Option<u64>,
@@ -95,6 +96,11 @@ pub(super) async fn events(_: Caller, app: Shared, query: QueryParams<EventQuery
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
+/// The first slice of the entries after `from` up to `until` that are not pruned.
+fn retained(store: &dyn Store, from: u64, until: u64) -> Result<Vec<Entry>> {
+    Ok(history::entries(store, from.max(retention::cut(store)?.link.sequence), until, history::SLICE_MAX)?)
+}
+
 /// Streams journal entries after `from` up to `until`. A read error aborts the stream, so that a gap cannot be mistaken
 /// for the end.
 fn past(app: Arc<App>, from: u64, until: u64) -> impl Stream<Item = Result<EventLine, std::io::Error>> {
@@ -102,7 +108,7 @@ fn past(app: Arc<App>, from: u64, until: u64) -> impl Stream<Item = Result<Event
         if from >= until {
             return Ok::<_, std::io::Error>(None);
         }
-        let slice = read(&app, move |store| Ok(history::entries(store, from, until, history::SLICE_MAX)?)).await;
+        let slice = read(&app, move |store| retained(store, from, until)).await;
         let slice = slice.map_err(|refused| std::io::Error::other(refused.0.message))?;
         let Some(last) = slice.last().map(|e| e.sequence) else { return Ok(None) };
         Ok(Some((stream::iter(slice).map(|e| Ok(event_line(&e))), (app, last))))
@@ -119,7 +125,7 @@ pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
     let first = cached.iter().map(|e| e.sequence).find(|s| *s > 0);
     let before = read(app, move |store| {
         let until = first.map_or_else(|| Ok(history::end(store)?.sequence), |first| anyhow::Ok(first - 1))?;
-        Ok(history::entries(store, until.saturating_sub(history::SLICE_MAX as u64), until, history::SLICE_MAX)?)
+        retained(store, until.saturating_sub(history::SLICE_MAX as u64), until)
     });
     before.await.unwrap_or_default().iter().map(event_line).chain(cached).collect()
 }
@@ -134,10 +140,15 @@ pub(super) async fn read<T: Send + 'static>(
     f: impl FnOnce(&dyn Store) -> Result<T> + Send + 'static,
 ) -> Result<T, HttpError> {
     let store = Arc::clone(&app.store);
-    tokio::task::spawn_blocking(move || f(&*store))
-        .await
-        .map_err(store_unavailable)?
-        .map_err(|e| store_unavailable(format!("{e:#}")))
+    tokio::task::spawn_blocking(move || f(&*store)).await.map_err(store_unavailable)?.map_err(|error| match error
+        .downcast_ref::<ArchiveError>(
+    ) {
+        Some(error) => {
+            let remedy = "try another server, or see `tidegate explain runbook archive`";
+            ApiError::new(Code::ChainBroken, error.to_string(), remedy).into()
+        }
+        None => store_unavailable(format!("{error:#}")),
+    })
 }
 
 /// Pagination parameters.
@@ -153,7 +164,8 @@ pub(super) struct Page {
 #[utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit)))]
 pub(super) async fn audit(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<api::Audit> {
     let (after, limit) = (page.after.unwrap_or(0), page.limit.unwrap_or(AUDIT_PAGE_SIZE));
-    let slice = read(&app, move |store| Ok(history::verified_page(store, after, limit)?)).await?;
+    let retention = Arc::clone(&app.retention);
+    let slice = read(&app, move |store| retention.verified_page(store, after, limit)).await?;
     let by_operator = |e: &&Entry| matches!(&e.body, EntryBody::Event(event) if !RESERVED_SUBJECTS.contains(&event.subject.0.as_str()));
     Ok(Json(api::Audit {
         api_version: api::VERSION.to_owned(),
@@ -176,14 +188,38 @@ pub(super) struct Decisions {
     decisions: Vec<api::DecisionDetail>,
 }
 
-#[utoipa::path(get, path = "/v1/decisions", params(Page), responses((status = 200, body = Decisions)))]
-pub(super) async fn decisions(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<Decisions> {
-    let model = app.model()?;
+/// Selects the source of a list of decisions.
+#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Source {
+    /// With `after`, include the decisions that were pruned from the store.
+    #[serde(default)]
+    archived: bool,
+}
+
+#[utoipa::path(get, path = "/v1/decisions", params(Page, Source), responses((status = 200, body = Decisions)))]
+pub(super) async fn decisions(
+    _: Caller,
+    app: Shared,
+    QueryParams(page): QueryParams<Page>,
+    QueryParams(source): QueryParams<Source>,
+) -> JsonResult<Decisions> {
+    let (model, retention) = (app.model()?, Arc::clone(&app.retention));
+    let current = model.decision.as_ref().map_or(0, |d| d.id);
     // A canary has its own decision.
-    let canary = model.rollout.as_ref().map_or(0, |r| r.decision);
-    let newest = model.decision.as_ref().map_or(0, |d| d.id).max(canary);
+    let newest = current.max(model.rollout.as_ref().map_or(0, |r| r.decision));
     let limit = page.limit.unwrap_or(DECISIONS_PAGE_SIZE);
-    let found = read(&app, move |store| Ok(history::decisions(store, page.after, newest, limit)?)).await?;
+    let found = read(&app, move |store| {
+        if let Some(after) = page.after.filter(|_| source.archived)
+            && let Some(archived) = retention.archived_decisions(store, after, limit)?
+        {
+            return Ok(archived);
+        }
+        // The current decision stays in the store however old it is.
+        let pruned = retention::cut(store)?.decision.min(current.saturating_sub(1));
+        Ok(history::decisions(store, page.after.map(|after| after.max(pruned)), newest, limit)?)
+    });
+    let found = found.await?;
     let decisions = found.iter().map(decision_head).collect();
     Ok(Json(Decisions { api_version: api::VERSION.to_owned(), decisions }))
 }
@@ -194,9 +230,10 @@ pub(super) async fn decision(
     app: Shared,
     PathParams(id): PathParams<u64>,
 ) -> JsonResult<api::DecisionDetail> {
+    let retention = Arc::clone(&app.retention);
     let found = read(&app, move |store| {
-        let Some(decision) = history::decision(store, id)? else { return Ok(None) };
-        let input = read_input(decision.input, |hash| store.get_blob(hash).ok().flatten())?;
+        let Some((decision, get)) = retention.decision(store, id)? else { return Ok(None) };
+        let input = read_input(decision.input, get)?;
         Ok(Some((decision, input)))
     });
     let (decision, input) = found.await?.ok_or_else(|| decision_not_found(id))?;
@@ -215,10 +252,9 @@ pub(super) async fn decision(
 
 #[utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay)))]
 pub(super) async fn replay(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Replay> {
-    let started = clock::mono();
+    let (started, retention) = (clock::mono(), Arc::clone(&app.retention));
     let replayed = read(&app, move |store| {
-        let Some(decision) = history::decision(store, id)? else { return Ok(None) };
-        let get = |hash| store.get_blob(hash).ok().flatten();
+        let Some((decision, get)) = retention.decision(store, id)? else { return Ok(None) };
         Ok(Some(tidegate_store::record::replay(&decision, get, tidegate_planner::VERSION, tidegate_planner::cycle)?))
     });
     let outcome = replayed.await?.ok_or_else(|| decision_not_found(id))?;

@@ -3,9 +3,10 @@
 //! Verifies that consecutive pages chain together. Memory use does not depend on the journal's length.
 
 use crate::storage::keys;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use tidegate_store::record::{
-    ChainLink, Decision, Entry, EntryBody, RecordError, Row, decode_entry, verify_chain_from,
+    ChainLink, Decision, Entry, EntryBody, RecordError, Rollout, Row, decode_entry, decode_rollout, verify_chain_from,
 };
 use tidegate_store::{Store, StoreError};
 
@@ -109,11 +110,21 @@ pub struct VerifiedPage {
 /// Returns the page after `after`, verifying its hashes from that entry on. The last page is also compared with the
 /// stored journal end, so reading all pages verifies the whole chain.
 pub fn verified_page(store: &dyn Store, after: u64, limit: usize) -> Result<VerifiedPage, JournalReadError> {
-    let end = end(store)?;
     let before = match after {
         0 => Some(ChainLink::default()),
         after => slice(store, after - 1, after, 1)?.first().map(|(_, entry)| entry.link()),
     };
+    verified_page_from(store, after, before, limit)
+}
+
+/// Like [`verified_page`], given the link of the entry `after`, or `None` if that entry is missing.
+pub fn verified_page_from(
+    store: &dyn Store,
+    after: u64,
+    before: Option<ChainLink>,
+    limit: usize,
+) -> Result<VerifiedPage, JournalReadError> {
+    let end = end(store)?;
     let slice = slice(store, after, end.sequence, limit.max(1))?;
     let next = slice.last().map(|(number, _)| *number).filter(|s| *s < end.sequence);
     let entries: Vec<Entry> = slice.into_iter().map(|(_, entry)| entry).collect();
@@ -166,4 +177,12 @@ pub fn decisions(
         found.extend(decision_of(store, id, &index)?);
     }
     Ok(found)
+}
+
+/// Returns the rollouts with these IDs. A rollout's ID is the journal sequence at which it began.
+pub fn rollouts(store: &dyn Store, ids: RangeInclusive<u64>) -> Result<BTreeMap<u64, Rollout>, JournalReadError> {
+    let decode = |(id, row): (u64, Row)| {
+        Ok((id, decode_rollout(&row.value).map_err(|why| damaged(format!("rollout {id} ({why})")))?))
+    };
+    numbered(store, keys::CONFIG, ids, usize::MAX)?.into_iter().map(decode).collect()
 }

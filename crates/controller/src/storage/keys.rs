@@ -38,6 +38,14 @@ pub const START: &str = "tidegate/v1/start/";
 pub const JOURNAL: &str = "tidegate/v1/journal/";
 /// Prefix of decisions: the sequence of their journal entry, eight bytes big-endian.
 pub const DECISION: &str = "tidegate/v1/decision/";
+/// The retention setting. Absent in stores that predate it, which are never pruned.
+pub const RETENTION: &str = "tidegate/v1/retention";
+/// The last pruned position of the journal. Absent if nothing was pruned.
+pub const CUT: &str = "tidegate/v1/cut";
+/// Prefix of the journal's sealed segments that are not pruned yet.
+pub const SEGMENT: &str = "tidegate/v1/segment/";
+/// Followed by a server's name: the position up to which it has archived the journal.
+pub const ARCHIVED: &str = "tidegate/v1/archived/";
 
 /// Key of the journal entry with this sequence; keys sort as sequences do.
 #[must_use]
@@ -121,11 +129,12 @@ mod tests {
         assert_eq!(encode_documents(&[("a".to_owned(), b"x: 1".to_vec())]), b"\x01\0\0\0\x01a\0\0\0\x04x: 1");
         let numbered = [journal(255), decision(16), config(1)];
         let named = [END, PLAN, INTENTS, TERM, LEADER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
-        let all = named.into_iter().chain(numbered.iter().map(String::as_str));
+        let all =
+            named.into_iter().chain(numbered.iter().map(String::as_str)).chain([RETENTION, CUT, SEGMENT, ARCHIVED]);
         assert_eq!(
             all.filter_map(|key| key.strip_prefix("tidegate/v1/")).collect::<Vec<_>>().join(" "),
             "end plan intents term driver server/ documents rollout resolved layout restoring start/ \
-             journal/00000000000000ff decision/0000000000000010 config/0000000000000001"
+             journal/00000000000000ff decision/0000000000000010 config/0000000000000001 retention cut segment/ archived/"
         );
     }
     #[test]

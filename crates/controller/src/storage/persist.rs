@@ -253,7 +253,8 @@ pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, JournalReadErr
     assemble(root, |hash| found.get(&hash).cloned()).map_err(broken)
 }
 
-fn root_at(store: &dyn Store, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
+/// Returns the root hash that a head key holds.
+pub fn root_at(store: &dyn Store, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
     root_of_row(key, store.get(key)?.as_ref())
 }
 

@@ -43,8 +43,8 @@ impl Store for WithoutBlobs {
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         self.0.put_blob(bytes, urgency)
     }
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
-        self.0.remove_blobs(hashes)
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[tidegate_store::Compare]) -> Result<u64, StoreError> {
+        self.0.remove_blobs(hashes, when)
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         self.0.snapshot()

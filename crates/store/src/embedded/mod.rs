@@ -8,7 +8,9 @@ mod tables;
 pub use medium::{Backend, Medium};
 
 use crate::Clock;
-use crate::api::{HealthMode, LeaseId, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys};
+use crate::api::{
+    Compare, HealthMode, LeaseId, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
+};
 use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{BlobHash, Row};
 use crate::watch::Watch;
@@ -201,9 +203,9 @@ impl Store for Embedded {
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         self.call(move |owner| owner.get_blob(hash))
     }
-    fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
-        let hashes = hashes.to_vec();
-        self.call(move |owner| owner.remove_blobs(&hashes))
+    fn remove_blobs(&self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError> {
+        let (hashes, when) = (hashes.to_vec(), when.to_vec());
+        self.call(move |owner| owner.remove_blobs(&hashes, &when))
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         self.call(|owner| owner.snapshot().map(|snapshot| Box::new(snapshot) as Box<dyn Snapshot>))

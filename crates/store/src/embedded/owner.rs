@@ -5,7 +5,7 @@ use super::medium::Medium;
 use super::snapshot::EmbeddedSnapshot;
 use super::tables::{self, HistoryLimits, TableError};
 use crate::Clock;
-use crate::api::{HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};
+use crate::api::{Compare, HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};
 use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{Batch, BlobHash, Row};
 use crate::watch::{Watch, WatchHub};
@@ -427,8 +427,8 @@ impl DatabaseOwner {
         Ok(bytes)
     }
     /// Frees space, so it may use the reserve.
-    pub(crate) fn remove_blobs(&mut self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
-        self.write(Urgency::Safety, |w| Ok((tables::remove_blobs(w, hashes)?, None)))
+    pub(crate) fn remove_blobs(&mut self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError> {
+        self.write(Urgency::Safety, |w| Ok((tables::remove_blobs(w, hashes, when)?, None)))
     }
 
     /// Expires due leases and checks whether a failed disk has recovered. Also runs before every request, so that no

@@ -41,10 +41,13 @@ impl Snapshot for EmbeddedSnapshot {
         self.read(|txn| tables::rows(txn, after, limit))
     }
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError> {
-        let found = self.read(|txn| tables::blobs(txn, after, limit))?;
+        let found = self.read(|txn| tables::blobs(txn, after, limit, |hash, bytes| (hash, bytes.to_vec())))?;
         match found.iter().find(|(hash, bytes)| BlobHash::of(bytes) != *hash) {
             Some((hash, _)) => Err(super::owner::damaged(&self.file, format!("blob {hash} does not match its hash"))),
             None => Ok(found),
         }
+    }
+    fn blob_hashes(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<BlobHash>, StoreError> {
+        self.read(|txn| tables::blobs(txn, after, limit, |hash, _| hash))
     }
 }

@@ -1,6 +1,6 @@
 //! The redb tables and the transactions on them.
 
-use crate::api::{LeaseId, Op, Txn, TxnOutcome};
+use crate::api::{Compare, LeaseId, Op, Txn, TxnOutcome};
 use crate::error::StoreError;
 use crate::record::{
     Batch, BlobHash, LeaseRow, RecordError, Row, decode_batch, decode_lease, decode_row, encode_batch, encode_lease,
@@ -108,12 +108,13 @@ pub(crate) fn rows(txn: &ReadTransaction, after: &str, limit: usize) -> TableRes
     rest.take(limit).map(row).collect()
 }
 
-/// Up to `limit` blobs whose hashes follow `after`.
-pub(crate) fn blobs(
+/// Up to `limit` blobs whose hashes follow `after`, each converted by `take`.
+pub(crate) fn blobs<T>(
     txn: &ReadTransaction,
     after: Option<BlobHash>,
     limit: usize,
-) -> TableResult<Vec<(BlobHash, Vec<u8>)>> {
+    take: impl Fn(BlobHash, &[u8]) -> T,
+) -> TableResult<Vec<T>> {
     let blobs = txn.open_table(BLOBS)?;
     let start = after.as_ref().map_or(Bound::Unbounded, |hash| Bound::Excluded(hash.0.as_slice()));
     let mut found = Vec::new();
@@ -121,7 +122,7 @@ pub(crate) fn blobs(
         let (hash, bytes) = entry?;
         let hash = hash.value().try_into().map(BlobHash);
         let hash = hash.map_err(|_| RecordError::Malformed("a blob's key is not a hash".to_owned()))?;
-        found.push((hash, bytes.value().to_vec()));
+        found.push(take(hash, bytes.value()));
     }
     Ok(found)
 }
@@ -149,7 +150,10 @@ pub(crate) fn put_blob(txn: &WriteTransaction, hash: BlobHash, bytes: &[u8]) -> 
     txn.open_table(BLOBS)?.insert(hash.0.as_slice(), bytes)?;
     Ok(())
 }
-pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash]) -> TableResult<u64> {
+pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash], when: &[Compare]) -> TableResult<u64> {
+    if !all_hold(txn, when)? {
+        return Ok(0);
+    }
     let mut blobs = txn.open_table(BLOBS)?;
     let mut deleted = 0;
     for hash in hashes {
@@ -186,22 +190,30 @@ pub(crate) fn end_lease(
     write_batch(txn, deleted, limits)
 }
 
+fn all_hold(txn: &WriteTransaction, compares: &[Compare]) -> TableResult<bool> {
+    let keys = txn.open_table(KEYS)?;
+    for Compare { key, condition } in compares {
+        if !condition.holds(keys.get(key.as_str())?.map(|v| decode_row(v.value())).transpose()?.as_ref()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 pub(crate) fn apply(
     txn: &WriteTransaction,
     request: &Txn,
     limits: HistoryLimits,
 ) -> TableResult<(TxnOutcome, Option<Batch>)> {
     let revision = meta_or_zero(txn, "revision")?;
+    if !all_hold(txn, &request.compares)? {
+        return Ok((TxnOutcome { revision, succeeded: false }, None));
+    }
     let mut changes = Vec::new();
     {
         let keys = txn.open_table(KEYS)?;
         let row =
             |key: &str| -> TableResult<Option<Row>> { Ok(keys.get(key)?.map(|v| decode_row(v.value())).transpose()?) };
-        for compare in &request.compares {
-            if !compare.condition.holds(row(&compare.key)?.as_ref()) {
-                return Ok((TxnOutcome { revision, succeeded: false }, None));
-            }
-        }
         let leases = txn.open_table(LEASES)?;
         for op in &request.ops {
             let old = row(op.key())?;

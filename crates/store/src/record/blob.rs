@@ -20,6 +20,12 @@ impl BlobHash {
     pub fn of(bytes: &[u8]) -> Self {
         Self(sha256(bytes))
     }
+    /// Parses 64 hexadecimal digits.
+    #[must_use]
+    pub fn parse(hex: &str) -> Option<Self> {
+        let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        (0..hex.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+    }
 }
 impl fmt::Display for BlobHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

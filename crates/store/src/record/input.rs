@@ -3,10 +3,11 @@
 //! Inputs stored as one value by older versions are still read, so that their decisions keep replaying.
 
 use crate::record::blob::{BlobError, BlobHash, assemble, chunk};
-use crate::record::codec::{RecordError, mirror, record};
+use crate::record::codec::{RecordError, mirror, parse, record};
 use crate::record::fleet::{decode_fleet, encode_fleet};
 use crate::record::observed::{decode_mask, encode_mask};
 use crate::record::planned::decode_cycle_input;
+use prost::Message;
 use std::sync::Arc;
 use tidegate_domain::{CycleInput, Mono, Observations, PlannerState};
 use tidegate_proto::record as w;
@@ -63,6 +64,19 @@ pub enum InputError {
     /// This build cannot decode the input.
     #[error(transparent)]
     Record(#[from] RecordError),
+}
+
+/// Returns the roots of the other values that an input refers to. It ignores the rest of the input, so it also works
+/// for one that a newer version wrote.
+pub fn input_values(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<BlobHash>, InputError> {
+    let record = w::Record::decode(assemble(root, get)?.as_slice());
+    match record.map_err(|error| RecordError::Malformed(error.to_string()))?.body {
+        Some(w::record::Body::InputParts(parts)) => {
+            Ok(vec![parse("InputParts.fleet", parts.fleet)?, parse("InputParts.mask", parts.mask)?])
+        }
+        Some(w::record::Body::CycleInput(_)) => Ok(Vec::new()),
+        _ => Err(RecordError::Kind { expected: "decision's input" }.into()),
+    }
 }
 
 /// Reassembles the input with hash `root`, verifying every hash.

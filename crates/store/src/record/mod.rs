@@ -32,7 +32,7 @@ pub use cost::{SavedCostState, decode_cost_state, encode_cost_state};
 pub use database::{DATABASES, INCARNATION, database_key, decode_database, encode_database};
 pub use fleet::{decode_fleet, encode_fleet};
 pub use input::{
-    ChunkedInput, InputError, InputParts, chunk_input, decode_input_parts, encode_input_parts, read_input,
+    ChunkedInput, InputError, InputParts, chunk_input, decode_input_parts, encode_input_parts, input_values, read_input,
 };
 pub use journal::{
     BrokenChainError, ChainBreak, ChainLink, CommittedPlan, CommittedRamp, Decision, Entry, EntryBody, Event,

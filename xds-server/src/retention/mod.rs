@@ -1,0 +1,117 @@
+//! Bounds the history in the store by age and size, after copying it to an archive (`docs/concepts/storage.md`).
+//!
+//! 1. The leader *seals* the journal into segments, by recording their extent in the store.
+//! 2. Every server writes each sealed segment to its own archive, syncs it and reads it back.
+//! 3. The leader *prunes* the oldest segment once it is over a limit and every server has it, by moving the *cut*.
+//! 4. The leader deletes what lies before the cut, except what live state refers to.
+//!
+//! Each step can be repeated after a crash, and the leader's writes are fenced by its term. None of them touches the
+//! journal's end, so they never conflict with a decision.
+
+mod contents;
+mod garbage;
+mod pins;
+mod reader;
+mod settings;
+mod state;
+mod worker;
+
+pub(crate) use settings::{Flags, initialise};
+pub(crate) use state::cut;
+
+use crate::app::App;
+use crate::cluster::ServerContext;
+use crate::{clock, lock};
+use anyhow::Result;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_api::CheckLine;
+use tidegate_store::HealthMode;
+use tidegate_store::archive::Archive;
+use worker::{Step, Worker};
+
+/// Pause between steps when there is nothing to do.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Pause after a failure. It is longer, because each attempt reads a whole segment.
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
+/// A step that takes this long is reported as a problem, because a hung disk returns no error.
+const STALLED_AFTER: Duration = Duration::from_secs(120);
+
+/// State shared by the retention task, commits and the API.
+#[derive(Debug)]
+pub(crate) struct Retention {
+    archive: Archive,
+    pub(crate) pins: Arc<pins::Pins>,
+    cached: Mutex<Option<reader::CachedFile>>,
+    /// Why history is not being archived or pruned.
+    problem: Mutex<Option<String>>,
+}
+
+impl Retention {
+    pub(crate) fn new(archive_dir: PathBuf) -> Self {
+        let archive = Archive::new(archive_dir);
+        Self { archive, pins: Arc::default(), cached: Mutex::default(), problem: Mutex::default() }
+    }
+
+    /// The line for `tidegate check` while retention is failing.
+    pub(crate) fn warning(&self) -> Option<CheckLine> {
+        let hint = "the store grows until this is fixed, but failover works; see `tidegate explain runbook archive`";
+        let (name, grade) = ("history is archived and pruned".to_owned(), "warning".to_owned());
+        lock(&self.problem).clone().map(|found| CheckLine { name, grade, found, hint: hint.to_owned() })
+    }
+}
+
+/// Runs this server's retention work until shutdown.
+pub(crate) async fn run(app: Arc<App>) -> Result<()> {
+    let mut worker = worker_of(&app);
+    loop {
+        let term = app.term();
+        let mut running = tokio::task::spawn_blocking(move || (worker.step(term, clock::now()), worker));
+        let step;
+        (step, worker) = if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut running).await {
+            done?
+        } else {
+            let error = Some(format!("a step has not finished for {STALLED_AFTER:?}: check the archive's disk"));
+            set_problem(&app, error);
+            running.await?
+        };
+        // An unavailable store has its own alarm.
+        if app.store.health().mode != HealthMode::Down {
+            report(&app, &step);
+        }
+        if !step.progressed {
+            tokio::time::sleep(if step.error.is_some() { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+        }
+    }
+}
+
+fn worker_of(app: &App) -> Worker {
+    Worker::new(&app.flags.name, Arc::clone(&app.store), Arc::clone(&app.retention), app.flags.history.clone())
+}
+
+/// Publishes a step's outcome to the log, the metrics and the checks.
+fn report(app: &App, step: &Step) {
+    let waiting = (!step.waiting_for.is_empty()).then(|| {
+        let servers = step.waiting_for.join(", ");
+        format!("pruning waits for {servers} to archive the oldest history; an older version never does")
+    });
+    set_problem(app, step.error.clone().or(waiting));
+    let int = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+    app.metrics.retention_limit.set(step.setting.map_or(0, |setting| int(setting.max_bytes)));
+    app.metrics.retention_sealed.set(int(step.sealed_bytes));
+}
+
+fn set_problem(app: &App, problem: Option<String>) {
+    app.metrics.retention_failing.set(i64::from(problem.is_some()));
+    let mut last = lock(&app.retention.problem);
+    match &problem {
+        _ if problem == *last => {}
+        Some(problem) => tracing::warn!("retention is held up: {problem}"),
+        None => tracing::info!("retention works again"),
+    }
+    *last = problem;
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

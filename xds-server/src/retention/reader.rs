@@ -1,0 +1,91 @@
+//! Reads history across the cut: older entries from this server's archive, and newer ones from the store.
+
+use super::{Retention, state};
+use crate::lock;
+use anyhow::Result;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tidegate_controller::history::{self, SLICE_MAX, VerifiedPage};
+use tidegate_store::archive::{ArchiveError, Segment, Span};
+use tidegate_store::record::Decision;
+use tidegate_store::{BlobHash, Store};
+
+/// The file that was read last, because a client pages through it.
+#[derive(Debug)]
+pub(super) struct CachedFile {
+    span: Span,
+    /// Size and modification time.
+    stamp: (u64, SystemTime),
+    segment: Arc<Segment>,
+}
+
+/// Where the blobs of a decision's input are.
+pub(crate) type BlobSource<'a> = Box<dyn Fn(BlobHash) -> Option<Vec<u8>> + 'a>;
+
+impl Retention {
+    fn read(&self, span: Span) -> Result<Arc<Segment>, ArchiveError> {
+        let stamp = self.archive.path(span).metadata().ok().and_then(|file| Some((file.len(), file.modified().ok()?)));
+        if let Some(cached) = lock(&self.cached).as_ref().filter(|c| c.span == span && Some(c.stamp) == stamp) {
+            return Ok(Arc::clone(&cached.segment));
+        }
+        let segment = Arc::new(self.archive.read(span)?);
+        *lock(&self.cached) = stamp.map(|stamp| CachedFile { span, stamp, segment: Arc::clone(&segment) });
+        Ok(segment)
+    }
+
+    /// Returns the verified page after the entry `after`. A missing or damaged file is a break in the chain, and the
+    /// next page continues after it.
+    pub(crate) fn verified_page(&self, store: &dyn Store, after: u64, limit: usize) -> Result<VerifiedPage> {
+        let cut = state::cut(store)?;
+        if after == cut.link.sequence {
+            return Ok(history::verified_page_from(store, after, Some(cut.link), limit)?);
+        }
+        let chain = if after < cut.link.sequence { self.archive.chain(cut)? } else { Vec::new() };
+        let Some(span) = chain.into_iter().find(|span| after < span.last.link.sequence) else {
+            return Ok(history::verified_page(store, after, limit)?);
+        };
+        let (entries, chain_error) = match self.read(span) {
+            Ok(segment) => {
+                let page = segment.entries.iter().filter(|entry| entry.sequence > after);
+                (page.take(limit.clamp(1, SLICE_MAX)).cloned().collect(), None)
+            }
+            Err(error) => (Vec::new(), Some(error.to_string())),
+        };
+        let next = Some(entries.last().map_or(span.last.link.sequence, |entry| entry.sequence));
+        Ok(VerifiedPage { entries, chain_error, next })
+    }
+
+    /// The archived segment that holds the first decision after the ID `after`, or `None` if that is not pruned.
+    fn segment_after(&self, store: &dyn Store, after: u64) -> Result<Option<Arc<Segment>>> {
+        let cut = state::cut(store)?;
+        let chain = if after < cut.decision { self.archive.chain(cut)? } else { Vec::new() };
+        Ok(chain.into_iter().find(|span| after < span.last.decision).map(|span| self.read(span)).transpose()?)
+    }
+
+    /// Returns up to `limit` decisions after the ID `after`, or `None` if the next one is not pruned.
+    pub(crate) fn archived_decisions(
+        &self,
+        store: &dyn Store,
+        after: u64,
+        limit: usize,
+    ) -> Result<Option<Vec<Decision>>> {
+        let Some(segment) = self.segment_after(store, after)? else { return Ok(None) };
+        let page = segment.decisions().filter(|decision| decision.id > after);
+        Ok(Some(page.take(limit.clamp(1, SLICE_MAX)).cloned().collect()))
+    }
+
+    /// Finds a decision in the store, or else in the archive.
+    pub(crate) fn decision<'a>(&self, store: &'a dyn Store, id: u64) -> Result<Option<(Decision, BlobSource<'a>)>> {
+        let stored = history::decision(store, id)?;
+        // The store has a pruned decision while live state refers to it, and until it is collected.
+        let archived = match self.segment_after(store, id.saturating_sub(1)) {
+            Err(_) if stored.is_some() => None,
+            archived => archived?,
+        };
+        let Some(segment) = archived else {
+            return Ok(stored.map(|decision| (decision, Box::new(|hash| store.get_blob(hash).ok().flatten()) as _)));
+        };
+        let decision = segment.decisions().find(|decision| decision.id == id).cloned();
+        Ok(decision.map(|decision| (decision, Box::new(move |hash| segment.blob(hash)) as _)))
+    }
+}
