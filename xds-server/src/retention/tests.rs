@@ -211,8 +211,16 @@ fn commit_that_reuses_a_collected_blob_keeps_it() -> Result<()> {
     // The reused revision stays, and so do the two that were active and the rollback target at the time.
     assert_eq!(stored.collect::<Result<Vec<_>, _>>()?, [false, true, false, true, true]);
     assert_eq!(persist::rollouts(&*server.store)?.len(), 3);
-    let first = server.retention.archive.read(server.retention.archive.files()?[0])?;
-    assert!(first.rollouts[0].documents == documents[0] && first.blob(documents[0]).is_some());
+    let archive = &server.retention.archive;
+    let mut archived = Vec::new();
+    for span in archive.files()? {
+        let segment = archive.read(span)?;
+        for rollout in &segment.rollouts {
+            let size = tidegate_store::record::assemble(rollout.documents, |hash| segment.blob(hash))?.len();
+            archived.push((rollout.documents, size > tidegate_store::BLOB_MAX));
+        }
+    }
+    assert_eq!(archived[..5], documents.into_iter().zip([false, true, false, false, false]).collect::<Vec<_>>());
     Ok(())
 }
 

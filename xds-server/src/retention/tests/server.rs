@@ -14,10 +14,28 @@ use tidegate_domain::{Millis, Mono, RttClass, TargetState, VantageHealth, Wall};
 use tidegate_store::Store;
 use tidegate_store::record::{read_input, replay};
 
-/// The example fleet, with one price set to `cents` to make a distinct revision.
+/// The example fleet, with one price set to `cents` to make a distinct revision. Revision 35 takes several blobs.
 pub(super) fn revision(cents: u32) -> Result<Candidate> {
-    let priced =
-        |(name, text): (String, String)| (name, text.replace("Million: $0.34", &format!("Million: $0.{cents}")));
+    let padding = format!(
+        "# {}
+",
+        "x".repeat(1_000)
+    )
+    .repeat(if cents == 35 { 600 } else { 0 });
+    let price = format!(
+        "Million: $0.{cents} }}
+{padding}"
+    );
+    let priced = |(name, text): (String, String)| {
+        (
+            name,
+            text.replace(
+                "Million: $0.34 }
+",
+                &price,
+            ),
+        )
+    };
     let documents = tidegate_config::example_payroll().into_iter().map(priced).collect();
     let loaded = tidegate_config::load_documents(documents).map_err(|errors| anyhow!("{errors}"))?;
     crate::start::candidate(loaded, &prometheus::IntCounter::new("unused", "unused")?).map_err(|e| anyhow!("{e:?}"))
