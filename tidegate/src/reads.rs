@@ -322,6 +322,7 @@ fn help(check: &str) -> &'static str {
         "the server's certificate lasts" => "docs/runbooks/certificates.md",
         "alerts reach the Alertmanagers" => "docs/runbooks/paging.md",
         "the store keeps writes" => "docs/runbooks/store-full.md",
+        "history is archived and pruned" => "docs/runbooks/archive.md",
         "one server drives" => "docs/runbooks/no-driver.md",
         "the servers hear each other" => "docs/runbooks/server-unheard.md",
         "the clocks agree" => "docs/runbooks/clock-skew.md",

@@ -9,6 +9,7 @@ use crate::flags::Serve;
 use crate::lock;
 use crate::metrics::Metrics;
 use crate::preflight::Preflight;
+use crate::retention::Retention;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -37,6 +38,7 @@ pub(crate) struct App {
     pub(crate) gossip: ArcSwap<tidegate_detector::gossip::task::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
     /// Resolved host names, including those not published yet.
@@ -85,6 +87,7 @@ impl App {
         let paging = Arc::new(Paging::new(&flags.name, &flags.paging, clock::now));
         let names = Arc::new(HostResolver::new(Arc::clone(&store), clock::now));
         Self {
+            retention: Arc::new(Retention::new(flags.archive_dir())),
             flags,
             identity,
             model: ArcSwapOption::empty(),

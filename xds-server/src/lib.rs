@@ -18,6 +18,7 @@ mod http;
 mod metrics;
 mod observations;
 mod preflight;
+mod retention;
 mod run;
 mod start;
 mod targets;

@@ -30,7 +30,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         unhandled_losses: unhandled_losses(&model.fleet).collect(),
         control_plane_declared: model.fleet.control_plane.is_some(),
     };
-    Ok(Json(api::checks::checks(&status, &inputs)))
+    let mut checks = api::checks::checks(&status, &inputs);
+    checks.checks.extend(app.retention.warning());
+    Ok(Json(checks))
 }
 
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have
