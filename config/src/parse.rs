@@ -99,6 +99,10 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         }
     };
     if !parsed {
+        // Text copied from a web page has them, and they cannot be seen.
+        if let Some(i) = text.lines().position(|line| line.contains(":\u{a0}") || line.starts_with('\u{a0}')) {
+            sink.error(src, i + 1, "", "the line has a no-break space (U+00A0)", "replace it with a plain space");
+        }
         let kind = kind.map(|k| k.1).filter(|k| KINDS.contains(&k.as_str())).unwrap_or_default();
         let (line, name) = top_level(text, "name").unwrap_or_default();
         let has_endpoints = |document: Node| document.get("spec").is_some_and(|spec| spec.get("endpoints").is_some());
@@ -199,7 +203,8 @@ fn parser_error(src: &Src, error: &serde_saphyr::Error, key: &str, sink: &mut Si
         }
         other => {
             let text = other.to_string();
-            let first = text.lines().next().unwrap_or_default().to_owned();
+            // The parser counts lines from the start of the document, not of the file.
+            let first = text.lines().next().and_then(|first| first.split(" at line ").next()).unwrap_or_default();
             (format!("cannot parse: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
         }
     };

@@ -77,6 +77,9 @@ fn walk(dir: &Path, prefix: &str, depth: usize, into: &mut Vec<(String, String)>
                 let what = format!("the configuration exceeds the limit of {FILES_MAX} files");
                 return sink.file(&shown, what, "put several documents into one file");
             }
+            if text.trim().is_empty() {
+                sink.skipped(&shown, "it is empty", "restore its content, or remove it");
+            }
             into.push((shown, text));
         } else if depth == DEPTH_MAX {
             sink.file(&shown, format!("the directory exceeds the limit of {DEPTH_MAX} levels"), "move it up");

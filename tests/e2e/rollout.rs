@@ -205,7 +205,7 @@ async fn wrong_port_and_health_check_are_refused_by_the_probers() -> Result<()> 
     ] {
         let dir = fleet(&testbed, "wrong", edit)?;
         let out = testbed.cli(&["config", "reload", "--dir", &dir.to_string_lossy(), "--reason", "a test"])?;
-        crate::refusals::refused(&out, 1, &["TG-2020", "endpoint shop-two-b-0 ", &cause, "--skip-probes"])?;
+        crate::refusals::refused(&out, 1, &["TG-2020", "endpoint shop-b-0 ", &cause, "--skip-probes"])?;
         ensure!(testbed.status().await?.fleet == old, "it was applied anyway");
     }
     testbed.verify_records()

@@ -103,3 +103,9 @@ fn broken_service_also_reports_missing_endpoints_and_wrong_shapes() {
     ];
     assert_eq!(got, expected);
 }
+
+#[test]
+fn no_break_space_is_named() {
+    let got = errors(&[("name: azure\n", "name:\u{a0}azure\n")]);
+    assert!(got.contains(&"8: : the line has a no-break space (U+00A0)".to_owned()), "{got:#?}");
+}

@@ -54,8 +54,13 @@ fn policy_with_a_byte_order_mark_and_cr_line_ends_has_the_same_text() {
 #[test]
 fn files_that_are_not_read_are_reported() {
     let (freeze, schema) = (FREEZE.as_bytes(), json_schema().to_string());
-    let files =
-        [(".freeze.yaml", freeze), ("freeze", freeze), ("freeze.yaml.txt", freeze), ("schema.json", schema.as_bytes())];
+    let files = [
+        (".freeze.yaml", freeze),
+        ("empty.yaml", b"".as_slice()),
+        ("freeze", freeze),
+        ("freeze.yaml.txt", freeze),
+        ("schema.json", schema.as_bytes()),
+    ];
     let dir = directory(&[&files[..], &[(".gitignore", b"*~")]].concat());
     let loaded = load_dir(dir.path()).unwrap();
     assert!(loaded.warnings.iter().map(|warning| &warning.file).eq(files.map(|file| file.0)), "{:#?}", loaded.warnings);

@@ -233,10 +233,7 @@ async fn probe_and_submit(
 ) -> Result<CommandReply, HttpError> {
     let findings = app.preflight.probe(changed, &*app.model()?).await;
     if !findings.failures.is_empty() {
-        let why = format!(
-            "revision {} was not applied: new or changed endpoints fail their health check",
-            command.candidate.fleet.revision
-        );
+        let why = format!("revision {} was not applied", command.candidate.fleet.revision);
         let remedy = "correct the address or the health check, or start the endpoints; --skip-probes applies it anyway";
         return Err(write
             .refused(ApiError::new(Code::ProbesFailed, why, remedy).with_details(findings.failures))
