@@ -220,3 +220,4 @@ pub mod paced;
 pub mod terms;
 #[cfg(test)]
 mod tests;
+pub mod undo;

@@ -27,6 +27,7 @@ const NEEDS: &[Need] = &[
     ("verdictWithin", |e| e.verdict_within, While, is_lost, LOST),
     ("verdictP99", |e| e.verdict_p99, While, is_lost, LOST),
     ("movedWithin", |e| e.moved_within, While, needs_evacuation, LOST_OR_LYING),
+    ("failoverWithin", |e| e.failover_within, While, is_lost, LOST),
     ("lighterWithin", |e| e.reduced_within, While, is_degraded_location, DEGRADED_LOCATION),
     ("leftWithin", |e| e.ejected_within, While, is_degraded_endpoint, "an endpoint that is `slow`, `errs` or `lies`"),
     ("pathMovedWithin", |e| e.path_moved_within, While, is_path, "a `path` from a client group"),
@@ -95,7 +96,8 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
     let probed = expect.false_api_outages.is_none() || !fleet.apis.is_empty();
     ensure!(probed, "{file}: spec.expect.falseApiTroubles: no provider's API is probed: give one an `apiStatus`");
     let (settles, lasts) = (spec.settles.unwrap_or(Length(faults::SETTLE)), spec.lasts);
-    let checked = expect.moves.or(expect.needless_moves).is_none() || settles < lasts;
+    let checked =
+        (expect.moves.or(expect.needless_moves).is_none() && expect.settled_within.is_none()) || settles < lasts;
     ensure!(
         checked,
         "{file}: spec.expect: moves are checked only after {settles} (`settles`), but the run lasts {lasts}"
@@ -109,6 +111,7 @@ pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &Bandwi
         match key {
             "verdictWithin" | "verdictP99" => monitor.losses(),
             "movedWithin" => monitor.evacuations(),
+            "failoverWithin" => monitor.outcomes.failover.iter().flat_map(|c| c.times(monitor.end)).collect(),
             "memberDownWithin" | "allSeeP99" => monitor.deaths(),
             "apiToldWithin" => monitor.apis.outages(),
             "convergedWithin" => monitor.healed(),
@@ -119,13 +122,16 @@ pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &Bandwi
     };
     let exercised = |(key, limit, applies, ..): &Need| {
         let limit: Nanos = limit(expect)?.0;
-        let due = |l: &&Detection| l.lasted >= limit || (*applies == After && l.found.is_some());
+        let due = |l: &&Detection| {
+            l.lasted >= limit || ((*applies == After || *key == "failoverWithin") && l.found.is_some())
+        };
         Some((*key, detections(key).iter().filter(due).count() as u64))
     };
     let steady = expect.steady_bytes.map(|_| ("steadyBytes", u64::from(bytes.steady().is_some())));
     let after = expect.loss_bytes.map(|_| ("lossBytes", u64::from(bytes.after_loss().is_some())));
     let leaderless = expect.leader_within.map(|_| ("drivenWithin", u64::from(monitor.terms.was_idle())));
-    NEEDS.iter().filter_map(exercised).chain(steady).chain(after).chain(leaderless).collect()
+    let predictions = monitor.outcomes.predictions.as_ref().map(|checker| ("wrongPredictions", checker.compared));
+    NEEDS.iter().filter_map(exercised).chain(steady).chain(after).chain(leaderless).chain(predictions).collect()
 }
 
 #[cfg(test)]

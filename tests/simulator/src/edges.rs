@@ -1,19 +1,27 @@
 //! Simulated edges. Each spreads its group's declared demand by the published weights and sends a load report every
 //! second.
 //!
-//! Models ejection after three consecutive failures. Retries and spill are not counted at their destination.
+//! Models ejection after three consecutive failures. Retries and spill are counted at their destination
+//! only if the scenario sets `retries`.
 
 use crate::faults;
+use crate::monitor::LAG;
+use crate::scenario::Spec;
 use crate::units::{MILLI, Nanos, SECOND, Share};
 use crate::world::World;
+use anyhow::{Result, ensure};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Millis, Plan, RegionIx, ServiceIx, Serving};
 
-/// Edges per client group.
-pub(crate) const EDGES_PER_GROUP: usize = 3;
+/// Default and maximum number of edges in a client group.
+const EDGES_PER_GROUP: usize = 3;
+const EDGES_PER_GROUP_MAX: usize = 100;
+/// Regions that one request may fail in, and the time after which each attempt fails. Matches the shipped example.
+const ATTEMPTS: usize = 4;
+const PER_TRY_TIMEOUT_MS: u64 = 250;
 /// Consecutive failures before an endpoint is ejected, and for how long. Matches the shipped bootstrap.
 const EJECTED_AFTER: u64 = 3;
 const EJECTED_FOR: Nanos = 5 * SECOND;
@@ -22,18 +30,20 @@ const ANSWER_MS: u64 = 20;
 /// Latency from an edge to the server.
 pub(crate) const REPORT_LATENCY: Nanos = 20 * MILLI;
 
-/// The client group of an edge: they are numbered group by group.
-pub(crate) fn group(edge: usize) -> GroupIx {
-    GroupIx::from(edge / EDGES_PER_GROUP)
-}
-/// An edge's name.
-pub(crate) fn name(fleet: &Fleet, edge: usize) -> String {
-    format!("{}-{}", fleet.groups[group(edge).at()].name, edge % EDGES_PER_GROUP + 1)
+/// An edge's identity. Edges are numbered group by group.
+pub(crate) struct EdgeId {
+    pub(crate) name: String,
+    pub(crate) group: GroupIx,
+    /// Number of edges in the group, which share its demand equally.
+    peers: u64,
 }
 
 #[derive(Default)]
 struct Edge {
-    name: String,
+    /// Its index in [`Edges::ids`].
+    number: usize,
+    /// Seconds for which it was stalled. Its next report covers them too.
+    missed: u64,
     /// Its newest load report stream.
     stream: u64,
     ejected: BTreeMap<EndpointIx, Nanos>,
@@ -42,22 +52,34 @@ struct Edge {
 }
 
 pub(crate) struct Edges {
+    pub(crate) ids: Vec<EdgeId>,
+    /// Empty if edges send no load reports.
     all: Vec<Edge>,
+    retries: bool,
     by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>>,
     /// For each fault that follows the traffic, the plan when it began.
     followed: BTreeMap<usize, Arc<Plan>>,
 }
 
 impl Edges {
-    pub(crate) fn new(fleet: &Fleet, enabled: bool) -> Self {
-        let groups = if enabled { fleet.groups.len() } else { 0 };
-        let edge = |edge: usize| Edge { name: name(fleet, edge), ..Edge::default() };
+    pub(crate) fn new(fleet: &Fleet, spec: &Spec) -> Result<Self> {
+        for (name, count) in &spec.proxies {
+            let exists = fleet.groups.iter().any(|group| group.name.as_str() == name);
+            ensure!(exists, "spec.proxies: the fleet has no client group `{name}`");
+            ensure!((1..=EDGES_PER_GROUP_MAX).contains(count), "spec.proxies.{name}: write 1 to {EDGES_PER_GROUP_MAX}");
+        }
+        let mut ids = Vec::new();
+        for (i, group) in fleet.groups.iter().enumerate() {
+            let peers = spec.proxies.get(group.name.as_str()).copied().unwrap_or(EDGES_PER_GROUP) as u64;
+            ids.extend((1..=peers).map(|n| EdgeId { name: format!("{}-{n}", group.name), group: i.into(), peers }));
+        }
         let mut by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>> = BTreeMap::new();
         for (i, e) in fleet.endpoints.iter().enumerate() {
             by_region.entry((e.service.at(), e.region)).or_default().push(i.into());
         }
-        let all = (0..groups * EDGES_PER_GROUP).map(edge).collect();
-        Self { all, by_region, followed: BTreeMap::new() }
+        let reporting = if spec.load_reports && !spec.gossip_only { ids.len() } else { 0 };
+        let all = (0..reporting).map(|number| Edge { number, ..Edge::default() }).collect();
+        Ok(Self { ids, all, retries: spec.retries, by_region, followed: BTreeMap::new() })
     }
 
     /// Records the start of a fault that follows the traffic.
@@ -91,11 +113,14 @@ pub(crate) struct RequestHistory {
     seconds: VecDeque<(Nanos, Counts)>,
     /// The last time at least half of the recent requests had failed.
     failed: BTreeMap<LoadKey, Nanos>,
+    /// The last time that any request to a service failed, even if a retry then succeeded.
+    last_error: BTreeMap<ServiceIx, Nanos>,
 }
 
 impl RequestHistory {
     /// Records this second's totals.
     fn record(&mut self, now: Nanos, counts: Counts) {
+        self.last_error.extend(counts.iter().filter(|(_, (_, errors))| *errors > 0).map(|(key, _)| (key.0, now)));
         self.seconds.push_back((now, counts));
         while self.seconds.front().is_some_and(|(at, _)| at + RECENT_WINDOW < now) {
             self.seconds.pop_front();
@@ -111,6 +136,11 @@ impl RequestHistory {
                 }
             }
         }
+    }
+
+    /// Whether a request to the service failed recently.
+    pub(crate) fn had_errors(&self, service: ServiceIx, now: Nanos) -> bool {
+        self.last_error.get(&service).is_some_and(|at| now < at + LAG)
     }
 
     /// Services in regions, and endpoints, that edges have reason to avoid.
@@ -143,14 +173,19 @@ impl World {
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
             let Some(plan) = self.used_by(i) else { continue };
-            let (mut classes, group) = (Vec::new(), group(i));
+            if faults::stall_delay(&self.faults, self.now, &mut self.rng) >= SECOND {
+                edge.missed += 1;
+                continue;
+            }
+            let (mut classes, group) = (Vec::new(), self.edges.ids[i].group);
             edge.rows.clear();
             for split in plan.splits.iter().filter(|s| s.group == group) {
                 classes.extend(self.sent(&fleet, &plan, split, edge, &mut counts));
             }
+            edge.missed = 0;
             let single_server = (!partitioned).then_some((0, incarnation));
             let Some((server, stream)) = (if several { self.reports_to(i) } else { single_server }) else { continue };
-            let name = edge.name.clone();
+            let name = self.edges.ids[i].name.clone();
             if edge.stream != stream {
                 edge.stream = stream;
                 self.send_load(server, LoadEvent::Opened { edge: name.clone(), stream });
@@ -165,7 +200,7 @@ impl World {
         }
     }
 
-    /// One edge's load for one class over the last second. `None` if the class is not routed.
+    /// One edge's load for one class since its last report. `None` if the class is not routed.
     fn sent(
         &mut self,
         fleet: &Fleet,
@@ -175,29 +210,41 @@ impl World {
         counts: &mut Counts,
     ) -> Option<ClassLoad> {
         let Serving::Routed { shed } = split.serving else { return None };
-        let demand = fleet.demand(split.class, split.group).0 / EDGES_PER_GROUP as u64;
+        let seconds = 1 + edge.missed;
+        let demand = fleet.demand(split.class, split.group).0 * seconds / self.edges.ids[edge.number].peers;
         let dropped = shed.of(demand) / 1_000;
-        let mut regions = Vec::new();
+        let (mut regions, first_row) = (BTreeMap::<RegionIx, RegionLoad>::new(), edge.rows.len());
         for weight in &split.weights {
             let milli = weight.share.of(demand - shed.of(demand));
             // Round the fractional request up at random.
-            let more = u64::from(self.rng.random_range(0..1_000) < milli % 1_000);
-            let first_row = edge.rows.len();
-            let Served { issued, errors, took } =
-                self.served(fleet, plan, split, weight.region, milli / 1_000 + more, edge);
-            if issued > 0 {
-                let service = fleet.classes[split.class.at()].service;
-                let sum = counts.entry((service, weight.region, None)).or_default();
-                *sum = (sum.0 + issued, sum.1 + errors);
-                for row in &edge.rows[first_row..] {
-                    let sum = counts.entry((service, weight.region, Some(row.endpoint))).or_default();
-                    *sum = (sum.0 + row.issued, sum.1 + row.errors);
+            let mut requests = milli / 1_000 + u64::from(self.rng.random_range(0..1_000) < milli % 1_000);
+            // Requests that fail or find no endpoint go to the split's other regions, and then to its spill.
+            let siblings = split.weights.iter().map(|w| w.region).filter(|region| *region != weight.region);
+            let mut attempts = 0;
+            for region in [weight.region].into_iter().chain(siblings).chain(split.spill.iter().flatten().copied()) {
+                let Served { issued, errors, took } = self.served(fleet, plan, split, region, requests, edge);
+                if issued > 0 {
+                    let load = regions.entry(region).or_default();
+                    (load.issued, load.errors) = (load.issued + issued, load.errors + errors);
+                    (load.timed, load.took) = (load.issued - load.errors, Millis(load.took.0 + took.0));
                 }
-                let region = fleet.regions[weight.region.at()].name.to_string();
-                regions.push(RegionLoad { region, issued, errors, open: 0, timed: issued - errors, took });
+                (requests, attempts) = (requests + errors - issued, attempts + usize::from(errors > 0));
+                if !self.edges.retries || requests == 0 || attempts == ATTEMPTS {
+                    break;
+                }
             }
         }
-        Some(ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, regions })
+        for row in &edge.rows[first_row..] {
+            let endpoint = &fleet.endpoints[row.endpoint.at()];
+            for part in [None, Some(row.endpoint)] {
+                let sum = counts.entry((endpoint.service, endpoint.region, part)).or_default();
+                *sum = (sum.0 + row.issued, sum.1 + row.errors);
+            }
+        }
+        let named =
+            |(r, load): (RegionIx, RegionLoad)| RegionLoad { region: fleet.regions[r.at()].name.to_string(), ..load };
+        let regions = regions.into_iter().map(named).collect();
+        Some(ClassLoad { class: fleet.class_name(split.class), interval: Millis(seconds * 1_000), dropped, regions })
     }
 
     /// Simulates requests to one region, round-robin over its endpoints. Three consecutive failures eject an endpoint;
@@ -222,7 +269,7 @@ impl World {
             .collect();
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
         let mut next = 0;
-        for _ in 0..requests {
+        for request in 0..requests {
             if rotation.is_empty() {
                 break;
             }
@@ -231,9 +278,12 @@ impl World {
             let (endpoint, took) = (*endpoint, Millis(0));
             let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0, timed: 0, took });
             row.issued += 1;
-            if self.rng.random_range(0..Share::ALL) >= *error_ppm {
+            // One request was in flight while the edge itself was stalled.
+            let frozen_ms = if request == 0 { edge.missed * 1_000 } else { 0 };
+            let stalled_ms = frozen_ms + faults::stall_delay(&self.faults, now, &mut self.rng) / MILLI;
+            if self.rng.random_range(0..Share::ALL) >= *error_ppm && stalled_ms < PER_TRY_TIMEOUT_MS {
                 *in_a_row = 0;
-                (row.timed, row.took) = (row.timed + 1, Millis(row.took.0 + *latency_ms));
+                (row.timed, row.took) = (row.timed + 1, Millis(row.took.0 + *latency_ms + stalled_ms));
                 continue;
             }
             row.errors += 1;
@@ -269,17 +319,23 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{one_fault, world_at};
+    use crate::fixtures::{scenario_with, world_at};
 
     /// Requests and errors per region for one second of traffic at `at` ms, without reporting to the server.
     fn counted(what: &str, target: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
+        counted_with("retries: false", what, target, at)
+    }
+
+    fn counted_with(keys: &str, what: &str, target: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
         let fault = format!("at: 35500ms, lasts: 20s, what: {what}, of: {target}");
-        let mut world = world_at(&one_fault("60s", &fault, "falseRegionVerdicts: 0"), 1, at * MILLI);
+        let keys = format!("{keys}, lasts: 60s, faults: [{{ {fault} }}], expect: {{ falseRegionVerdicts: 0 }}");
+        let mut world = world_at(&scenario_with(&keys), 1, at * MILLI);
         let (fleet, plan) = (Arc::clone(&world.fleet), world.monitor.plan.clone().unwrap());
         let mut edges = std::mem::take(&mut world.edges.all);
         let mut sums: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         for (i, edge) in edges.iter_mut().enumerate() {
-            for split in plan.splits.iter().filter(|s| s.group == group(i)) {
+            let group = world.edges.ids[i].group;
+            for split in plan.splits.iter().filter(|s| s.group == group) {
                 let class = world.sent(&fleet, &plan, split, edge, &mut Counts::new());
                 for load in class.into_iter().flat_map(|class| class.regions) {
                     let sum = sums.entry(load.region).or_default();
@@ -288,6 +344,17 @@ mod tests {
             }
         }
         sums
+    }
+
+    #[test]
+    fn retries_serve_all_demand_and_stalls_cause_timeouts_everywhere() {
+        let retried = counted_with("retries: true, proxies: { edge-de: 1 }", "down, how: refuse", "aws", 35_700);
+        let served: u64 = retried.values().map(|(issued, errors)| issued - errors).sum();
+        assert!((390..=410).contains(&served) && retried["aws/eu-central-1"].1 > 0, "{retried:?}");
+        for (delay, fails) in [("200ms", false), ("800ms", true)] {
+            let stalled = counted(&format!("stall, delay: {delay}"), "everything", 35_700);
+            assert!(stalled.values().all(|(_, errors)| (*errors > 0) == fails), "{delay}: {stalled:?}");
+        }
     }
 
     #[test]

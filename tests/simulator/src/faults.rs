@@ -147,7 +147,8 @@ fn planned(
     if scenario.spec.gossip_only {
         use FaultTarget::{Everything, Provider, Region, Vantage};
         let has_members = matches!(target, Provider(_) | Region(_) | Vantage(_) | Everything);
-        let needs_targets = fault.what.is_degradation() || matches!(fault.what, FaultKind::Follows | FaultKind::Api);
+        let needs_targets =
+            fault.what.is_degradation() || matches!(fault.what, FaultKind::Follows | FaultKind::Api | FaultKind::Stall);
         ensure!(
             has_members && !needs_targets,
             "not possible with `gossipOnly`, which has neither a server nor targets"
@@ -266,6 +267,7 @@ fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
         FaultKind::Cut | FaultKind::Path | FaultKind::Follows => location,
         FaultKind::Split => matches!(found, FaultTarget::Region(_) | FaultTarget::Server | FaultTarget::OneServer(_)),
         FaultKind::Api => matches!(found, FaultTarget::Provider(_)),
+        FaultKind::Stall => found == FaultTarget::Everything,
         FaultKind::StoreAway => server,
         FaultKind::StoreFull | FaultKind::StoreStall => found == FaultTarget::Server,
     };
@@ -340,6 +342,17 @@ const PROBE_TIMEOUT: Nanos = 250 * MILLI;
 /// Whether this slowdown makes half of the answers time out, which is down rather than gray.
 pub(crate) fn is_hanging(times: u32) -> bool {
     (WORK.start + WORK.end) / 2 * u64::from(times) >= PROBE_TIMEOUT
+}
+
+/// Whether a stall with this delay makes some probes and requests time out.
+pub(crate) fn times_out(delay: Nanos) -> bool {
+    delay + WORK.end >= PROBE_TIMEOUT
+}
+
+/// Draws the time that an answer waits for a stall. No answer waits beyond the stall's end.
+pub(crate) fn stall_delay(faults: &[PlannedFault], now: Nanos, rng: &mut StdRng) -> Nanos {
+    let stalls = faults.iter().filter(|f| f.active && f.fault.what == FaultKind::Stall);
+    stalls.map(|f| rng.random_range(0..=f.fault.delay.0).min(f.ends.saturating_sub(now))).max().unwrap_or(0)
 }
 
 /// The state of the hosts in a region, regardless of the network.

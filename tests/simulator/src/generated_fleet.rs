@@ -147,7 +147,7 @@ impl FleetSize {
     }
 }
 
-fn document(out: &mut String, kind: &str, name: &str, spec: &str) -> std::fmt::Result {
+pub(crate) fn document(out: &mut String, kind: &str, name: &str, spec: &str) -> std::fmt::Result {
     writeln!(out, "---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}")
 }
 

@@ -58,6 +58,7 @@ impl World {
         self.update_connections();
         self.monitor.truth(self.now, &self.fleet, &self.faults);
         self.monitor.findings.truth(&self.fleet, &self.network, self.now);
+        self.outcomes_after_fault(i);
         Ok(())
     }
 
@@ -148,7 +149,7 @@ impl World {
                 self.gossip(process, Event::Clock(wall_ms))?;
             }
             FaultKind::Down | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies | FaultKind::Follows => {}
-            FaultKind::Cut | FaultKind::Split | FaultKind::Path | FaultKind::Api => {}
+            FaultKind::Cut | FaultKind::Split | FaultKind::Path | FaultKind::Api | FaultKind::Stall => {}
             FaultKind::StoreAway | FaultKind::StoreFull | FaultKind::StoreStall => {}
         }
         Ok(())

@@ -16,6 +16,7 @@ mod faults;
 mod findings;
 #[cfg(test)]
 mod fixtures;
+pub mod fleets;
 pub mod generated_fleet;
 mod inject;
 pub mod kubernetes;
@@ -24,6 +25,7 @@ mod matrix;
 pub mod model;
 mod monitor;
 mod network;
+mod outcomes;
 mod panics;
 mod prober;
 mod quorum;

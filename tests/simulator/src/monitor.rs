@@ -3,12 +3,14 @@
 
 use crate::apis::ApiChecker;
 use crate::check::limits::{within_limits, within_shares};
-use crate::check::paced::{MoveKinds, PacingChecker};
+use crate::check::paced::{PacingChecker, move_kinds};
+use crate::check::undo::UndoChecker;
 use crate::check::{self, Evidence, PublicationStamp};
 use crate::edges::RequestHistory;
 use crate::faults::{self, FaultTarget, PlannedFault};
 use crate::findings::Findings;
 use crate::leadership::LeadershipChecker;
+use crate::outcomes::OutcomeCheckers;
 use crate::recovery::RecoveryChecker;
 use crate::run::moment;
 use crate::scenario::{Expect, FailureMode, FaultKind, Scenario};
@@ -22,10 +24,9 @@ use tidegate_domain::{
     Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
     PlannerState, ProviderIx, RegionIx, Revision, Subject, VantageReport, Verdict,
 };
-use tidegate_store::record::MoveSummary;
 
 /// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
-const LAG: Nanos = 15 * SECOND;
+pub(crate) const LAG: Nanos = 15 * SECOND;
 /// Maximum delay between making a verdict and reporting it, during which its decision is written.
 const REPORTED_WITHIN: Millis = Millis(100);
 /// The same with a networked store, where the control loop re-evaluates after two seconds without an answer.
@@ -130,7 +131,7 @@ pub(crate) struct Monitor {
     expect: Expect,
     /// Moves and verdicts before this time count as startup.
     settled: Nanos,
-    end: Nanos,
+    pub(crate) end: Nanos,
     truth: Vec<Truth>,
     /// Per process, the time until which it does not count as healthy.
     pub(crate) unhealthy_until: Vec<Nanos>,
@@ -150,6 +151,8 @@ pub(crate) struct Monitor {
     pub(crate) requests: RequestHistory,
     pub(crate) published: Option<PublicationStamp>,
     pub(crate) paced: PacingChecker,
+    undo: UndoChecker,
+    pub(crate) outcomes: OutcomeCheckers,
     pub(crate) losses: Vec<Outage>,
     deaths: Vec<Death>,
     /// When each partition healed, and when membership converged.
@@ -226,6 +229,7 @@ impl Monitor {
             apis: ApiChecker::new(fleet, all, end),
             findings: Findings::new(fleet, servers.len()),
             recovery: RecoveryChecker::new(fleet, servers.len(), settled, end),
+            outcomes: OutcomeCheckers::new(fleet, &scenario.spec.expect, settled),
             losses: all.iter().filter_map(|f| loss(f, end)).collect(),
             deaths: all.iter().filter(dead).map(death).collect(),
             ..Self::default()
@@ -255,6 +259,8 @@ impl Monitor {
 
     /// Updates the ground truth after faults began or ended.
     pub(crate) fn truth(&mut self, now: Nanos, fleet: &Fleet, all: &[PlannedFault]) {
+        let frozen =
+            all.iter().any(|f| f.active && f.fault.what == FaultKind::Stall && faults::times_out(f.fault.delay.0));
         for (e, truth) in self.truth.iter_mut().enumerate() {
             let endpoint = EndpointIx::from(e);
             let degraded = |f: &PlannedFault| {
@@ -267,7 +273,7 @@ impl Monitor {
                 _ => degraded(f) && f.fault.share.0 >= Share::ALL / 2,
             };
             truth.bad.set(down || all.iter().any(degraded), now);
-            truth.dead.set(down || all.iter().any(half), now);
+            truth.dead.set(down || frozen || all.iter().any(half), now);
         }
         let affects_network = |f: &PlannedFault| {
             matches!(f.fault.what, FaultKind::Cut | FaultKind::Split | FaultKind::Path | FaultKind::Api)
@@ -442,6 +448,7 @@ impl Monitor {
             self.moves += moves;
             self.needless += if self.touched { 0 } else { moves };
         }
+        self.outcomes.published(fleet, self.plan.as_deref(), plan, now);
         self.plan = Some(Arc::clone(plan));
         self.reductions.observe(fleet, plan, now);
         self.mark_moved(fleet, now);
@@ -512,6 +519,7 @@ impl Monitor {
         most(expect.moves, self.moves, "moves");
         most(expect.needless_moves, self.needless, "moves before any location had a fault");
         out.extend(self.late_reactions(fleet));
+        out.extend(self.outcomes.unmet(fleet, self.end));
         if let Some(limit) = expect.member_down_within {
             let observed = self.deaths.iter().filter(|d| !d.by.is_empty());
             for (death, _) in observed.zip(self.deaths()).filter(|(_, detection)| detection.is_late(limit.0)) {
@@ -621,7 +629,7 @@ impl World {
         self.monitor.plan(&fleet, plan, now);
     }
 
-    /// Checks I8 for classes, I9, I10, I13 and I16 against the decision's input. Returns its alarms.
+    /// Checks I8 for classes, I9, I10, I13, I16 and I19 against the decision's input. Returns its alarms.
     pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         let stored = match self.store.decided(decision) {
@@ -633,10 +641,9 @@ impl World {
         };
         let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
         let Some(before) = self.monitor.plan.clone() else { return report.alarms };
-        let classes: BTreeMap<String, ClassIx> =
-            (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
-        let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
-        let kinds: MoveKinds = decision.moves.iter().filter_map(kind).collect();
+        let kinds = move_kinds(&fleet, &decision);
+        let undone = self.monitor.undo.decided(decision.term, (&input, &found), (&before, plan), &kinds);
+        self.monitor.check(now, undone);
         let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));
         self.monitor.check(now, within_shares(&fleet, &before, plan, open));
         if let Err(violations) = self.monitor.paced.decided(&input, &found, (&before, plan), &kinds) {

@@ -51,6 +51,10 @@ pub struct Outcome {
     pub renewals: u64,
     /// Location outages and the time to their verdicts.
     pub losses: Vec<Detection>,
+    /// Outages that affected traffic, and the time until every split had left.
+    pub failovers: Vec<Detection>,
+    /// Predictions that were compared with what happened.
+    pub predictions: u64,
     /// Time from each degradation or path fault until traffic was reduced.
     pub reductions: Vec<Nanos>,
     /// Provider API outages and the time to detect them.
@@ -96,6 +100,7 @@ pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
             let documents = size.documents().with_context(|| format!("`{}`: spec.fleet", scenario.name))?;
             tidegate_config::load_documents(documents)
         }
+        Some(FleetSource::Text(text)) => tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text.clone())]),
         None => tidegate_config::load_documents(tidegate_config::example_payroll()),
     };
     let loaded = loaded.map_err(|errors| anyhow::anyhow!("the fleet of `{}`: {errors}", scenario.name))?;
@@ -158,6 +163,8 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         false_member_downs: monitor.false_member_downs,
         renewals,
         losses: monitor.losses(),
+        failovers: monitor.outcomes.failover.as_ref().map_or_else(Vec::new, |checker| checker.times(monitor.end)),
+        predictions: monitor.outcomes.predictions.as_ref().map_or(0, |checker| checker.compared),
         reductions: monitor.reductions.times(),
         apis: monitor.apis.outages(),
         leader_changes: monitor.terms.changes(),
@@ -302,6 +309,11 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     let found =
         |field: fn(&Outcome) -> &Vec<Detection>| outcomes.iter().flat_map(field).filter_map(|l| l.found).collect();
     times(&mut out, "location outages, until the verdict", found(|o| &o.losses));
+    times(&mut out, "outages that affected traffic, until all of it had left", found(|o| &o.failovers));
+    let predictions = sum(|o| o.predictions);
+    if predictions > 0 {
+        out += &format!("\n    {predictions} predictions of a loss compared with what happened");
+    }
     let found_all = |field: fn(&Outcome) -> &Vec<Nanos>| outcomes.iter().flat_map(field).copied().collect();
     times(&mut out, "provider repairs, until declared healthy", found(|o| &o.recoveries));
     times(&mut out, "location repairs, until traffic returned", found(|o| &o.refilled));

@@ -4,6 +4,7 @@ use crate::generated_fleet::FleetSize;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -44,6 +45,12 @@ pub struct Spec {
     /// Whether edges send load reports. Without them only probers can detect gray failures.
     #[serde(default = "yes")]
     pub load_reports: bool,
+    /// Number of edges by client group. Other groups have three.
+    #[serde(default)]
+    pub proxies: BTreeMap<String, usize>,
+    /// Whether edges send a request to another region when it fails or its region's endpoints are all ejected.
+    #[serde(default)]
+    pub retries: bool,
     /// Virtual time of one seed.
     pub lasts: Length,
     /// Moves and verdicts before this time count as startup. Defaults to 30 s.
@@ -77,6 +84,8 @@ pub enum FleetSource {
     Directory(PathBuf),
     /// Generated from a few numbers.
     Generated(FleetSize),
+    /// The text of one configuration file.
+    Text(String),
 }
 impl<'de> Deserialize<'de> for FleetSource {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -131,7 +140,7 @@ pub struct Latency {
     pub matrix: PathBuf,
     /// Maps fleet regions to matrix locations. Other regions use their own name.
     #[serde(default, rename = "places")]
-    pub locations: std::collections::BTreeMap<String, String>,
+    pub locations: BTreeMap<String, String>,
     /// Assign matrix locations to regions evenly over its rows, instead of by name.
     #[serde(default)]
     pub deal: bool,
@@ -182,6 +191,8 @@ pub struct Fault {
     pub share: Share,
     /// For `slow`: the latency multiplier. For `lies`: the same, for edge requests only.
     pub times: u32,
+    /// For `stall`: the longest delay of an answer.
+    pub delay: Length,
     /// For `clock`: the step forwards, or backwards if `back` is true.
     pub step: Length,
     /// For `clock`: how fast it runs while the fault lasts, or how slow if `back` is true.
@@ -205,6 +216,8 @@ pub enum FaultKind {
     Down,
     /// Backends answer slowly.
     Slow,
+    /// All backends and edges are delayed alike, while the probers and servers run.
+    Stall,
     /// Backends return intermittent errors.
     #[serde(rename = "errs")]
     Errors,
@@ -259,6 +272,7 @@ impl FaultKind {
         match self {
             Self::Down => "down",
             Self::Slow => "slow",
+            Self::Stall => "stall",
             Self::Errors => "errs",
             Self::Lies => "lies",
             Self::Follows => "follows",
@@ -288,6 +302,7 @@ impl FaultKind {
             }
             Self::Cut | Self::Path | Self::Follows => "it applies to a provider or a region",
             Self::Split => "it applies to a region or `server`",
+            Self::Stall => "it applies to `everything`",
             Self::Api => "it applies to a provider",
             Self::StoreFull | Self::StoreStall => "it applies to `server`",
             Self::StoreAway => "it applies to `server`, or to one of several",
@@ -358,6 +373,16 @@ pub struct Expect {
     /// Maximum of those before any location had a fault, regardless of leader changes and store faults.
     #[serde(deserialize_with = "some_whole")]
     pub needless_moves: Option<u64>,
+    /// Deadline for every split to leave a dead region while a permitted one lives, if the outage is detectable.
+    pub failover_within: Option<Length>,
+    /// Maximum kinds of alarm that page although the requests that they are about succeed.
+    #[serde(deserialize_with = "some_whole")]
+    pub false_pages: Option<u64>,
+    /// The plan may change only this long after a fault other than a stall or pause begins or ends.
+    pub settled_within: Option<Length>,
+    /// Maximum predictions for the loss of a provider or region that differ from what then happens.
+    #[serde(deserialize_with = "some_whole")]
+    pub wrong_predictions: Option<u64>,
     /// Deadline for a new leader when the leader is lost and another server can reach the store.
     #[serde(rename = "drivenWithin")]
     pub leader_within: Option<Length>,
@@ -504,6 +529,7 @@ impl Fault {
         ensure!(!needs_end || self.lasts.to > 0, "lasts: a duration is required");
         match self.what {
             FaultKind::Slow => ensure!(self.times > 1, "times: write 2 or more"),
+            FaultKind::Stall => ensure!(self.delay.0 > 0, "delay: write the longest delay of an answer, like `200ms`"),
             FaultKind::Lies => {
                 ensure!(self.share.0 > 0 || self.times > 1, "share: write more than `0 %`, or 2 or more as `times`");
             }

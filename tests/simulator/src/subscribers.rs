@@ -5,7 +5,7 @@
 //! located outside all providers.
 
 use crate::check::terms::{PlanVersion, never_regresses};
-use crate::edges::{self, EDGES_PER_GROUP, REPORT_LATENCY};
+use crate::edges::REPORT_LATENCY;
 use crate::faults::{PathSource, PlannedFault};
 use crate::scenario::FaultKind;
 use crate::servers::ServerIoEvent;
@@ -17,7 +17,7 @@ use rand::seq::SliceRandom;
 use std::ops::Range;
 use std::sync::Arc;
 use tidegate_controller::{Input, LoadEvent};
-use tidegate_domain::{Fleet, GroupIx, Plan};
+use tidegate_domain::{GroupIx, Plan};
 use tidegate_xds::server::{FreshnessBound, Limits};
 
 /// Connect timeout.
@@ -99,13 +99,13 @@ impl Subscriber {
 }
 
 /// Creates the edges of all groups. Empty with a single server, which needs no connection model.
-pub(crate) fn all(fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Vec<Subscriber> {
+pub(crate) fn all(edges: usize, servers: usize, rng: &mut StdRng) -> Vec<Subscriber> {
     let subscriber = |_| {
         let mut order: Vec<usize> = (0..servers).collect();
         order.shuffle(rng);
         Subscriber { order, ..Subscriber::default() }
     };
-    (0..fleet.groups.len() * EDGES_PER_GROUP).filter(|_| servers > 0).map(subscriber).collect()
+    (0..edges).filter(|_| servers > 0).map(subscriber).collect()
 }
 
 impl World {
@@ -140,7 +140,7 @@ impl World {
     fn connect(&mut self, edge: usize) {
         let client = &mut self.subscribers[edge];
         client.attempt += 1;
-        let (group, server) = (edges::group(edge), client.server());
+        let (group, server) = (self.edges.ids[edge].group, client.server());
         let has_plan = client.uses.is_some();
         let io = &self.servers[server].io;
         // A server that is behind turns away edges that already have a plan.
@@ -321,7 +321,7 @@ impl World {
         let own = edges.filter(|(_, s)| s.incarnation == Some(incarnation) && s.server() == server);
         let (acked, behind): (Vec<_>, Vec<_>) =
             own.partition(|(_, s)| s.uses.as_ref().is_some_and(|o| o.held.generation == generation));
-        let outstanding = behind.into_iter().map(|(edge, _)| edges::name(&self.fleet, edge)).collect();
+        let outstanding = behind.into_iter().map(|(edge, _)| self.edges.ids[edge].name.clone()).collect();
         Some(Input::Progress { generation, acked: u32::try_from(acked.len()).unwrap_or(u32::MAX), outstanding })
     }
 
@@ -346,7 +346,7 @@ impl World {
         (client.at, client.served) = ((client.at + 1) % client.order.len(), false);
         self.schedule_edge(wait, edge, EdgeEventKind::Try);
         if was_connected {
-            let gone = LoadEvent::Gone { edge: edges::name(&self.fleet, edge), stream };
+            let gone = LoadEvent::Gone { edge: self.edges.ids[edge].name.clone(), stream };
             self.send_load(server, gone);
             self.notify_subscribers_changed(server);
         }
@@ -357,7 +357,7 @@ impl World {
         for edge in 0..self.subscribers.len() {
             let client = &self.subscribers[edge];
             let Some(incarnation) = client.incarnation else { continue };
-            let (group, server, silent) = (edges::group(edge), client.server(), client.silent);
+            let (group, server, silent) = (self.edges.ids[edge].group, client.server(), client.silent);
             let process = self.server_at() + server;
             let ended = self.processes[process].node.is_none() || self.incarnation(process) != incarnation;
             if ended && self.is_reachable(group, server) {

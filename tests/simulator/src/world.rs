@@ -43,7 +43,7 @@ const WRITE_LATENCY: Nanos = 8 * MILLI;
 /// Interval of the membership convergence and leadership checks.
 const CHECK_INTERVAL: Nanos = 50 * MILLI;
 /// Time from a publication to the last edge's acknowledgement.
-const ACK_LATENCY: Nanos = 40 * MILLI;
+pub(crate) const ACK_LATENCY: Nanos = 40 * MILLI;
 
 /// An event for a process.
 #[derive(Debug)]
@@ -157,6 +157,7 @@ impl World {
         let faults = faults::plan(scenario, &fleet, &servers, &mut rng)?;
         let quorum = members(scenario, &fleet)?.map(|regions| Quorum::new(regions, &mut rng));
         let several = if quorum.is_some() { servers.len() } else { 0 };
+        let edges = Edges::new(&fleet, &scenario.spec)?;
         let process = |address: &SocketAddr| Process {
             node: None,
             prober: None,
@@ -178,7 +179,7 @@ impl World {
             store: SimStore::new(servers.len()),
             server_regions: servers,
             candidate,
-            subscribers: subscribers::all(&fleet, several, &mut rng),
+            subscribers: subscribers::all(edges.ids.len(), several, &mut rng),
             quorum,
             network,
             trace: Trace::new(trace_lines),
@@ -187,7 +188,7 @@ impl World {
             stalls: scenario.spec.stalls.clone(),
             stalled: 0,
             bytes: BandwidthMeter::new(addresses.len(), &faults),
-            edges: Edges::new(&fleet, has_servers && scenario.spec.load_reports),
+            edges,
             server_at: fleet.vantages.len(),
             faults,
             rng,
@@ -358,6 +359,7 @@ impl World {
                 self.traffic();
                 self.feed_members()?;
                 (0..self.servers.len()).for_each(|server| self.findings(server));
+                self.check_outcomes();
                 self.second();
             }
             WorldEvent::CheckConvergence => self.check_convergence(),
@@ -546,13 +548,17 @@ impl World {
             }
         };
         let work = self.rng.random_range(faults::WORK);
+        let stalled = faults::stall_delay(&self.faults, self.now, &mut self.rng);
         let (after, ended) = match (latency, backend) {
             (None, _) | (_, Backend::Hangs) => (limit, ProbeResult::Timeout),
             (Some(latency), Backend::Refuses) => (latency / 2, ProbeResult::Refused),
             (Some(latency), Backend::Errors) => (latency + work, ProbeResult::Status(503)),
             (Some(latency), Backend::Serves { times, error_ppm }) => {
                 let good = self.rng.random_range(0..1_000_000) >= error_ppm;
-                (latency + work * u64::from(times), if good { ProbeResult::Ok } else { ProbeResult::Status(503) })
+                (
+                    latency + work * u64::from(times) + stalled,
+                    if good { ProbeResult::Ok } else { ProbeResult::Status(503) },
+                )
             }
         };
         let (after, ended) = if after >= limit { (limit, ProbeResult::Timeout) } else { (after, ended) };
@@ -613,7 +619,7 @@ impl World {
                 match notice.kind {
                     "verdict" => self.verdicts(server),
                     "finding" => self.findings(server),
-                    _ => {}
+                    _ => self.check_outcomes(),
                 }
             }
             Effect::Stop { why } => self.monitor.violation(self.now, &format!("the server stopped: {why}")),

@@ -7,6 +7,7 @@ use tidegate_domain::{
     Bps, ClassIx, ClassSplit, CycleInput, EndpointIx, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
     PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
+use tidegate_store::record::{Decision, MoveSummary};
 
 /// Rounding tolerance above the cap, in basis points, when part of the demand is shed.
 const ROUNDING: u64 = 40;
@@ -15,6 +16,15 @@ const ONE_RAMP: u64 = 6;
 
 /// The recorded kind of each move in a decision.
 pub type MoveKinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
+
+/// Resolves the names in a decision's moves.
+#[must_use]
+pub fn move_kinds(fleet: &Fleet, decision: &Decision) -> MoveKinds {
+    let classes: BTreeMap<String, ClassIx> =
+        (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
+    let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
+    decision.moves.iter().filter_map(kind).collect()
+}
 
 /// Tracks when each class last moved.
 #[derive(Debug, Clone, Default)]

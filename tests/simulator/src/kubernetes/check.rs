@@ -1,6 +1,8 @@
 //! The invariants, checked against the modelled clusters.
 
 use super::world::World;
+use crate::check::paced::move_kinds;
+use crate::check::undo::UndoChecker;
 use tidegate_controller::history;
 use tidegate_domain::{ClassIx, Fleet, Health, Plan, PoolIx, RegionIx, WorkloadRole};
 use tidegate_store::Store;
@@ -96,13 +98,21 @@ impl World {
         }
     }
 
-    /// Runs every recorded decision again (I12). Returns their number.
+    /// Runs every recorded decision again (I12), and checks their sequence against I19. Returns their number.
     pub(super) fn replay(&mut self) -> anyhow::Result<usize> {
-        let decisions = history::decisions(&self.store, None, history::end(&self.store)?.sequence, usize::MAX)?;
+        let mut decisions = history::decisions(&self.store, None, history::end(&self.store)?.sequence, usize::MAX)?;
+        decisions.sort_by_key(|decision| decision.id);
+        let mut undo = UndoChecker::default();
         for decision in &decisions {
             let input = read_input(decision.input, |hash| self.store.get_blob(hash).ok().flatten())?;
-            if output_hash(&tidegate_planner::cycle(&input)) != decision.output_hash {
+            let output = tidegate_planner::cycle(&input);
+            if output_hash(&output) != decision.output_hash {
                 self.violate(&format!("I12: decision {} does not replay", decision.id));
+            }
+            let Some(plans) = input.state.plan.as_ref().zip(output.state.plan.as_ref()) else { continue };
+            let kinds = move_kinds(&input.fleet, decision);
+            if let Err(violation) = undo.decided(decision.term, (&input, &output.state), plans, &kinds) {
+                self.violate(&violation);
             }
         }
         Ok(decisions.len())

@@ -169,6 +169,19 @@ fn i10_economic_move_within_dwell_time_is_reported() {
 }
 
 #[test]
+fn i19_moves_that_undo_each_other_are_reported() {
+    for servers in [ALONE, SEVERAL] {
+        let found = violations(servers, |world| {
+            for step in 0..6 {
+                let back: Change = |f| f.set_weights(&[("aws/eu-central-1", 6_000), ("gcp/europe-west4", 4_000)]);
+                decide(world, Millis(step * 10_000), if step % 2 == 0 { good } else { back });
+            }
+        });
+        assert!(found.len() == 1 && found[0].contains("I19: payroll/eu made 5 "), "{servers}: {found:?}");
+    }
+}
+
+#[test]
 fn uncommitted_or_regressing_plans_are_reported() {
     let last = |world: &World| world.store.committed().unwrap().unwrap();
     for servers in [ALONE, SEVERAL] {

@@ -1,7 +1,7 @@
 //! A fault as written in the file. A key that does not apply to the fault's kind is rejected with its line number,
 //! since its author expected it to have an effect.
 
-use super::FaultKind::{Api, Clock, Cut, Down, Errors, Follows, Lies, Lossy, Path, Slow, Split, StoreAway};
+use super::FaultKind::{Api, Clock, Cut, Down, Errors, Follows, Lies, Lossy, Path, Slow, Split, Stall, StoreAway};
 use super::{FailureMode, Fault, FaultKind};
 use crate::units::{Drift, Length, Share, Span, whole};
 use serde::Deserialize;
@@ -25,6 +25,7 @@ pub(super) struct RawFault {
     how: Key<FailureMode>,
     share: Key<Share>,
     times: Key<Count>,
+    delay: Key<Length>,
     step: Key<Length>,
     drift: Key<Drift>,
     back: Key<bool>,
@@ -38,6 +39,7 @@ const KEY_KINDS: &[(&str, &[FaultKind], &str)] = &[
     ("how", &[Down, Api, StoreAway], "only applies to `down`, `api` and `store-away`"),
     ("share", &[Errors, Lies, Follows, Lossy], "only applies to `errs`, `lies`, `follows` and `lossy`"),
     ("times", &[Slow, Lies], "only applies to `slow` and `lies`"),
+    ("delay", &[Stall], "only applies to `stall`"),
     ("step", &[Clock], "only applies to `clock`"),
     ("drift", &[Clock], "only applies to `clock`"),
     ("back", &[Clock], "only applies to `clock`"),
@@ -48,7 +50,8 @@ const KEY_KINDS: &[(&str, &[FaultKind], &str)] = &[
 
 impl From<RawFault> for Fault {
     fn from(written: RawFault) -> Self {
-        let RawFault { at, lasts, what, of, how, share, times, step, drift, back, from, one_way, regions } = written;
+        let RawFault { at, lasts, what, of, how, share, times, delay, step, drift, back, from, one_way, regions } =
+            written;
         let mut keys = Vec::new();
         fn take<T>(keys: &mut Vec<(&'static str, u64)>, name: &'static str, key: Key<T>) -> Option<T> {
             let Spanned { value, referenced, .. } = key?;
@@ -63,6 +66,7 @@ impl From<RawFault> for Fault {
             how: take(&mut keys, "how", how).unwrap_or_default(),
             share: take(&mut keys, "share", share).unwrap_or_default(),
             times: take(&mut keys, "times", times).unwrap_or_default().0,
+            delay: take(&mut keys, "delay", delay).unwrap_or_default(),
             step: take(&mut keys, "step", step).unwrap_or_default(),
             drift: take(&mut keys, "drift", drift).unwrap_or_default(),
             back: take(&mut keys, "back", back).unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tidegate_simulator::fleets::{self, GeneratedCase};
 use tidegate_simulator::run::{self, AggregateFailure, Outcome};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::units::SECOND;
@@ -62,6 +63,17 @@ fn every_scenario_holds_for_one_seed() {
             });
         }
     });
+}
+
+#[test]
+fn generated_fleets_hold() {
+    let outcomes = fleets::run_all(&(0..36).collect::<Vec<_>>());
+    for Outcome { seed, broken, .. } in &outcomes {
+        assert!(broken.is_empty(), "seed {seed}: {broken:#?}\n{}", GeneratedCase::new(*seed).describe());
+    }
+    let failovers = outcomes.iter().flat_map(|o| &o.failovers).filter(|f| f.found.is_some()).count();
+    let predictions: u64 = outcomes.iter().map(|o| o.predictions).sum();
+    assert!(failovers >= 10 && predictions >= 10, "{failovers} failovers, {predictions} predictions");
 }
 
 /// Seeds that found a bug no other test covers.

@@ -1,0 +1,97 @@
+//! The scenario `fleets`, in which the seed generates the topology as well as the faults.
+//!
+//! Each seed yields a configuration and a scenario file as text, which then run like any others.
+
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod topology;
+
+use crate::run::{self, Outcome};
+use crate::scenario::{FleetSource, Scenario};
+use anyhow::Result;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::collections::BTreeMap;
+use std::path::Path;
+use topology::Topology;
+
+/// The scenario's name on the command line.
+pub const NAME: &str = "fleets";
+pub const ABOUT: &str = "Each seed generates a fleet of 1 to 4 providers, with outages, shared stalls or flapping";
+/// Maximum seeds listed for each kind of violation.
+const LISTED_SEEDS: usize = 12;
+
+fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
+}
+
+/// One seed's fleet and faults.
+#[derive(Debug)]
+pub struct GeneratedCase {
+    seed: u64,
+    topology: Topology,
+    /// The text of the scenario file, without the key `fleet`.
+    scenario: String,
+}
+
+impl GeneratedCase {
+    #[must_use]
+    pub fn new(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed ^ 0x0066_6c65_6574);
+        let topology = Topology::draw(&mut rng);
+        Self { seed, scenario: schedule::scenario(&mut rng, &topology), topology }
+    }
+
+    /// A summary of the fleet, followed by the scenario file.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        format!("{}{}", self.topology, self.scenario)
+    }
+
+    /// The fleet's configuration file.
+    pub fn configuration(&self) -> Result<String> {
+        Ok(self.topology.configuration()?)
+    }
+
+    fn try_run(&self, trace_lines: bool) -> Result<Outcome> {
+        let mut scenario = Scenario::parse(&self.scenario, Path::new(NAME))?;
+        scenario.spec.fleet = Some(FleetSource::Text(self.configuration()?));
+        run::run(&scenario, &run::fleet(&scenario)?, self.seed, trace_lines)
+    }
+
+    /// Runs the case. Every generated fleet is a reasonable one, so a refused configuration is a violation.
+    #[must_use]
+    pub fn run(&self, trace_lines: bool) -> Outcome {
+        let refused = |error| vec![format!("0.000 s: refused: {error:#}")];
+        self.try_run(trace_lines).unwrap_or_else(|e| Outcome {
+            seed: self.seed,
+            broken: refused(e),
+            ..Outcome::default()
+        })
+    }
+}
+
+/// Runs these seeds on all cores and returns the outcomes in seed order.
+#[must_use]
+pub fn run_all(seeds: &[u64]) -> Vec<Outcome> {
+    run::on_all_cores(seeds, |seed| GeneratedCase::new(seed).run(false))
+}
+
+/// One line for each kind of violation, with its first seeds.
+#[must_use]
+pub fn violations_by_kind(outcomes: &[Outcome]) -> Vec<String> {
+    let mut seeds: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for outcome in outcomes {
+        for message in &outcome.broken {
+            // Most messages read `time: kind: details`.
+            let kind = message.split(": ").nth(1).unwrap_or("other");
+            let seeds = seeds.entry(kind).or_default();
+            seeds.extend((seeds.last() != Some(&outcome.seed)).then_some(outcome.seed));
+        }
+    }
+    let line = |(kind, seeds): (&str, Vec<u64>)| {
+        format!("{kind}: {} seeds, first {:?}", seeds.len(), &seeds[..seeds.len().min(LISTED_SEEDS)])
+    };
+    seeds.into_iter().map(line).collect()
+}

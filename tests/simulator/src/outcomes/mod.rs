@@ -1,0 +1,107 @@
+//! Checks what a user sees: traffic leaves dead locations, pages are true, the plan settles, and predictions hold.
+//!
+//! The checkers compare plans and alarms with the injected faults. They never look at verdicts or findings, so they
+//! do not depend on how a failure is detected.
+
+mod failover;
+mod ground_truth;
+mod pages;
+mod predictions;
+mod settling;
+#[cfg(test)]
+mod tests;
+
+use crate::scenario::{Expect, FaultKind};
+use crate::units::Nanos;
+use crate::world::{ACK_LATENCY, World};
+use failover::FailoverChecker;
+use ground_truth::GroundTruth;
+use pages::PageChecker;
+use predictions::PredictionChecker;
+use settling::SettlingChecker;
+use std::sync::Arc;
+use tidegate_domain::{Fleet, Plan};
+
+/// The checkers that a scenario's expectations enable.
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeCheckers {
+    truth: GroundTruth,
+    pub(crate) failover: Option<FailoverChecker>,
+    pages: Option<PageChecker>,
+    settling: Option<SettlingChecker>,
+    pub(crate) predictions: Option<PredictionChecker>,
+}
+
+impl OutcomeCheckers {
+    /// Moves before `settled` count as startup.
+    pub(crate) fn new(fleet: &Fleet, expect: &Expect, settled: Nanos) -> Self {
+        Self {
+            truth: GroundTruth::new(fleet),
+            failover: expect.failover_within.map(|limit| FailoverChecker::new(limit.0)),
+            pages: expect.false_pages.map(PageChecker::new),
+            settling: expect.settled_within.map(|limit| SettlingChecker::new(limit.0, settled)),
+            predictions: expect.wrong_predictions.map(PredictionChecker::new),
+        }
+    }
+
+    /// Messages for the expectations that a run ending at `end` did not meet.
+    pub(crate) fn unmet(&self, fleet: &Fleet, end: Nanos) -> Vec<String> {
+        let failover = self.failover.iter().flat_map(|checker| checker.unmet(fleet, end));
+        let pages = self.pages.iter().flat_map(PageChecker::unmet);
+        let settling = self.settling.iter().flat_map(SettlingChecker::unmet);
+        failover
+            .chain(pages)
+            .chain(settling)
+            .chain(self.predictions.iter().flat_map(PredictionChecker::unmet))
+            .collect()
+    }
+
+    /// Records a published plan, which proxies apply a moment later.
+    pub(crate) fn published(&mut self, fleet: &Fleet, before: Option<&Plan>, plan: &Plan, now: Nanos) {
+        if let Some(failover) = &mut self.failover {
+            failover.observe(fleet, &self.truth, plan, now + ACK_LATENCY);
+        }
+        if let (Some(settling), Some(before)) = (&mut self.settling, before) {
+            settling.published(fleet, before, plan, now);
+        }
+    }
+}
+
+impl World {
+    /// Updates the checkers when fault `i` begins or ends, before any server has noticed.
+    pub(crate) fn outcomes_after_fault(&mut self, i: usize) {
+        let (fleet, now, fault) = (Arc::clone(&self.fleet), self.now, &self.faults[i]);
+        let (leader, at) = (&self.servers[self.leader()].controller, self.server_now(self.leader()));
+        let OutcomeCheckers { truth, failover, settling, predictions, .. } = &mut self.monitor.outcomes;
+        if let Some(predictions) = predictions {
+            predictions.fault_changed(fault, truth, leader.model().as_ref(), at, now);
+        }
+        truth.update(&fleet, &self.faults, now);
+        if let Some(settling) = settling {
+            let is_stall = matches!(fault.fault.what, FaultKind::Stall | FaultKind::Pause);
+            settling.fault_changed(is_stall, now);
+        }
+        if let Some(failover) = failover.as_mut().filter(|_| fault.active && fault.fault.what.is_outage()) {
+            failover.outage_began(&fleet, truth, now);
+        }
+        self.check_outcomes();
+    }
+
+    /// Checks the current plan and the leader's alarms.
+    pub(crate) fn check_outcomes(&mut self) {
+        let Some(plan) = self.monitor.plan.clone() else { return };
+        let (fleet, now, leader) = (&*self.fleet, self.now, &self.servers[self.leader()].controller);
+        let OutcomeCheckers { truth, failover, pages, predictions, .. } = &mut self.monitor.outcomes;
+        if let Some(failover) = failover {
+            failover.observe(fleet, truth, &plan, now);
+        }
+        if let Some(predictions) = predictions {
+            predictions.observe(fleet, truth, &plan, now);
+        }
+        if let Some(pages) = pages
+            && let Some(model) = leader.model()
+        {
+            pages.observe(fleet, (truth, &self.monitor.requests), &model.alarms, now);
+        }
+    }
+}
