@@ -6,7 +6,7 @@ use crate::faults::{FaultTarget, PlannedFault};
 use crate::run::moment;
 use crate::units::{Nanos, SECOND};
 use tidegate_controller::{Model, Now};
-use tidegate_domain::{Fleet, Plan, Serving, Subject};
+use tidegate_domain::{Bps, Fleet, Plan, Serving, Subject};
 
 /// Time from a loss to the comparison. It is shorter than the settle time, so no voluntary step has followed.
 const COMPARED_AFTER: Nanos = 6 * SECOND;
@@ -43,6 +43,14 @@ fn unserved(fleet: &Fleet, truth: &GroundTruth, plan: &Plan) -> u64 {
         all += demand;
     }
     (lost * 10_000).div_ceil(all.max(1))
+}
+
+/// Whether any split sheds or has weight in a dead region, even one without declared demand.
+fn has_gap(fleet: &Fleet, truth: &GroundTruth, plan: &Plan) -> bool {
+    plan.splits.iter().any(|split| {
+        let sheds = matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO);
+        sheds || split.weights.iter().any(|w| truth.is_dead(fleet, split.class, w.region))
+    })
 }
 
 impl PredictionChecker {
@@ -85,13 +93,13 @@ impl PredictionChecker {
     /// Compares the pending predictions with the current plan, once they are due.
     pub(super) fn observe(&mut self, fleet: &Fleet, truth: &GroundTruth, plan: &Plan, now: Nanos) {
         let Some((lost, at, all)) = self.pending.take_if(|(_, at, _)| *at + COMPARED_AFTER <= now) else { return };
-        let real = unserved(fleet, truth, plan);
+        let (real, has_gap) = (unserved(fleet, truth, plan), has_gap(fleet, truth, plan));
         for Prediction { source, gaps, plan } in all {
             self.compared += 1;
             let predicted = plan.map(|plan| unserved(fleet, truth, &plan));
             let claim = match (gaps.first(), predicted) {
-                (None, _) if real > 0 => "no gap".to_owned(),
-                (Some(gap), _) if real == 0 => format!("a gap ({gap})"),
+                (None, _) if has_gap => "no gap".to_owned(),
+                (Some(gap), _) if !has_gap => format!("a gap ({gap})"),
                 (_, Some(share)) if share.abs_diff(real) > TOLERANCE => format!("{share} of 10,000 unserved"),
                 _ => continue,
             };

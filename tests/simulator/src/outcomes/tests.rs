@@ -10,17 +10,17 @@ use tidegate_domain::{Alarm, Bps, ClassIx, Mono, Plan, RegionIx, ServiceIx, Serv
 const AWS_DIES: &str = "at: 10s, lasts: 60s, what: down, of: aws, how: refuse";
 
 /// A run in which the server is frozen while AWS dies, for `pause`.
-fn with_frozen_server(pause: &str, expect: &str) -> Vec<String> {
+fn with_frozen_server(pause: &str) -> Vec<String> {
     let faults = format!("[{{ at: 1s, lasts: {pause}, what: pause, of: server }}, {{ {AWS_DIES} }}]");
-    play(&scenario_with(&format!("lasts: 25s, faults: {faults}, expect: {{ {expect} }}")), 1).broken
+    play(&scenario_with(&format!("lasts: 25s, faults: {faults}, expect: {{ failoverWithin: 4s }}")), 1).broken
 }
 
 #[test]
 fn failover_checker_detects_late_and_missing_moves() {
     let outcome = play(&one_fault("20s", AWS_DIES, "failoverWithin: 4s"), 1);
     assert_eq!((outcome.broken, outcome.failovers.len()), (vec![], 1));
-    assert_mentions(&with_frozen_server("15s", "failoverWithin: 4s"), "left aws/eu-central-1 after");
-    assert_mentions(&with_frozen_server("60s", "failoverWithin: 4s"), "left aws/eu-central-1 never");
+    assert_mentions(&with_frozen_server("15s"), "left aws/eu-central-1 after");
+    assert_mentions(&with_frozen_server("60s"), "left aws/eu-central-1 never");
 }
 
 #[test]
@@ -101,8 +101,12 @@ fn prediction_checker_detects_wrong_promises_and_wrong_warnings() {
     let scenario = one_fault("20s", AWS_DIES, "wrongPredictions: 0");
     let outcome = play(&scenario, 1);
     assert_eq!((outcome.broken, outcome.predictions), (vec![], 2));
-    let broken = with_frozen_server("60s", "wrongPredictions: 0");
-    assert_mentions(&broken, "`status` predicted no gap for losing aws");
+    let mut world = world_at(&scenario, 1, 9 * SECOND);
+    let before = world.monitor.plan.clone();
+    world.run_until(15 * SECOND).unwrap();
+    world.monitor.plan = before;
+    world.run_until(17 * SECOND).unwrap();
+    assert!(unmet(&world).contains("`status` predicted no gap for losing aws"), "{}", unmet(&world));
     let tampered = |change: fn(&mut super::predictions::Prediction)| {
         let mut world = world_at(&scenario, 1, 15 * SECOND);
         change(&mut world.monitor.outcomes.predictions.as_mut().unwrap().pending.as_mut().unwrap().2[1]);
