@@ -12,18 +12,25 @@ use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
-use tidegate_domain::{Fleet, PolicyMask, Subject};
+use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::health::detectability;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
+/// The server's limit for a request body.
+const SENT_MAX: usize = 32 << 20;
+
 /// Loads and validates a directory, reporting all errors.
 pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
-    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
+    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
 }
 
 /// Like [`load`], but also refuses certificates that are unusable.
 pub(crate) fn load_to_apply(dir: &Path) -> Result<Loaded, Failure> {
-    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
+    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
+}
+
+fn warn_about_skipped_files(loaded: &Loaded) {
+    loaded.skipped.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
 /// Also checks the certificates, and adds the warnings that only `config check` shows.
@@ -46,9 +53,10 @@ pub(crate) async fn config(
 ) -> Result<u8, Failure> {
     match verb {
         ConfigVerb::Check { dir } => check(out, dir),
-        &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, dry_run, ref reason } => {
+        &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, dry_run, ref reason } => {
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
-            let request = ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: reason.clone() };
+            let request =
+                ReloadRequest { documents, yes_remove, accept_gap, skip_probes, dry_run, reason: reason.clone() };
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
@@ -76,7 +84,7 @@ pub(crate) fn bundle(loaded: &Loaded) -> Result<Bundle, Failure> {
 #[derive(Debug, Default, Serialize)]
 struct CheckOutput {
     api_version: &'static str,
-    /// Whether a server would accept the configuration.
+    /// Whether a server would accept the configuration, and act on the loss of any one provider or region.
     ok: bool,
     /// First 12 hex digits; `None` if there are errors.
     revision: Option<String>,
@@ -93,6 +101,8 @@ struct CheckOutput {
     policy_errors: Vec<String>,
     /// Whether each loss is detectable.
     losses: Vec<LossLine>,
+    /// Whether `losses` takes the servers and their store into account.
+    control_plane_declared: bool,
     /// Losses that have no plan serving all traffic.
     gaps: Vec<String>,
     /// The pods that each loss would have to start.
@@ -152,9 +162,10 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     let outcome = bundle(&loaded)?.mask(fleet, None);
     let policy_errors =
         outcome.errors.iter().map(|e| format!("policy for {} to {}: {}", e.class, e.country, e.message));
+    let losses = losses(fleet);
     let checked = CheckOutput {
         api_version: tidegate_api::VERSION,
-        ok: outcome.errors.is_empty(),
+        ok: outcome.errors.is_empty() && losses.iter().all(|loss| loss.detectable),
         revision: Some(fleet.revision.to_string()),
         regions: fleet.regions.len(),
         services: fleet.services.len(),
@@ -163,7 +174,8 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
         vantages: fleet.vantages.len(),
         diagnostics: loaded.warnings.iter().map(DiagnosticLine::from).collect(),
         policy_errors: policy_errors.collect(),
-        losses: losses(fleet),
+        losses,
+        control_plane_declared: fleet.control_plane.is_some(),
         gaps: gaps(fleet, &outcome.mask),
         pod_starts: pod_starts(fleet, &outcome.mask),
     };
@@ -183,18 +195,19 @@ fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
 }
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
-    let detection = detectability(fleet);
-    let providers = detection.providers.into_iter().map(|(p, detectable, why)| (Subject::Provider(p), detectable, why));
-    let regions = detection.regions.into_iter().map(|(r, detectable, why)| (Subject::Region(r), detectable, why));
     let line = |(lost, detectable, why)| LossLine { lost: fleet.subject_name(lost), detectable, why };
-    providers.chain(regions).map(line).collect()
+    detectability(fleet).losses().map(line).collect()
 }
 
 fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     print_marked("warning", warnings);
     print_marked("failed", &checked.policy_errors);
     for LossLine { lost, detectable, why } in &checked.losses {
-        out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "warning" }));
+        out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "failed" }));
+    }
+    if !checked.control_plane_declared {
+        let (what, hint) = tidegate_api::checks::UNDECLARED_CONTROL_PLANE;
+        out!("{} {what}: {hint}", state("warning"));
     }
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));
@@ -218,5 +231,14 @@ pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document
             .map_err(|_| Failure::new(format!("{name} is not UTF-8"), "save it as UTF-8"))?;
         Ok(Document { name: name.clone(), text })
     };
-    loaded.sources.iter().map(text).collect()
+    let documents = loaded.sources.iter().map(text).collect::<Result<Vec<_>, Failure>>()?;
+    let size = serde_json::to_vec(&documents).map_or(0, |json| json.len());
+    if size > SENT_MAX {
+        let what = format!("the files are too large to send: {size} bytes exceed the limit of {} MiB", SENT_MAX >> 20);
+        return Err(Failure::new(
+            what,
+            "copy them to the server's --config directory and run `tidegate config reload`",
+        ));
+    }
+    Ok(documents)
 }

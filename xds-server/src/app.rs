@@ -8,6 +8,7 @@ use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::lock;
 use crate::metrics::Metrics;
+use crate::preflight::Preflight;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -52,12 +53,16 @@ pub(crate) struct App {
     /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
     /// Sends active alerts to Alertmanagers.
+    /// Why the last run of the health query was of no use.
+    pub(crate) health_query_problem: std::sync::Mutex<Option<String>>,
     pub(crate) paging: Arc<Paging>,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) market: Arc<Market>,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
+    /// The probers that try new targets before a configuration is committed.
+    pub(crate) preflight: Preflight,
     /// Set when another server has taken over this standalone server's store.
     pub(crate) stopped: AtomicBool,
     /// Unredeemed join tokens issued by this server.
@@ -96,9 +101,11 @@ impl App {
             unresolved: ArcSwap::default(),
             misplaced: ArcSwap::default(),
             addresses: Arc::default(),
+            health_query_problem: std::sync::Mutex::default(),
             paging,
             databases: Arc::default(),
             discovery: Arc::default(),
+            preflight: Preflight::default(),
             stopped: AtomicBool::new(false),
             join_tokens: Arc::default(),
             tickets: Mutex::default(),
