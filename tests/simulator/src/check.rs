@@ -77,24 +77,50 @@ pub struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// The vantage's report if it may vote: fresh, on this revision, reaching two networks and not marked unreliable.
+    /// The vantage's report if it may vote: fresh, on this revision, not marked unreliable, and reaching two
+    /// networks if the fleet has references.
     fn voter(&self, fleet: &Fleet, vantage: usize) -> Option<&VantageReport> {
         let fresh =
             |r: &&VantageReport| self.now <= r.arrived + fleet.rules.report_max_age && r.revision == fleet.revision;
         let fit = |r: &&VantageReport| {
             let health = r.local_health;
-            health.references_reached >= 2 && health.reference_networks >= 2 && !health.unreliable
+            (fleet.references.is_empty() || health.references_reached >= 2 && health.reference_networks >= 2)
+                && !health.unreliable
         };
         let connected = |r: &&VantageReport| !self.cut_off.iter().any(|c| c.vantage == r.vantage);
         self.reports.get(vantage)?.as_ref().filter(fresh).filter(fit).filter(connected)
     }
 
-    /// Whether the endpoint is failing by quorum. Half of the `outside` vantages that probe its region must be
-    /// eligible, and two thirds of those, from two providers, must see it fail. Half of all `outside` vantages must
-    /// also be eligible.
+    /// The vantage's vote on a target. Without references, one that reaches no other provider cannot vote against it.
+    fn vote(&self, fleet: &Fleet, vantage: usize, target: usize) -> Option<TargetState> {
+        let (report, own) = (self.voter(fleet, vantage)?, fleet.provider_of(fleet.vantages[vantage].region));
+        let state = report.targets.get(target).copied().unwrap_or_default();
+        let responds_elsewhere = |(endpoint, state): (&Endpoint, &TargetState)| {
+            fleet.provider_of(endpoint.region) != own && !matches!(state, TargetState::Unseen | TargetState::Failing)
+        };
+        let is_isolated =
+            fleet.references.is_empty() && !fleet.endpoints.iter().zip(&report.targets).any(responds_elsewhere);
+        (state == TargetState::Ok || !is_isolated).then_some(state)
+    }
+
+    /// Whether all votes see the endpoint fail, one of them from its own region, and they are at least two and half of
+    /// its probers.
+    fn fails_unanimously(&self, fleet: &Fleet, endpoint: usize, probers: &[usize]) -> bool {
+        let vote = |v: &usize| Some((fleet.vantages[*v].region, self.vote(fleet, *v, endpoint)?));
+        let votes: Vec<(RegionIx, TargetState)> = probers.iter().filter_map(vote).collect();
+        votes.len() >= probers.len().div_ceil(2).max(2)
+            && votes.iter().all(|(_, state)| *state == TargetState::Failing)
+            && votes.iter().any(|(region, _)| *region == fleet.endpoints[endpoint].region)
+    }
+
+    /// Whether the endpoint is failing unanimously or by quorum. For a quorum, half of the `outside` vantages that probe
+    /// its region must be eligible, and two thirds of those, from two providers, must see it fail. In both cases, half
+    /// of all `outside` vantages must be eligible.
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let probers = assigned(fleet, fleet.endpoints[endpoint].region);
-        self.has_fleet_quorum(fleet, outside) && self.probers_see_failing(fleet, endpoint, &probers, outside)
+        self.has_fleet_quorum(fleet, outside)
+            && (self.probers_see_failing(fleet, endpoint, &probers, outside)
+                || self.fails_unanimously(fleet, endpoint, &probers))
     }
 
     /// Whether half of all configured vantages `outside` may vote.
@@ -113,9 +139,9 @@ impl Evidence<'_> {
         let (mut voters, mut eligible, mut agree, mut providers) = (0, 0, 0, BTreeSet::new());
         for v in probers.iter().filter(|v| outside(&fleet.vantages[**v])) {
             voters += 1;
-            let Some(report) = self.voter(fleet, *v) else { continue };
+            let Some(state) = self.vote(fleet, *v, target) else { continue };
             eligible += 1;
-            if report.targets.get(target) == Some(&TargetState::Failing) {
+            if state == TargetState::Failing {
                 agree += 1;
                 providers.insert(fleet.provider_of(fleet.vantages[*v].region));
             }
@@ -124,17 +150,13 @@ impl Evidence<'_> {
     }
 
     /// Whether 60 % of the region's endpoints fail, across two services if it has that many.
-    fn region_fails(&self, fleet: &Fleet, region: RegionIx, outside: &impl Fn(&Vantage) -> bool) -> bool {
-        if !self.has_fleet_quorum(fleet, outside) {
-            return false;
-        }
-        let probers = assigned(fleet, region);
+    fn region_fails(fleet: &Fleet, region: RegionIx, fails: impl Fn(usize) -> bool) -> bool {
         let endpoints = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
         let (mut total, mut failing, mut services, mut failing_services) = (0, 0, BTreeSet::new(), BTreeSet::new());
         for endpoint in endpoints {
             total += 1;
             services.insert(fleet.endpoints[endpoint].service);
-            if self.probers_see_failing(fleet, endpoint, &probers, outside) {
+            if fails(endpoint) {
                 failing += 1;
                 failing_services.insert(fleet.endpoints[endpoint].service);
             }
@@ -146,8 +168,12 @@ impl Evidence<'_> {
         let outside = |v: &Vantage| fleet.provider_of(v.region) != provider;
         let serving: BTreeSet<RegionIx> =
             fleet.endpoints.iter().map(|e| e.region).filter(|r| fleet.provider_of(*r) == provider).collect();
-        let bad = serving.iter().filter(|r| self.region_fails(fleet, **r, &outside)).count();
-        bad >= 2 || (bad > 0 && bad == serving.len())
+        let has_quorum = |region: &&RegionIx| {
+            let probers = assigned(fleet, **region);
+            Self::region_fails(fleet, **region, |e| self.probers_see_failing(fleet, e, &probers, &outside))
+        };
+        let bad = serving.iter().filter(has_quorum).count();
+        self.has_fleet_quorum(fleet, &outside) && (bad >= 2 || (bad > 0 && bad == serving.len()))
     }
 }
 
@@ -160,7 +186,8 @@ pub fn meets_quorum(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) ->
     }
     let region_fails = |region: RegionIx| {
         let outside = |v: &Vantage| v.region != region;
-        evidence.region_fails(fleet, region, &outside) || evidence.provider_fails(fleet, fleet.provider_of(region))
+        Evidence::region_fails(fleet, region, |e| evidence.seen_failing(fleet, e, &outside))
+            || evidence.provider_fails(fleet, fleet.provider_of(region))
     };
     let supported = match verdict.subject {
         Subject::Provider(p) => evidence.provider_fails(fleet, p),

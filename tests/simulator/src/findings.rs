@@ -9,7 +9,7 @@ use crate::world::{Process, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_controller::Input;
-use tidegate_domain::{Fleet, PathFrom, PlannerState, RegionIx, VantageIx};
+use tidegate_domain::{Fleet, PathFrom, PlannerState, RegionIx, ServiceIx, VantageIx};
 
 /// A path failure or gossip partition needs at least this many probers.
 const MIN_PROBERS: usize = 2;
@@ -19,7 +19,7 @@ const VISIBLE_WITHIN: Nanos = 5 * SECOND;
 /// A server's finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ServerFinding {
-    Path(PathFrom, RegionIx),
+    Path(PathFrom, RegionIx, Option<ServiceIx>),
     Gossip,
     CutOff(VantageIx),
 }
@@ -84,7 +84,12 @@ impl Monitor {
                 let lost = state.partition.iter().flat_map(|p| &p.lost).filter(|v| unhealthy(v.at())).count();
                 unhealthy(fleet.vantages.len() + server) || lost >= MIN_PROBERS
             }
-            ServerFinding::Path(from, to) => {
+            // For one service, a single prober suffices together with the edges.
+            ServerFinding::Path(_, to, Some(service)) => {
+                let is_lost = self.findings.lost.iter().any(|by_region| by_region[to.at()].was(now));
+                is_lost || self.service_was_bad(fleet, service, to, now)
+            }
+            ServerFinding::Path(from, to, None) => {
                 let near = match from {
                     PathFrom::Group(g) => tidegate_planner::health::probers_near(fleet, g),
                     PathFrom::Provider(p) => {
@@ -100,7 +105,7 @@ impl Monitor {
 
     /// Records a server's current findings and returns the new false ones.
     fn found(&mut self, fleet: &Fleet, server: usize, state: &PlannerState, now: Nanos) -> Vec<ServerFinding> {
-        let paths = state.paths.iter().map(|p| ServerFinding::Path(p.from, p.to));
+        let paths = state.paths.iter().map(|p| ServerFinding::Path(p.from, p.to, p.service));
         let probers = state.cut_off.iter().map(|c| ServerFinding::CutOff(c.vantage));
         let all = paths.chain(probers).chain(state.partition.iter().map(|_| ServerFinding::Gossip));
         let wrong: BTreeSet<ServerFinding> =
@@ -124,10 +129,10 @@ impl World {
         for found in self.monitor.found(&fleet, server, &model.state, now) {
             self.trace.note(now, || {
                 let name = match found {
-                    ServerFinding::Path(PathFrom::Group(g), to) => {
+                    ServerFinding::Path(PathFrom::Group(g), to, _) => {
                         format!("path from {} to {}", fleet.groups[g.at()].name, fleet.regions[to.at()].name)
                     }
-                    ServerFinding::Path(PathFrom::Provider(p), to) => {
+                    ServerFinding::Path(PathFrom::Provider(p), to, _) => {
                         format!("path from {} to {}", fleet.providers[p.at()].name, fleet.regions[to.at()].name)
                     }
                     ServerFinding::Gossip => "gossip of the server".to_owned(),

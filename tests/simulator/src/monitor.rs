@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tidegate_controller::IncomingReport;
 use tidegate_domain::{
     Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
-    PlannerState, ProviderIx, RegionIx, Revision, Subject, VantageReport, Verdict,
+    PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, VantageReport, Verdict,
 };
 
 /// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
@@ -297,6 +297,12 @@ impl Monitor {
             (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region).collect();
         let bad = endpoints.iter().filter(|e| condition(&self.truth[**e]).was(now)).count();
         !endpoints.is_empty() && bad * 10 >= endpoints.len() * 6
+    }
+
+    /// Whether 60 % of a service's endpoints in the region are unhealthy in any way, or recently were.
+    pub(crate) fn service_was_bad(&self, fleet: &Fleet, service: ServiceIx, region: RegionIx, now: Nanos) -> bool {
+        let own = fleet.endpoints.iter().zip(&self.truth).filter(|(e, _)| (e.service, e.region) == (service, region));
+        own.clone().filter(|(_, truth)| truth.bad.was(now) || truth.dead.was(now)).count() * 10 >= own.count() * 6
     }
 
     fn provider_was(&self, fleet: &Fleet, provider: ProviderIx, now: Nanos, condition: Condition) -> bool {
@@ -576,7 +582,10 @@ fn is_open(fleet: &Fleet, state: &PlannerState, class: ClassIx, group: GroupIx, 
     let degraded = state.returning.contains(&region)
         || state.apis.iter().any(|a| a.provider == provider)
         || state.passive_failures.iter().any(|b| (b.service, b.region) == (service, region))
-        || state.paths.iter().any(|p| p.to == region && p.from == PathFrom::Group(group));
+        || state
+            .paths
+            .iter()
+            .any(|p| p.to == region && p.from == PathFrom::Group(group) && p.service.is_none_or(|s| s == service));
     let all = fleet.endpoints.iter().any(|e| (e.service, e.region) == (service, region));
     fleet.permits(class, region) && all && !degraded && own.all(|(_, h)| h.health == Health::Healthy)
 }

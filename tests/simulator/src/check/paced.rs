@@ -63,7 +63,10 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
     let service = fleet.classes[new.class.at()].service;
     let is_down = |r: RegionIx| {
         let own = fleet.endpoints.iter().zip(&found.endpoints).filter(|(e, _)| (e.service, e.region) == (service, r));
-        let path = found.paths.iter().any(|p| p.to == r && p.from == PathFrom::Group(new.group));
+        let path = found
+            .paths
+            .iter()
+            .any(|p| p.to == r && p.from == PathFrom::Group(new.group) && p.service.is_none_or(|s| s == service));
         path || own.into_iter().any(|(_, health)| health.health == Health::Down)
     };
     let demand = |s: &ClassSplit| {

@@ -171,6 +171,25 @@ fn i15_unsupported_verdict_trips() {
 }
 
 #[test]
+fn i15_without_quorum_accepts_only_unanimous_verdicts_below_provider() {
+    let mut fleet = example_fleet();
+    let (aws, gcp) = (provider(&fleet, "aws"), provider(&fleet, "gcp"));
+    let providers: Vec<ProviderIx> = fleet.regions.iter().map(|region| region.provider).collect();
+    fleet.vantages.retain(|v| [aws, gcp].contains(&providers[v.region.at()]));
+    let inside = fleet.vantages.iter().position(|v| fleet.provider_of(v.region) == aws).unwrap();
+    let home = Subject::Region(fleet.vantages[inside].region);
+    let mut all = reports(&fleet, aws);
+    assert_eq!(check_down(&fleet, home, &all), Ok(()));
+    assert!(check_down(&fleet, Subject::Provider(aws), &all).is_err());
+    all[inside].as_mut().unwrap().targets.fill(TargetState::Ok);
+    assert!(check_down(&fleet, home, &all).is_err(), "the vantage inside disagrees");
+    let blind = fixtures::reports(&fleet, Mono(5_000_000_000), &vec![TargetState::Failing; fleet.endpoints.len()]);
+    assert_eq!(check_down(&fleet, home, &blind), Ok(()));
+    fleet.references.clear();
+    assert!(check_down(&fleet, home, &blind).is_err(), "no vantage reaches another provider");
+}
+
+#[test]
 fn i11_uncommitted_publication_trips() {
     let fleet = example_fleet();
     let plan = plan(&fleet);
