@@ -175,7 +175,7 @@ fn i15_without_quorum_accepts_only_unanimous_verdicts_below_provider() {
     let mut fleet = example_fleet();
     let (aws, gcp) = (provider(&fleet, "aws"), provider(&fleet, "gcp"));
     let providers: Vec<ProviderIx> = fleet.regions.iter().map(|region| region.provider).collect();
-    fleet.vantages.retain(|v| [aws, gcp].contains(&providers[v.region.at()]));
+    fleet.vantages.retain(|v| v.name.as_str() == "aws-1" || providers[v.region.at()] == gcp);
     let inside = fleet.vantages.iter().position(|v| fleet.provider_of(v.region) == aws).unwrap();
     let home = Subject::Region(fleet.vantages[inside].region);
     let mut all = reports(&fleet, aws);
