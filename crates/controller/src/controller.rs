@@ -232,7 +232,8 @@ impl Controller {
         let Some(live) = &self.current.live else { return };
         let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
         if let (true, LoadEvent::Reported { edge, group, classes, .. }) = (accepted, load) {
-            self.observed.demand.record(&self.observed.names, group, classes, at);
+            let until = self.observed.loads.covered_until(edge).unwrap_or(at);
+            self.observed.demand.record(&self.observed.names, group, classes, until);
             if !self.rollouts.take_canary_report(load, at) {
                 self.observed.window.record(&live.fleet, &self.observed.names, load, at);
                 self.schedule.dirty |= self.observed.record_signals(&live.fleet, (edge, group), classes, at);

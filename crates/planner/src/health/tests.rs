@@ -11,7 +11,7 @@ fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }
 fn was(health: Health, since: u64, healthy_since: Option<Mono>) -> EndpointHealth {
-    EndpointHealth { health, since: at(since), healthy_since }
+    EndpointHealth { health, since: at(since), healthy_since, recoveries: 0 }
 }
 
 #[test]
