@@ -114,13 +114,12 @@ impl Evidence<'_> {
     }
 
     /// Whether the endpoint is failing unanimously or by quorum. For a quorum, half of the `outside` vantages that probe
-    /// its region must be eligible, and two thirds of those, from two providers, must see it fail. In both cases, half
-    /// of all `outside` vantages must be eligible.
+    /// its region must be eligible, and two thirds of those, from two providers, must see it fail. Where only some
+    /// vantages probe it, half of all `outside` vantages must also be eligible.
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let probers = assigned(fleet, fleet.endpoints[endpoint].region);
-        self.has_fleet_quorum(fleet, outside)
-            && (self.probers_see_failing(fleet, endpoint, &probers, outside)
-                || self.fails_unanimously(fleet, endpoint, &probers))
+        (probers.len() == fleet.vantages.len() || self.has_fleet_quorum(fleet, outside))
+            && (self.probers_see_failing(fleet, endpoint, &probers, outside) || self.fails_unanimously(fleet, endpoint, &probers))
     }
 
     /// Whether half of all configured vantages `outside` may vote.

@@ -2,7 +2,7 @@
 //! neither the location nor its observers have a fault.
 
 use crate::faults::{FaultTarget, PlannedFault};
-use crate::monitor::{Detection, after_or_never, impairs};
+use crate::monitor::{Detection, LAG, after_or_never, impairs};
 use crate::scenario::{Expect, FaultKind};
 use crate::traffic_reduction::carried;
 use crate::units::{MILLI, Nanos, SECOND};
@@ -28,6 +28,8 @@ struct ProviderRecovery {
     healthy_since: Option<Nanos>,
     /// Possible passive health check failures so far, one per minute of fault. Each lengthens the next ejection.
     passive_failures: u64,
+    /// How much longer than usual its endpoints may be held down, because they failed repeatedly.
+    hold_down: Nanos,
 }
 
 /// A server's unhealthy verdict on a subject.
@@ -82,8 +84,8 @@ pub(crate) struct RecoveryChecker {
 
 /// Whether a fault affects part of a provider or the paths to it.
 fn affects(f: &PlannedFault, fleet: &Fleet, provider: ProviderIx) -> bool {
-    use FaultKind::{Cut, Down, Errors, Lies, Path, Slow, Split};
-    let affects_locations = matches!(f.fault.what, Down | Slow | Errors | Lies | Cut | Split | Path);
+    use FaultKind::{Cut, Down, Errors, Lies, Path, Slow, Split, Stall};
+    let affects_locations = matches!(f.fault.what, Down | Slow | Errors | Lies | Cut | Split | Path | Stall);
     let own = |r: RegionIx| fleet.provider_of(r) == provider;
     let endpoint = match f.target {
         FaultTarget::Endpoint(e) => own(fleet.endpoints[e.at()].region),
@@ -102,6 +104,20 @@ fn trips_passive_checks(f: &PlannedFault) -> bool {
     is_dead_endpoint || f.fault.what.is_degradation() || matches!(f.fault.what, FaultKind::Follows | FaultKind::Path)
 }
 
+/// The longest hold-down after these faults, which are in order, beyond the usual `up_after`. It starts at four times
+/// `up_after` and doubles with each recovery up to 64 times. Serving for 16 times `up_after` cancels one recovery.
+fn hold_down<'a>(faults: impl Iterator<Item = &'a PlannedFault>, up_after: Nanos) -> Nanos {
+    let extra = |recoveries: u64| if recoveries == 0 { 0 } else { (up_after << (recoveries + 1)) - up_after };
+    let (mut recoveries, mut serves_from) = (0_u64, None);
+    for f in faults {
+        if let Some(from) = serves_from {
+            recoveries = (recoveries + 1).min(5).saturating_sub(f.begins.saturating_sub(from) / (16 * up_after).max(1));
+        }
+        serves_from = serves_from.max(Some(f.ends + LAG + extra(recoveries)));
+    }
+    extra(recoveries)
+}
+
 /// The provider that a subject belongs to.
 fn provider(fleet: &Fleet, subject: Subject) -> ProviderIx {
     match subject {
@@ -113,7 +129,7 @@ fn provider(fleet: &Fleet, subject: Subject) -> ProviderIx {
 
 impl RecoveryChecker {
     pub(crate) fn new(fleet: &Fleet, servers: usize, settled: Nanos, end: Nanos) -> Self {
-        let recovery = ProviderRecovery { healthy_since: Some(settled), passive_failures: 0 };
+        let recovery = ProviderRecovery { healthy_since: Some(settled), passive_failures: 0, hold_down: 0 };
         Self {
             end,
             providers: vec![recovery; fleet.providers.len()],
@@ -142,7 +158,7 @@ impl RecoveryChecker {
             0 => 0,
             n => SEEN_FOR + (PASSIVE_EJECTION << (n - 1).min(RELAPSES_MAX)),
         };
-        probed * MILLI + VERDICT_DELAY + ejection
+        probed * MILLI + VERDICT_DELAY + ejection + self.providers[provider.at()].hold_down
     }
 
     /// Called when faults begin or end.
@@ -167,6 +183,7 @@ impl RecoveryChecker {
         for (p, recovery) in self.providers.iter_mut().enumerate() {
             let own = || all.iter().filter(|f| f.begins <= now && affects(f, fleet, p.into()));
             recovery.healthy_since = if own().any(|f| f.active) { None } else { recovery.healthy_since.or(Some(now)) };
+            recovery.hold_down = hold_down(own(), fleet.rules.up_after.0 * MILLI);
             recovery.passive_failures =
                 own().filter(|f| trips_passive_checks(f)).map(|f| 1 + (f.ends - f.begins) / PASSIVE_EJECTION).sum();
         }

@@ -1,7 +1,7 @@
 //! I8: limits on the load our weights put on a region, and on a class's share of one provider.
 
 use std::collections::BTreeSet;
-use tidegate_domain::{Alarm, ClassIx, ClassSplit, Fleet, GroupIx, Plan, ProviderIx, RegionIx, Serving};
+use tidegate_domain::{Alarm, ClassIx, ClassSplit, Endpoint, Fleet, GroupIx, Plan, ProviderIx, RegionIx, Serving};
 
 /// Headroom below this, in basis points of a split's demand, is rounding error.
 const ROUNDING: u64 = 150;
@@ -10,6 +10,17 @@ const ROUNDING: u64 = 150;
 fn load(fleet: &Fleet, split: &ClassSplit, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
     split.share(region).of(fleet.demand(split.class, split.group).0 * (10_000 - shed) / 10_000)
+}
+
+/// The capacity that `load` of a class takes in a region. A removed endpoint takes its share of the capacity with it.
+pub(super) fn capacity_used(fleet: &Fleet, plan: &Plan, (class, region): (ClassIx, RegionIx), load: u64) -> u64 {
+    let is_own = |e: &&Endpoint| (e.service, e.region) == (fleet.classes[class.at()].service, region);
+    let removed = plan.excluded_endpoints.iter().map(|e| &fleet.endpoints[e.at()]).filter(is_own).count() as u64;
+    if removed == 0 {
+        return load;
+    }
+    let all = fleet.endpoints.iter().filter(is_own).count() as u64;
+    load * all / (all - removed).max(1)
 }
 
 /// Load and limit per region, over all splits.
@@ -49,6 +60,9 @@ pub fn within_shares(
         regions().filter(|r| fleet.provider_of(*r) == provider).map(|r| u64::from(split.share(r).get())).sum()
     };
     let loads = loads(fleet, after);
+    let used = |r: RegionIx| -> u64 {
+        after.splits.iter().map(|s| capacity_used(fleet, after, (s.class, r), load(fleet, s, r))).sum()
+    };
     for new in &after.splits {
         let (max, demand) =
             (u64::from(fleet.classes[new.class.at()].provider_share_max.get()), fleet.demand(new.class, new.group).0);
@@ -58,7 +72,7 @@ pub fn within_shares(
         };
         let Some(over) = (0..fleet.providers.len()).map(ProviderIx::from).find(gains) else { continue };
         let has_headroom = |r: &RegionIx| {
-            let (load, limit) = loads[r.at()];
+            let (load, (_, limit)) = (used(*r), loads[r.at()]);
             let provider = fleet.provider_of(*r);
             let headroom = limit.saturating_sub(load).min(demand * max.saturating_sub(share(new, provider)) / 10_000);
             provider != over && headroom * 10_000 > demand * ROUNDING && open(new.class, new.group, *r)

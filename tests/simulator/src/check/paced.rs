@@ -2,9 +2,10 @@
 //! non-safety changes at a provider whose API is impaired, and safety moves that nothing forced.
 
 use super::Evidence;
+use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, CycleInput, EndpointIx, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
+    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
     PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 use tidegate_store::record::{Decision, MoveSummary};
@@ -73,19 +74,12 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
         let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
         measured.map_or(0, |m| m.2.0).max(fleet.demand(s.class, s.group).0)
     };
-    // An ejected endpoint takes its share of the region's capacity with it.
-    let in_use = |r: RegionIx| {
-        let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == (service, r));
-        let (all, out) = own.fold((0, 0), |(all, out), (i, _)| {
-            (all + 1_u128, out + u128::from(after.excluded_endpoints.contains(&EndpointIx::from(i))))
-        });
-        (all - out, all.max(1))
-    };
     let is_over = |r: RegionIx| {
-        let load: u128 = before.splits.iter().map(|s| u128::from(load_share(s, r)) * u128::from(demand(s))).sum();
+        // In ten-thousandths of a milli-request per second.
+        let load = |s: &ClassSplit| (u128::from(load_share(s, r)) * u128::from(demand(s))).div_ceil(10_000) as u64;
+        let used: u64 = before.splits.iter().map(|s| capacity_used(fleet, after, (s.class, r), load(s))).sum();
         let region = &fleet.regions[r.at()];
-        let (used, all) = in_use(r);
-        load * all > u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000 * used
+        used > region.capacity.0 * u64::from(region.safe_utilisation.get())
     };
     let mut regions = old.weights.iter().chain(&new.weights).map(|w| w.region);
     let forbidden = old.weights.iter().any(|w| !fleet.permits(old.class, w.region));
