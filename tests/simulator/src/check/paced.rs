@@ -2,11 +2,13 @@
 //! non-safety changes at a provider whose API is impaired, and safety moves that nothing forced.
 
 use super::Evidence;
+use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, CycleInput, EndpointIx, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
+    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
     PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
+use tidegate_store::record::{Decision, MoveSummary};
 
 /// Rounding tolerance above the cap, in basis points, when part of the demand is shed.
 const ROUNDING: u64 = 40;
@@ -15,6 +17,15 @@ const ONE_RAMP: u64 = 6;
 
 /// The recorded kind of each move in a decision.
 pub type MoveKinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
+
+/// Resolves the names in a decision's moves.
+#[must_use]
+pub fn move_kinds(fleet: &Fleet, decision: &Decision) -> MoveKinds {
+    let classes: BTreeMap<String, ClassIx> =
+        (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
+    let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
+    decision.moves.iter().filter_map(kind).collect()
+}
 
 /// Tracks when each class last moved.
 #[derive(Debug, Clone, Default)]
@@ -53,26 +64,22 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
     let service = fleet.classes[new.class.at()].service;
     let is_down = |r: RegionIx| {
         let own = fleet.endpoints.iter().zip(&found.endpoints).filter(|(e, _)| (e.service, e.region) == (service, r));
-        let path = found.paths.iter().any(|p| p.to == r && p.from == PathFrom::Group(new.group));
+        let path = found
+            .paths
+            .iter()
+            .any(|p| p.to == r && p.from == PathFrom::Group(new.group) && p.service.is_none_or(|s| s == service));
         path || own.into_iter().any(|(_, health)| health.health == Health::Down)
     };
     let demand = |s: &ClassSplit| {
         let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
         measured.map_or(0, |m| m.2.0).max(fleet.demand(s.class, s.group).0)
     };
-    // An ejected endpoint takes its share of the region's capacity with it.
-    let in_use = |r: RegionIx| {
-        let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == (service, r));
-        let (all, out) = own.fold((0, 0), |(all, out), (i, _)| {
-            (all + 1_u128, out + u128::from(after.excluded_endpoints.contains(&EndpointIx::from(i))))
-        });
-        (all - out, all.max(1))
-    };
     let is_over = |r: RegionIx| {
-        let load: u128 = before.splits.iter().map(|s| u128::from(load_share(s, r)) * u128::from(demand(s))).sum();
+        // In ten-thousandths of a milli-request per second.
+        let load = |s: &ClassSplit| (u128::from(load_share(s, r)) * u128::from(demand(s))).div_ceil(10_000) as u64;
+        let used: u64 = before.splits.iter().map(|s| capacity_used(fleet, after, (s.class, r), load(s))).sum();
         let region = &fleet.regions[r.at()];
-        let (used, all) = in_use(r);
-        load * all > u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000 * used
+        used > region.capacity.0 * u64::from(region.safe_utilisation.get())
     };
     let mut regions = old.weights.iter().chain(&new.weights).map(|w| w.region);
     let forbidden = old.weights.iter().any(|w| !fleet.permits(old.class, w.region));
