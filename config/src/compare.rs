@@ -71,7 +71,7 @@ impl fmt::Display for Change {
             ("changes ", &self.changes),
         ] {
             for line in lines {
-                writeln!(f, "{prefix}{line}")?;
+                writeln!(f, "{prefix}{}", tidegate_process::terminal::escape(line))?;
             }
         }
         Ok(())

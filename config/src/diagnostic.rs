@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use tidegate_process::terminal::escape;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
@@ -31,16 +32,16 @@ impl fmt::Display for Diagnostic {
     /// Formats as `file:line: key: problem; hint`, omitting unknown parts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.file.is_empty() {
-            write!(f, "{}:", self.file)?;
+            write!(f, "{}:", escape(&self.file))?;
             if let Some(line) = self.line {
                 write!(f, "{line}:")?;
             }
             f.write_str(" ")?;
         }
         if !self.key.is_empty() {
-            write!(f, "{}: ", self.key)?;
+            write!(f, "{}: ", escape(&self.key))?;
         }
-        write!(f, "{}; {}", self.what, self.hint)
+        f.write_str(&escape(&format!("{}; {}", self.what, self.hint)))
     }
 }
 

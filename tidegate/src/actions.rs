@@ -3,9 +3,8 @@
 use crate::args::{Automation, Drain, Output, ProviderApi, RampAction, Restore};
 use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
-use crate::ui::{
-    age, ignore_stdout_errors, out, percent, print_each, print_json, print_marked, shares, show, table, when,
-};
+use crate::output::stdout_error;
+use crate::ui::{age, out, percent, print_each, print_json, print_marked, shares, show, table, when};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::time::Duration;
@@ -22,16 +21,16 @@ pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<
         service: args.service.clone(),
         for_ms: args.for_ms,
         grace_ms: Some(args.grace),
+        break_glass: args.break_glass,
         reason: args.reason.clone(),
         dry_run: args.dry_run,
     };
     let answer: DrainAnswer = client.post("/v1/drains", &request).await?;
     if args.dry_run || !args.wait {
         show(out, &answer, print_answer)?;
-        return Ok(if args.dry_run && !answer.splits.is_empty() { PENDING } else { 0 });
+        // A dry run has an id only if the same drain is already active.
+        return Ok(if args.dry_run && answer.id == 0 { PENDING } else { 0 });
     }
-    // The drain is now active, so keep waiting even if stdout closes.
-    ignore_stdout_errors();
     if out == Output::Table {
         print_answer(&answer);
     }
@@ -56,7 +55,8 @@ struct DrainWaitOutput {
 
 pub(crate) async fn restore(client: &Client, out: Output, args: &Restore) -> Result<u8, Failure> {
     let (location, service, reason) = (args.location.clone(), args.service.clone(), args.reason.clone());
-    let request = RestoreRequest { location, service, reason, dry_run: args.dry_run };
+    let request =
+        RestoreRequest { location, service, owner: args.owner.clone(), all: args.all, reason, dry_run: args.dry_run };
     let answer: DrainAnswer = client.post("/v1/restores", &request).await?;
     show(out, &answer, print_answer)?;
     // A restore always changes something: it allows traffic to return, whether or not a drain is active.
@@ -136,8 +136,22 @@ async fn wait(client: &Client, id: u64, args: &Drain, last: &mut Option<DrainSta
     }
 }
 
+/// For example `#7 aws for payroll by bob (kernel upgrade) until 2026-03-01 08:00:00.000Z`.
+pub(crate) fn drain_title(d: &DrainState) -> String {
+    format!("#{} {} by {} ({}){}", d.id, target(d), d.by, d.reason, terms(d))
+}
+
+fn target(d: &DrainState) -> String {
+    d.service.as_ref().map_or_else(|| d.location.clone(), |service| format!("{} for {service}", d.location))
+}
+
+fn terms(d: &DrainState) -> String {
+    let end = d.until_ms.map_or("restored".to_owned(), when);
+    format!(" until {end}{}", if d.break_glass { ", break-glass" } else { "" })
+}
+
 fn drain_line(d: &DrainState) -> String {
-    let mut parts = vec![format!("drain #{} of {}: {}", d.id, d.location, plain_label(&d.phase))];
+    let mut parts = vec![format!("drain #{} of {}: {}", d.id, target(d), plain_label(&d.phase))];
     let left: Vec<String> =
         d.left.iter().map(|l| format!("{} of {} from {}", percent(l.share_bps), l.class, l.group)).collect();
     if !left.is_empty() {
@@ -160,7 +174,7 @@ pub(crate) async fn drains(client: &Client, out: Output) -> Result<u8, Failure> 
     let drains: Drains = client.get("/v1/drains").await?;
     show(out, &drains, |d| {
         for drain in &d.drains {
-            out!("{} (by {}: {})", drain_line(drain), drain.by, drain.reason);
+            out!("{} (by {}: {}){}", drain_line(drain), drain.by, drain.reason, terms(drain));
         }
         if d.drains.is_empty() {
             eprintln!("no active drains");
@@ -189,6 +203,9 @@ pub(crate) async fn join_token(
     let token: JoinToken = client.post("/v1/joins", &request).await?;
     // Print only the token on stdout, so that `> FILE` captures it. Instructions go to stderr.
     show(out, &token, |token| out!("{}", token.token))?;
+    if stdout_error().is_some() {
+        return Err(Failure::new("the token could not be written, and expires unused", "run the command again"));
+    }
     let (vantage, until) = (&token.vantage, when(token.until_ms));
     eprintln!(
         "single-use token for vantage {vantage}, valid at this server until {until}; save it on the prober's host (mode 0600) and run:\n  \

@@ -57,7 +57,7 @@ pub(crate) enum Output {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Show a summary: outages, the last decision, automation, pending moves, and failures that have no plan.
+    /// Show a summary: outages, the last decision, automation, drains, freezes, and failures that have no plan now.
     Status,
     /// Show health verdicts and their evidence.
     Verdicts {
@@ -120,9 +120,9 @@ pub(crate) enum Verb {
     /// Manage eviction notices, which take traffic off an instance before its provider reclaims it.
     #[command(subcommand)]
     Notice(crate::notice::NoticeVerb),
-    /// Move traffic off a provider or region, in steps limited by the share cap.
+    /// Move traffic off a provider, region or endpoint, in steps limited by the share cap.
     Drain(Drain),
-    /// Return traffic to a provider or region, using the slow ramp.
+    /// End your drains of a provider, region or endpoint. Traffic returns in steps unless another drain remains.
     Restore(Restore),
     /// List active drains and their progress.
     Drains,
@@ -247,7 +247,8 @@ fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// Provider or region, such as `aws` or `aws/us-east-1`.
+    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `web-1`. Write `endpoint:NAME` if a provider has
+    /// the same name.
     pub(crate) location: String,
     /// Drain only this service instead of all.
     #[arg(long)]
@@ -261,6 +262,10 @@ pub(crate) struct Drain {
     /// Preview the result without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Move the traffic at once, despite freeze windows, paused ramps, the share cap, `minRegionsOn` and unknown health.
+    /// Never bypasses residency, policy or capacity. Requires the admin role.
+    #[arg(long)]
+    pub(crate) break_glass: bool,
     /// Wait until no new requests arrive there and open streams have ended or the grace period is over.
     #[arg(long)]
     pub(crate) wait: bool,
@@ -274,11 +279,18 @@ pub(crate) struct Drain {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// Provider or region, such as `aws` or `aws/us-east-1`.
+    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `web-1`. Write `endpoint:NAME` if a provider has
+    /// the same name.
     pub(crate) location: String,
     /// Restore only this service instead of all.
     #[arg(long)]
     pub(crate) service: Option<String>,
+    /// End this operator's drains instead of your own.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) owner: Option<String>,
+    /// End every operator's drains.
+    #[arg(long, conflicts_with = "owner")]
+    pub(crate) all: bool,
     /// Reason, recorded in the audit log.
     #[arg(long)]
     pub(crate) reason: String,

@@ -111,7 +111,6 @@ pub(crate) fn print(diff: &Diff) {
         let row = |w: &WeightLine| vec![w.class.clone(), w.group.clone(), side(&w.before), side(&w.after)];
         out!("\n{}", table(&["CLASS", "CLIENTS", "NOW (ALL HEALTHY)", "AFTERWARDS"], diff.weights.iter().map(row)));
     }
-    print_each(&format!("{} this is refused without --yes-remove: ", state("warning")), &diff.refusals);
 }
 
 /// Compares two directories without a server.
@@ -120,6 +119,9 @@ pub(crate) fn offline(out: Output, old: &Path, new: &Path) -> Result<u8, Failure
 }
 
 pub(crate) fn report(out: Output, diff: &Diff) -> Result<u8, Failure> {
-    show(out, diff, print)?;
+    show(out, diff, |diff| {
+        print(diff);
+        print_each(&format!("{} this is refused without --yes-remove: ", state("warning")), &diff.refusals);
+    })?;
     Ok(if diff.same { 0 } else { PENDING })
 }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::reads::{print_votes, verdict_table};
 use crate::runbooks;
-use crate::ui::{age, out, percent, print_each, short, show, state, table, when};
+use crate::ui::{age, out, percent, print_each, print_page, short, show, state, table, when};
 use serde::Serialize;
 use tidegate_api::{Code, DecisionDetail, Explanation, LocationLine, VerdictLine};
 use tidegate_domain::{Name, RegionName};
@@ -82,7 +82,7 @@ fn explain_code(out: Output, text: &str) -> Result<u8, Failure> {
     let page = PAGES.iter().find(|(text, _)| *text == code.text()).map_or(code.title(), |(_, page)| *page);
     let (api_version, title, exit_code) = (tidegate_api::VERSION, code.title(), code.exit());
     let page = CodePage { api_version, code: code.text(), title, exit_code, page };
-    show(out, &page, |p| out!("{}", p.page))
+    show(out, &page, |p| print_page(p.page))
 }
 
 macro_rules! pages {
@@ -109,9 +109,10 @@ fn print_explanation(e: &Explanation, votes: bool) {
         out!("\n{}", verdict_table(&shown));
     }
     e.verdicts.iter().filter(|v| (votes && v.kind != "endpoint") || is_notable(v)).for_each(print_votes);
-    for (i, event) in e.recent_events.iter().enumerate() {
-        out!("{}{}", if i == 0 { "\nhistory\n" } else { "" }, crate::history::line(event));
+    if !e.recent_events.is_empty() {
+        out!("\nhistory");
     }
+    print_each("", e.recent_events.iter().map(crate::history::line));
 }
 
 /// Whether a verdict is unhealthy or its votes differ.
@@ -120,8 +121,8 @@ fn is_notable(verdict: &VerdictLine) -> bool {
 }
 
 fn print_locations(locations: &[LocationLine]) {
-    // Print one line, instead of identical rows for every region, for a class that may not be served to these clients
-    // at all.
+    // Print one line, instead of identical rows, for a class that every listed region excludes for the same reason. The
+    // list may hold only some regions, so the class may still be served elsewhere.
     let barred = |p: &LocationLine| {
         locations.iter().all(|q| {
             (&q.class, &q.group) != (&p.class, &p.group) || (q.disposition == "excluded" && q.reasons == p.reasons)
@@ -131,7 +132,7 @@ fn print_locations(locations: &[LocationLine]) {
     for p in locations.iter().filter(|p| barred(p)) {
         if !printed.contains(&(&p.class, &p.group)) {
             printed.push((&p.class, &p.group));
-            out!("  {} at {} gets HTTP 451: {}", p.class, p.group, p.reasons.join("; "));
+            out!("  {} at {} is excluded: {}", p.class, p.group, p.reasons.join("; "));
         }
     }
     let rows = locations.iter().filter(|p| !barred(p)).map(|p| {

@@ -1,7 +1,9 @@
 //! Exit codes, and the error type of commands: a message and a suggested next step.
 
+use crate::output::lines;
 use tidegate_api::{ApiError, Code};
 use tidegate_identity::IdentityError;
+use tidegate_process::terminal::escape;
 
 /// Changes pending.
 pub(crate) const PENDING: u8 = 3;
@@ -46,6 +48,11 @@ impl Failure {
         Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`").with_code(DENIED)
     }
 
+    /// Prints the failure to stderr.
+    pub(crate) fn print(&self) {
+        eprintln!("tidegate: {}", lines(self.to_string().lines()));
+    }
+
     pub(crate) fn with_code(self, code: u8) -> Self {
         Self { code, ..self }
     }
@@ -64,8 +71,8 @@ impl From<IdentityError> for Failure {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let code = error.catalogued();
-        let mut message = format!("{} {}: {}", error.code, code.title(), error.message);
-        message.extend(error.details.iter().map(|detail| format!("\n  - {detail}")));
+        let mut message = format!("{} {}: {}", error.code, code.title(), escape(&error.message));
+        message.extend(error.details.iter().map(|detail| format!("\n  - {}", escape(detail))));
         let changed = if error.state_changed { " (something was changed before it failed)" } else { "" };
         let after = match code {
             Code::NotReady | Code::StoreUnavailable => RetryAdvice::Retry,
@@ -73,6 +80,6 @@ impl From<ApiError> for Failure {
             _ if error.retry => RetryAdvice::Retry,
             _ => RetryAdvice::Stop,
         };
-        Self { code: code.exit(), message: message + changed, next: error.remedy, after }
+        Self { code: code.exit(), message: message + changed, next: escape(&error.remedy), after }
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! It defines the commands and formats their output. All decisions are made by the server.
 
+// First, because it defines the `eprintln!` of this crate.
+#[macro_use]
+mod output;
+
 mod actions;
 mod args;
 pub mod backtest;
@@ -30,11 +34,11 @@ mod store;
 mod tls_files;
 mod ui;
 
-use crate::ui::out_raw;
 use args::{Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
 use clap::{CommandFactory, Parser};
 use client::Client;
 use failure::Failure;
+use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -46,30 +50,39 @@ pub fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}"), ""));
     match runtime.and_then(|runtime| runtime.block_on(run(&cli))) {
-        Ok(code) => ExitCode::from(if code == 0 { ui::stdout_exit_code() } else { code }),
+        // Truncated output could be mistaken for complete output, unless the reader stopped it (`tidegate … | head`).
+        Ok(0) if output::stdout_error().is_some_and(|kind| kind != ErrorKind::BrokenPipe) => ExitCode::FAILURE,
+        Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            eprintln!("tidegate: {failure}");
+            failure.print();
             ExitCode::from(failure.code)
         }
     }
 }
 
-/// Runs the command, repeatedly with `--watch`.
+/// Runs the command to its end. One that only prints, and never ends, stops when its reader has gone.
 async fn run(cli: &Cli) -> Result<u8, Failure> {
-    if !cli.global.watch {
-        return run_once(cli).await;
+    let is_endless = cli.global.watch || matches!(cli.verb, Verb::Events { follow: true, .. });
+    let command = async { if cli.global.watch { watch(cli).await } else { run_once(cli).await } };
+    tokio::select! {
+        outcome = command => outcome,
+        () = output::stdout_ended(), if is_endless => Ok(0),
     }
+}
+
+/// Repeats the command until it is interrupted.
+async fn watch(cli: &Cli) -> Result<u8, Failure> {
     if let Some(instead) = watch_refusal(&cli.verb) {
         return Err(Failure::usage("--watch only works with read-only commands; nothing was done", instead));
     }
     loop {
         if ui::stdout_is_terminal() {
-            out_raw!("\x1b[2J\x1b[H");
+            output::stdout("\x1b[2J\x1b[H");
         }
         match run_once(cli).await {
             // A usage error will not go away on retry.
             Err(failure) if failure.code == failure::USAGE => return Err(failure),
-            Err(failure) => eprintln!("tidegate: {failure}"),
+            Err(failure) => failure.print(),
             Ok(_) => {}
         }
         tokio::select! {
@@ -172,7 +185,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "tidegate", &mut script);
-            out_raw!("{}", String::from_utf8_lossy(&script));
+            output::stdout(&String::from_utf8_lossy(&script));
             Ok(0)
         }
     }

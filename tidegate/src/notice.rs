@@ -4,7 +4,7 @@
 use crate::args::{Global, duration_ms};
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice};
-use crate::ui::{print_each, print_if_changed, show};
+use crate::ui::{lines, print_each, print_if_changed, show};
 use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
@@ -72,6 +72,8 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
         NoticeVerb::Watch { endpoint, cloud, metadata } => {
             return watch_metadata(&servers, endpoint, *cloud, metadata.as_deref()).await;
         }
+        // The API reads a duration of zero as a withdrawal.
+        NoticeVerb::Give { for_ms: 0, .. } => return Err(Failure::usage("a notice cannot last 0 s", "raise --for")),
         NoticeVerb::Give { endpoint, for_ms, reason } => (endpoint.clone(), *for_ms, reason.clone()),
         NoticeVerb::Withdraw { endpoint, reason } => (endpoint.clone(), 0, reason.clone()),
     };
@@ -85,7 +87,7 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
                 all.messages.extend(done.messages.iter().map(|message| format!("{url}: {message}")));
             }
             Err(failure) => {
-                eprintln!("{url} did not accept the notice: {failure}");
+                eprintln!("{url} did not accept the notice: {}", lines(failure.to_string().lines()));
                 code = failure.code;
             }
         }

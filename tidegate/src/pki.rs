@@ -3,7 +3,7 @@
 
 use crate::args::{CaRotationStep as StepArg, Output, PkiIssue, PkiVerb};
 use crate::failure::Failure;
-use crate::ui::{out, show};
+use crate::ui::{lines, out, show};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use tidegate_identity::ca::{CA, CA_KEY, CaRotationStep, CertificateAuthority, issued};
@@ -121,6 +121,7 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
             tidegate_api::tokens::CERTIFICATE
         ),
     };
+    let start = lines(start.lines());
     eprintln!(
         "next: copy it and {} to the host, with mode 0600 and owned by the program's user, then run:\n  {start}",
         args.dir.join(CA).display()
@@ -186,6 +187,6 @@ fn rotate_ca(out: Output, step: StepArg, dir: &Path) -> Result<(), Failure> {
     let issuer = CertificateAuthority::open(dir)?.rotate(step, now())?;
     let ca = dir.join(CA);
     print(out, vec![line(&ca, issuer.signing_certificate())])?;
-    eprintln!("{}: {next}", ca.display());
+    eprintln!("{}: {}", ca.display(), lines(next.lines()));
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::args::{DatabaseArgs, Output, Promote};
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::replicas::print;
-use crate::ui::{age, out, show};
+use crate::ui::{age, lines, out, show};
 use std::time::Duration;
 use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
 use tidegate_domain::Name;
@@ -32,9 +32,9 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
     let request = DatabaseRequest { command, reason, dry_run: args.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
     let Some(epoch) = answer.epoch.filter(|_| !args.dry_run) else {
-        return show(out, &answer, |answer| out!("{}\nnothing was changed", answer.steps.join("\n")));
+        return show(out, &answer, |answer| out!("{}\nnothing was changed", lines(&answer.steps)));
     };
-    eprintln!("{}", answer.steps.join("\n"));
+    eprintln!("{}", lines(&answer.steps));
     let outcome = wait_for_outcome(client, name.as_str(), epoch);
     let ended = tokio::time::timeout(Duration::from_millis(args.timeout), outcome).await;
     let database = ended.map_err(|_| {

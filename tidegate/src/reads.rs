@@ -1,5 +1,6 @@
 //! Read-only commands: `status`, `verdicts`, `members`, `edges`, `splits` and `check`.
 
+use crate::actions::drain_title;
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
@@ -9,7 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
-use tidegate_api::{Checks, EdgeLine, Edges, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts};
+use tidegate_api::{
+    Checks, EdgeLine, Edges, FreezeState, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts,
+};
 
 pub(crate) async fn status(client: &Client, out: Output) -> Result<u8, Failure> {
     show(out, &client.get("/v1/status").await?, print_status)
@@ -44,14 +47,23 @@ fn print_status(s: &Status) {
     out!("edges        {} of {} acknowledged generation {}", s.edges_acked, s.edges, s.generation);
     let (eligible, configured, cycle) = (s.vantages_eligible, s.vantages_configured, age(s.last_cycle_age_ms));
     out!("probers      {eligible} of {configured} can vote · last planning cycle {cycle} ago");
-    let describe = |d: &tidegate_api::DrainState| {
-        format!("#{} {} by {} ({}), {}", d.id, d.location, d.by, d.reason, plain_label(&d.phase))
-    };
-    out!("drains       {}", listed(&s.drains.iter().map(describe).collect::<Vec<_>>(), "none"));
+    let drains: Vec<String> =
+        s.drains.iter().map(|d| format!("{}: {}", drain_title(d), plain_label(&d.phase))).collect();
+    print_section("drains", if drains.is_empty() { vec!["none".to_owned()] } else { drains });
+    let freeze = |f: &FreezeState| format!("until {} ({}); a drain needs --break-glass", when(f.until_ms), f.reason);
+    print_section("freeze", s.freezes.iter().map(freeze));
+    print_section("overrides", s.overrides.clone());
     let insecure = if s.insecure_plaintext { " · INSECURE: the server uses plaintext beyond loopback" } else { "" };
     out!("store        {}{insecure}", s.store);
     if let Some(cost) = &s.cost {
         out!("cost         {cost}");
+    }
+}
+
+/// Prints one line per item, the first after the heading.
+fn print_section(heading: &str, items: impl IntoIterator<Item = String>) {
+    for (i, item) in items.into_iter().enumerate() {
+        out!("{:<12} {item}", if i == 0 { heading } else { "" });
     }
 }
 
@@ -95,7 +107,7 @@ pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<
 /// Without `--all`, votes are shown for at most this many unhealthy subjects.
 const VOTED_MAX: usize = 12;
 
-pub(crate) fn verdict_table(verdicts: &[&VerdictLine]) -> comfy_table::Table {
+pub(crate) fn verdict_table(verdicts: &[&VerdictLine]) -> String {
     let rows = verdicts.iter().map(|v| {
         let eligible = format!("{} of {}", v.eligible, v.voters);
         vec![v.kind.clone(), v.name.clone(), state(&v.health), age(v.for_ms), eligible, agreeing(v)]
@@ -153,7 +165,7 @@ fn clock(ahead_ms: Option<i64>, error_ms: u64) -> String {
 }
 
 /// The table of servers sharing a store, starting with the queried one.
-fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
+fn server_table(servers: &[ServerLine]) -> String {
     let rows = servers.iter().map(|s| {
         vec![
             s.name.clone(),

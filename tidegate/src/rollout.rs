@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
-use crate::ui::{ignore_stdout_errors, out, print_if_changed, show, state, table, when};
+use crate::ui::{lines, out, print_if_changed, show, state, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -103,8 +103,6 @@ async fn send(
         }
     }
     let begun: RolloutBegun = client.post("/v1/config/rollouts", &request(false)).await?;
-    // The rollout has started, so keep waiting even if stdout closes.
-    ignore_stdout_errors();
     let rollout = wait_for_rollout(client, begun.id).await?;
     let rolled_back = rollout.stage == "rolled back";
     let (edge, to, why) = (rollout.edge.clone(), rollout.to.clone(), rollout.why.clone());
@@ -163,7 +161,7 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
             let stage = if r.active { "active" } else { &r.stage };
             let outcome = if r.why.is_empty() { state(stage) } else { format!("{} ({})", state(stage), r.why) };
             let id = r.id.to_string();
-            vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), what.join("\n"), outcome]
+            vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), lines(&what), outcome]
         });
         out!("{}", table(&["ID", "SUBMITTED", "REVISION", "BY", "REASON", "CHANGES", "OUTCOME"], rows));
     })

@@ -2,7 +2,7 @@
 
 use crate::args::Output;
 use crate::failure::Failure;
-use crate::ui::{out, show};
+use crate::ui::{print_page, show};
 use serde::Serialize;
 
 /// Path prefix used in an alert's `runbook` annotation.
@@ -90,7 +90,7 @@ pub(crate) fn print(out: Output, name: &str) -> Result<u8, Failure> {
         let next = format!("available runbooks: {}", known.join(", "));
         return Err(Failure::usage(format!("there is no runbook {name}"), next));
     };
-    show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| out!("{}", r.page))
+    show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| print_page(r.page))
 }
 
 #[cfg(test)]

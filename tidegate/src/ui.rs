@@ -3,56 +3,29 @@
 
 use crate::args::Output;
 use crate::failure::Failure;
+use crate::output::{layout, resolve};
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::fmt;
-use std::io::{ErrorKind, IsTerminal, Write};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::io::IsTerminal;
 use tidegate_api::RegionShare;
 use tidegate_api::render::plain_label;
 use time::OffsetDateTime;
 
-/// Prints to stdout as `println!` does, but ends quietly when the reader has gone (`tidegate … | head`).
+pub(crate) use crate::output::lines;
+
+/// Prints a line to stdout. Line breaks in the format string are kept, and those in its arguments are escaped.
 macro_rules! out {
-    ($($words:tt)*) => { $crate::ui::put(format_args!("{}\n", format_args!($($words)*))) };
+    ($format:literal $($arguments:tt)*) => {
+        $crate::output::stdout(&($crate::output::render($format, format_args!($format $($arguments)*)) + "\n"))
+    };
 }
-/// Like `out!`, without the newline.
-macro_rules! out_raw {
-    ($($words:tt)*) => { $crate::ui::put(format_args!($($words)*)) };
-}
-pub(crate) use {out, out_raw};
+pub(crate) use out;
 
-/// 0 while stdout works; otherwise the resulting exit code plus one.
-static STDOUT_FAILURE: AtomicU8 = AtomicU8::new(0);
-/// Whether the command continues after stdout fails.
-static IGNORE_STDOUT_ERRORS: AtomicBool = AtomicBool::new(false);
-
-/// From now on, a stdout failure affects only the exit code and does not stop the command.
-pub(crate) fn ignore_stdout_errors() {
-    IGNORE_STDOUT_ERRORS.store(true, Ordering::Relaxed);
-}
-
-/// The exit code caused by a stdout failure, or 0.
-pub(crate) fn stdout_exit_code() -> u8 {
-    STDOUT_FAILURE.load(Ordering::Relaxed).saturating_sub(1)
-}
-
-/// Writes to stdout. A closed pipe (`tidegate … | head`) is not an error. Other failures, such as a full disk, are,
-/// because truncated output could be mistaken for complete output.
-pub(crate) fn put(args: fmt::Arguments<'_>) {
-    if STDOUT_FAILURE.load(Ordering::Relaxed) != 0 {
-        return;
-    }
-    let mut stdout = std::io::stdout().lock();
-    let Err(error) = stdout.write_fmt(args).and_then(|()| stdout.flush()) else { return };
-    let code = u8::from(error.kind() != ErrorKind::BrokenPipe);
-    if code != 0 {
-        eprintln!("tidegate: cannot write the output: {error}");
-    }
-    if !IGNORE_STDOUT_ERRORS.load(Ordering::Relaxed) {
-        std::process::exit(i32::from(code));
-    }
-    STDOUT_FAILURE.store(code + 1, Ordering::Relaxed);
+/// Prints text of several lines, such as a page or a report.
+pub(crate) fn print_page(text: &str) {
+    let page = text.lines().map(|line| line.replace('\t', "    "));
+    out!("{}", lines(page));
 }
 
 /// Prints `value` as JSON, or calls `print` for human-readable output. Returns the exit code 0.
@@ -67,7 +40,7 @@ pub(crate) fn show<T: Serialize>(out: Output, value: &T, print: impl FnOnce(&T))
 /// Prints `value` as indented JSON. Returns the exit code 0.
 pub(crate) fn print_json(value: &impl Serialize) -> Result<u8, Failure> {
     let text = serde_json::to_string_pretty(value).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
-    out!("{text}");
+    print_page(&text);
     Ok(0)
 }
 
@@ -122,21 +95,29 @@ fn painted(word: &str, colours: bool) -> String {
         _ => return format!("- {}", plain_label(word)),
     };
     let word = plain_label(word);
-    if colours { format!("{escape}{icon} {word}{RESET}") } else { format!("{icon} {word}") }
+    if colours { format!("{}{icon} {word}{}", layout(escape), layout(RESET)) } else { format!("{icon} {word}") }
 }
 
 /// A borderless table that fits the terminal.
-pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Table {
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    layout(&build_table(header, rows).to_string())
+}
+
+fn build_table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Table {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_header(header.to_vec());
+    table
+        .load_style(presets::NOTHING)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_header(header.iter().map(|text| cell(text)));
     for row in rows {
         table.add_row(row.iter().map(|text| cell(text)));
     }
     table
 }
 
-/// Moves colour from the text to the cell, because the table would count escape sequences as columns.
+/// Escapes the text, and moves its colour to the cell, because the table would count escape sequences as columns.
 fn cell(text: &str) -> Cell {
+    let text = resolve(text);
     let Some((mark, colour)) = PAINTS.iter().find(|(mark, _)| text.contains(mark)) else { return Cell::new(text) };
     Cell::new(text.replace(mark, "").replace(RESET, "")).fg(*colour)
 }
@@ -195,7 +176,7 @@ mod tests {
             let row = |name: &str, word| vec![name.into(), format!("{} @7", painted(word, colours)), "x".into()];
             let rows =
                 vec![row("edge-de-1", "synced"), row("e", "not sent"), row("edge", "nacked"), row("edges", "else")];
-            let mut table = table(&["NODE", "CDS", "LAST"], rows);
+            let mut table = build_table(&["NODE", "CDS", "LAST"], rows);
             if colours {
                 table.enforce_styling();
             }

@@ -56,6 +56,8 @@ pub(crate) struct App {
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) market: Arc<Market>,
+    /// The losses that the live state could not absorb.
+    pub(crate) protection: crate::http::Protection,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
     /// Set when another server has taken over this standalone server's store.
@@ -98,6 +100,7 @@ impl App {
             addresses: Arc::default(),
             paging,
             databases: Arc::default(),
+            protection: crate::http::Protection::default(),
             discovery: Arc::default(),
             stopped: AtomicBool::new(false),
             join_tokens: Arc::default(),

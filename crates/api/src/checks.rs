@@ -189,8 +189,8 @@ fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
         line(
             "every single loss has a plan",
             graded(!status.unprotected.is_empty(), "warning"),
-            format!("{} failure scenarios have no plan", status.unprotected.len()),
-            "add capacity or a permitted region; `tidegate plan --config DIR --lose LOCATION` shows what fails",
+            status.unprotected.first().cloned().unwrap_or_else(|| "yes".to_owned()),
+            "end a drain, or add capacity or a permitted region; `tidegate plan --lose LOCATION` shows what fails",
         ),
         line(
             "automation acts",

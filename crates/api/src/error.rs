@@ -65,8 +65,8 @@ catalogue! {
     PolicyFaults = "2004", 422, 4, "the policy is invalid";
     /// A failure scenario has no authorised plan under the new revision.
     GapRefused = "2005", 409, 6, "a loss would have no authorised plan";
-    /// A broader drain covers the location to restore.
-    RestoreRefused = "2006", 409, 6, "a broader drain is still active";
+    /// A broader drain, or another operator's, covers the location to restore.
+    RestoreRefused = "2006", 409, 6, "another drain is still active";
     /// The limit on active drains is reached.
     TooManyDrains = "2007", 409, 6, "too many active drains";
     /// The resulting plan failed the independent check.

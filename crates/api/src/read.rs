@@ -35,11 +35,17 @@ pub struct Status {
     pub automation_economic: SwitchState,
     /// Active drains.
     pub drains: Vec<DrainState>,
+    /// Freeze windows that are open now; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub freezes: Vec<FreezeState>,
+    /// Descriptions of active ramp pauses, ramp aborts and provider API overrides; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<String>,
     /// Conditions that the plan is waiting for.
     pub waits: Vec<String>,
     /// Active alarms.
     pub alarms: Vec<String>,
-    /// Failure scenarios that would shed traffic or have no plan.
+    /// Losses of one provider or region for which `GET /v1/plan` finds gaps in the live state.
     pub unprotected: Vec<String>,
     /// Vantages eligible to vote.
     pub vantages_eligible: u32,
@@ -60,6 +66,14 @@ pub struct Status {
     /// One-line summary of feeds, prices, budgets and eviction notices; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<String>,
+}
+
+/// An open freeze window.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FreezeState {
+    pub reason: String,
+    /// End of the window, in Unix milliseconds.
+    pub until_ms: i64,
 }
 
 /// A class and a share.

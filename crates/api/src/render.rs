@@ -4,9 +4,9 @@
 use crate::SwitchState;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Mono, Plan,
-    ProbeFailure, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport, Verdict,
-    Vote, VoteKind, Wall, Weight,
+    Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Intents, Mono,
+    Plan, ProbeFailure, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport,
+    Verdict, Vote, VoteKind, Wall, Weight,
 };
 
 /// Renders all verdicts and findings.
@@ -115,7 +115,7 @@ pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine])
         let is_below = label.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
         label == name || (is_below && matches!(about, Subject::Provider(_)))
     };
-    let newest_first = events.iter().rev().filter(|e| e.about.split(' ').any(inside));
+    let newest_first = events.iter().rev().filter(|e| e.about.split([' ', ':']).any(inside));
     let mut found: Vec<_> = newest_first.take(RECENT_EVENTS_MAX).cloned().collect();
     found.reverse();
     found
@@ -312,6 +312,27 @@ pub fn switch(switch: &AutomationSwitch, wall: Wall) -> SwitchState {
         },
         AutomationSwitch::On | AutomationSwitch::Paused { .. } => SwitchState { on: true, ..Default::default() },
     }
+}
+
+/// Lists the freeze windows that are open at `wall`.
+#[must_use]
+pub fn freezes(fleet: &Fleet, wall: Wall) -> Vec<crate::FreezeState> {
+    let open = fleet.rules.freeze.iter().filter(|window| (window.from..window.until).contains(&wall));
+    open.map(|window| crate::FreezeState { reason: window.reason.clone(), until_ms: window.until.0 }).collect()
+}
+
+/// Describes the active overrides other than drains and automation pauses.
+#[must_use]
+pub fn overrides(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<String> {
+    let paused = intents.ramps_paused.then(|| "ramps are paused until resumed".to_owned());
+    let aborted = intents.ramps_aborted_until.filter(|until| *until > wall);
+    let aborted = aborted.map(|until| format!("ramps are held for {} more after an abort", until - wall));
+    let apis = intents.api_overrides.iter().filter(|api| api.until > wall).map(|api| {
+        let (name, state) =
+            (&fleet.providers[api.provider.at()].name, if api.impaired { "impaired" } else { "healthy" });
+        format!("the API of {name} counts as {state} for {} more (by {}: {})", api.until - wall, api.by.0, api.reason)
+    });
+    paused.into_iter().chain(aborted).chain(apis).collect()
 }
 
 /// Lists everything that is down or degraded, providers first. A down provider hides its regions, and a region hides

@@ -2,13 +2,17 @@
 //! subject.
 
 use serde::{Deserialize, Serialize};
+use std::ops::Not;
 use utoipa::ToSchema;
 
+/// Maximum length of a reason, in bytes. The audit log records all of it.
+pub const REASON_MAX_BYTES: usize = 1_024;
+
 /// `POST /v1/drains`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
-    /// Provider or region, such as `aws` or `aws/us-east-1`.
+    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `endpoint:web-1`.
     #[serde(rename = "place")]
     pub location: String,
     /// Limit the drain to this service.
@@ -20,6 +24,10 @@ pub struct DrainRequest {
     /// Grace period for open streams, in milliseconds.
     #[serde(default)]
     pub grace_ms: Option<u64>,
+    /// Move the traffic at once, despite freeze windows and the share cap. Never bypasses residency or capacity.
+    /// Requires the admin role.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub break_glass: bool,
     /// Reason, recorded in the audit log.
     pub reason: String,
     /// Preview the result without changing anything.
@@ -54,15 +62,21 @@ pub struct JoinToken {
 }
 
 /// `POST /v1/restores`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// Provider or region, such as `aws` or `aws/us-east-1`.
+    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `endpoint:web-1`.
     #[serde(rename = "place")]
     pub location: String,
     /// Limit the restore to this service.
     #[serde(default)]
     pub service: Option<String>,
+    /// End this operator's drains instead of the caller's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// End every operator's drains.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub all: bool,
     /// Reason, recorded in the audit log.
     pub reason: String,
     /// Preview the result without changing anything.
@@ -101,7 +115,7 @@ pub struct SplitChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainState {
     pub id: u64,
-    /// Provider or region, such as `aws/us-east-1`.
+    /// Provider, region or endpoint, such as `aws/us-east-1` or `endpoint:web-1`.
     #[serde(rename = "place")]
     pub location: String,
     /// The service that the drain is limited to, if any.
@@ -114,6 +128,9 @@ pub struct DrainState {
     pub until_ms: Option<i64>,
     /// Grace period for open streams, in milliseconds.
     pub grace_ms: u64,
+    /// Whether it is a break-glass drain; absent if not.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub break_glass: bool,
     /// Shares that the location still receives, by class and group.
     pub left: Vec<crate::ClassShare>,
     /// Edges that have not acknowledged the newest generation.

@@ -12,7 +12,7 @@ use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Findings;
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
-use crate::reconcile::{admission, overrides, recovery, reload, requests};
+use crate::reconcile::{admission, drains, overrides, recovery, reload, requests};
 use crate::state::change::{CommandAction, CommandQueue, ConfigSwitch, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
@@ -337,12 +337,10 @@ impl Controller {
         let Some(live) = self.current.live.clone() else { return };
         let cx = self.context();
         let action = match command {
-            OperatorCommand::Drain(drain) => requests::request_drain(cx, &live, &requester, &drain, now),
-            OperatorCommand::Restore { location, service, dry_run } => {
-                requests::request_restore(cx, &live, &requester, (&location, service.as_deref()), dry_run, now)
-            }
+            OperatorCommand::Drain(drain) => drains::request_drain(cx, &live, &requester, &drain, now),
+            OperatorCommand::Restore(restore) => drains::request_restore(cx, &live, &requester, &restore, now),
             OperatorCommand::Automation { pause, safety, economic, duration } => {
-                overrides::request_automation(cx, &requester, pause, (safety, economic), duration.map(|l| now.wall + l))
+                overrides::request_automation(cx, &requester, pause, (safety, economic), (duration, now.wall))
             }
             OperatorCommand::Invite { vantage, ttl } => {
                 requests::request_invite(&live.fleet, &requester, &vantage, now.wall + ttl, &mut self.out, now)

@@ -23,9 +23,9 @@ pub use protocol::effect::{
     ServerIdentity,
 };
 pub use protocol::input::{
-    CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand, EndpointLoad,
-    EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand, RampCommand,
-    RegionLoad, ReloadCommand, RolloutMode, StoreState, Ticket, WriteResult,
+    CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand, DrainOwner,
+    EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand,
+    RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket, WriteResult,
 };
 pub use state::decisions::LastDecision;
 pub use state::model::{AlarmLine, EdgeMeasurements, Model};

@@ -1,7 +1,8 @@
 //! Operator intents. An intent is only an input: the planning cycle decides whether and how to satisfy it.
 
 use crate::fleet::Fleet;
-use crate::ids::{ProviderIx, RegionIx, ServiceIx};
+use crate::ids::{EndpointIx, ProviderIx, RegionIx, ServiceIx};
+use crate::observation::Observations;
 use crate::time::{Millis, Wall};
 use crate::verdict::Subject;
 
@@ -16,6 +17,8 @@ pub enum Scope {
     Provider(ProviderIx),
     /// One region.
     Region(RegionIx),
+    /// One endpoint. Its region keeps serving from the others.
+    Endpoint(EndpointIx),
 }
 
 impl Scope {
@@ -24,6 +27,27 @@ impl Scope {
     pub fn covers(self, fleet: &Fleet, region: RegionIx) -> bool {
         self == Self::Region(region) || self == Self::Provider(fleet.provider_of(region))
     }
+
+    /// Whether `inner` is the target or lies within it.
+    #[must_use]
+    pub fn contains(self, fleet: &Fleet, inner: Self) -> bool {
+        self == inner
+            || match inner {
+                Self::Provider(_) => false,
+                Self::Region(region) => self.covers(fleet, region),
+                Self::Endpoint(endpoint) => self.covers(fleet, fleet.endpoints[endpoint.at()].region),
+            }
+    }
+
+    /// The name that commands accept: `aws`, `aws/us-east-1` or `endpoint:web-1`.
+    #[must_use]
+    pub fn name(self, fleet: &Fleet) -> String {
+        let prefix = if matches!(self, Self::Endpoint(_)) { Self::ENDPOINT_PREFIX } else { "" };
+        format!("{prefix}{}", fleet.subject_name(self.into()))
+    }
+
+    /// Tells an endpoint's name from a provider's.
+    pub const ENDPOINT_PREFIX: &str = "endpoint:";
 }
 
 impl From<Scope> for Subject {
@@ -31,11 +55,12 @@ impl From<Scope> for Subject {
         match scope {
             Scope::Provider(p) => Self::Provider(p),
             Scope::Region(r) => Self::Region(r),
+            Scope::Endpoint(e) => Self::Endpoint(e),
         }
     }
 }
 
-/// A request to move all traffic away from a provider or region.
+/// One operator's request to move all traffic away from a provider, region or endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
     /// Unique and increasing.
@@ -47,11 +72,41 @@ pub struct Drain {
     pub until: Option<Wall>,
     /// How long open streams may continue after new requests stop.
     pub grace: Millis,
+    /// Traffic leaves at once, whatever holds or paces voluntary moves. Residency, policy and capacity still apply.
+    pub break_glass: bool,
     pub reason: String,
     /// The requester.
     pub by: Principal,
     /// Creation time.
     pub at: Wall,
+}
+
+impl Drain {
+    /// Whether the drain has not expired by `wall`.
+    #[must_use]
+    pub fn is_active(&self, wall: Wall) -> bool {
+        self.until.is_none_or(|until| until > wall)
+    }
+
+    /// Whether the drain takes the whole region away from the service.
+    #[must_use]
+    pub fn covers(&self, fleet: &Fleet, service: ServiceIx, region: RegionIx) -> bool {
+        self.scope.covers(fleet, region) && self.service.is_none_or(|only| only == service)
+    }
+}
+
+impl Observations {
+    /// Whether an active drain names the endpoint itself.
+    #[must_use]
+    pub fn is_endpoint_drained(&self, endpoint: EndpointIx) -> bool {
+        self.intents.drains.iter().any(|d| d.scope == Scope::Endpoint(endpoint) && d.is_active(self.wall))
+    }
+
+    /// Whether a drain or an eviction notice takes the endpoint out of service, whatever its health.
+    #[must_use]
+    pub fn is_withdrawn(&self, endpoint: EndpointIx) -> bool {
+        self.cost.is_evicted(endpoint) || self.is_endpoint_drained(endpoint)
+    }
 }
 
 /// An operator's permission to refill a location without waiting for the dwell time. The slow ramp still applies.

@@ -52,7 +52,7 @@ pub(crate) struct Location {
     pub(crate) frozen: bool,
     /// Endpoints that are still Down but respond again and are in their recovery delay.
     pub(crate) recovering: u32,
-    /// Endpoints with an eviction notice. They count as Down regardless of probes.
+    /// Endpoints that are drained or have an eviction notice. They count as Down regardless of probes.
     pub(crate) evicted: u32,
     /// At least one evicted endpoint is still alive.
     pub(crate) evicted_alive: bool,

@@ -2,13 +2,19 @@
 //!
 //! Every refusal names the rule behind it and the remedy.
 
+mod break_glass;
+mod endpoint;
+
+pub(crate) use break_glass::{evacuate, has_break_glass, must_leave};
+pub(crate) use endpoint::endpoint_reason;
+
 use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::cycle::plan_weights;
-use crate::health::HealthAssessment;
+use crate::health;
 use crate::pods::Assume;
 use tidegate_domain::{
-    ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Millis, Mono, Move, MoveKind, Observations, Plan,
-    PlannerState, PolicyMask, Reason, RegionIx,
+    AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Millis, Mono, Move, MoveKind,
+    Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
 };
 
 /// One step of a drain.
@@ -24,7 +30,8 @@ pub struct DrainStep {
 pub struct DrainPreview {
     /// The steps in order. Empty if the location carries no traffic.
     pub steps: Vec<DrainStep>,
-    /// The plan after the last step.
+    /// The plan after the last step. Only a break-glass drain of a location that is not known to be alive may leave
+    /// weight there, where no other region can take it.
     pub plan: Plan,
     pub report: CycleReport,
 }
@@ -41,7 +48,7 @@ pub enum DrainError {
     NoRegionLeft { class: String, group: String },
     #[error(
         "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when \
-         probers report from two providers"
+         more probers report"
     )]
     HealthUnknown { class: String, group: String },
     #[error(
@@ -60,6 +67,16 @@ pub enum DrainError {
     /// A rule or an operator is blocking all paced moves.
     #[error("voluntary moves are blocked: {reason}; retry when that has ended")]
     Held { reason: String },
+    #[error(
+        "no other endpoint of {service} in {region} is alive and undrained; drain the region with \
+         `tidegate drain {region} --service {service} --reason \"...\"`"
+    )]
+    LastEndpoint { service: String, region: String },
+    #[error(
+        "without the endpoint, {share} of {class} would move at once, and `shareCap` is {cap}; drain its region, \
+         which moves traffic in steps"
+    )]
+    OverShareCap { class: String, share: Bps, cap: Bps },
 }
 
 /// More steps than any drain needs at the smallest sensible cap.
@@ -74,53 +91,80 @@ pub fn drain_check(
     drain: &Drain,
     now: Mono,
 ) -> Result<DrainPreview, DrainError> {
-    let mut view = view.clone();
-    view.intents.drains.retain(|d| d.id != drain.id);
-    view.intents.drains.push(Drain { until: None, ..drain.clone() });
-    let mut state = state.clone();
-    let Some(first) = state.plan.clone() else { return Err(DrainError::NoPlan) };
+    if state.plan.is_none() {
+        return Err(DrainError::NoPlan);
+    }
+    let mut without = view.clone();
+    if let Scope::Endpoint(_) = drain.scope {
+        // A pause of safety moves would hide the overload that the drain causes.
+        without.intents.automation.safety = AutomationSwitch::On;
+    }
+    let mut with = without.clone();
+    with.intents.drains.retain(|d| d.id != drain.id);
+    with.intents.drains.push(Drain { until: None, ..drain.clone() });
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
-    let (health, assume) = (&HealthAssessment::from_state(&state), Assume::PodsStarted);
-    let query = PlanQuery { fleet, mask, state: &state, view: &view, health, now, assume };
-    check_remaining_regions(&PlanningContext::build(query))?;
-    let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
-    let mut steps: Vec<DrainStep> = Vec::new();
-    let mut last = (first, CycleReport::default());
-    let mut clock = now;
+    let (health, assume) = (&health::evaluate(fleet, mask, view, state, now), Assume::PodsStarted);
+    let without = PlanQuery { fleet, mask, state, view: &without, health, now, assume };
+    let with = PlanQuery { view: &with, ..without };
+    if let Scope::Endpoint(endpoint) = drain.scope {
+        return endpoint::check(without, with, drain, endpoint);
+    }
+    let cx = PlanningContext::build(with);
+    check_remaining_regions(&cx, drain)?;
+    simulate(&cx, drain)
+}
+
+/// Runs cycles until the drained location is empty or nothing more can leave it.
+fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainError> {
+    let (fleet, now) = (cx.q.fleet, cx.q.now);
+    let (mut view, mut state, mut clock) = (cx.q.view.clone(), cx.q.state.clone(), now);
+    let must_be_empty = |s: &ClassSplit, r: RegionIx| must_empty(cx, drain, s.class.at() * cx.groups + s.group.at(), r);
+    let mut preview = DrainPreview { steps: Vec::new(), plan: Plan::default(), report: CycleReport::default() };
     for _ in 0..STEPS_MAX {
-        let out = plan_weights(PlanQuery { fleet, mask, state: &state, view: &view, health, now: clock, assume });
-        let moves: Vec<Move> = out.report.moves.iter().filter(|m| is_caused_by(m, drain)).cloned().collect();
-        if !moves.is_empty() {
-            steps.push(DrainStep { after: clock.since(now), moves });
-        }
-        state = out.state;
-        last = (state.plan.clone().unwrap_or_default(), out.report);
-        let Some((class, group, left_bps)) = largest_remainder(&last.0, inside) else {
-            return Ok(DrainPreview { steps, plan: last.0, report: last.1 });
+        let out = plan_weights(PlanQuery { state: &state, view: &view, now: clock, ..cx.q });
+        let (before, plan) = (state.plan.unwrap_or_default(), out.state.plan.clone().unwrap_or_default());
+        let leaves = |m: &&Move| {
+            let share = |plan: &Plan| plan.split(m.class, m.group).map_or(0, |s| drained_share(fleet, drain, s));
+            share(&plan) < share(&before)
         };
-        if let Some(reason) = blocker(fleet, &last.1, class, group) {
-            return Err(DrainError::Held { reason });
+        let moves: Vec<Move> = out.report.moves.iter().filter(leaves).cloned().collect();
+        if !moves.is_empty() {
+            preview.steps.push(DrainStep { after: clock.since(now), moves });
         }
-        let stuck = |w: &Reason| matches!(w, Reason::Assertion { .. });
-        let split = last.1.splits.iter().find(|s| (s.class, s.group) == (class, group));
-        let next = out.wake.filter(|w| *w > clock && split.is_some_and(|s| !s.waits.iter().any(stuck)));
-        let Some(next) = next else {
-            let group = fleet.groups[group.at()].name.to_string();
-            return Err(DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps });
+        (state, preview.plan, preview.report) = (out.state, plan, out.report);
+        let next = if drain.break_glass && !preview.report.moves.is_empty() {
+            clock + Millis(1)
+        } else {
+            let Some((class, group, left_bps)) = largest_remainder(&preview.plan, must_be_empty) else { break };
+            if let Some(reason) = blocker(fleet, &preview.report, class, group).filter(|_| !drain.break_glass) {
+                return Err(DrainError::Held { reason });
+            }
+            let stuck = |w: &Reason| matches!(w, Reason::Assertion { .. });
+            let split = preview.report.splits.iter().find(|s| (s.class, s.group) == (class, group));
+            let goes_on = !drain.break_glass && split.is_some_and(|s| !s.waits.iter().any(stuck));
+            out.wake.filter(|at| *at > clock && goes_on).ok_or_else(|| {
+                let group = fleet.groups[group.at()].name.to_string();
+                DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps }
+            })?
         };
         let passed = next.since(clock).max(Millis(1));
         clock = clock + passed;
         view.wall = view.wall + passed;
     }
-    Ok(DrainPreview { steps, plan: last.0, report: last.1 })
+    Ok(preview)
 }
 
-fn is_caused_by(m: &Move, drain: &Drain) -> bool {
-    m.kind == MoveKind::Voluntary && m.cause == Reason::Drained { id: drain.id }
+/// Whether the drain is refused unless the split can leave the region. Break-glass moves what it can out of a location
+/// that is not known to be alive.
+fn must_empty(cx: &PlanningContext, drain: &Drain, split: usize, region: RegionIx) -> bool {
+    let alive = matches!(cx.location(split, region).status, LocationStatus::Healthy | LocationStatus::Degraded);
+    drain.covers(cx.q.fleet, cx.service_of(split), region) && (alive || !drain.break_glass)
 }
 
-fn covers(fleet: &Fleet, drain: &Drain, class: ClassIx, region: RegionIx) -> bool {
-    drain.scope.covers(fleet, region) && drain.service.is_none_or(|s| s == fleet.classes[class.at()].service)
+/// The split's share in the drained location, in basis points.
+fn drained_share(fleet: &Fleet, drain: &Drain, split: &ClassSplit) -> u16 {
+    let inside = |r: RegionIx| drain.covers(fleet, fleet.classes[split.class.at()].service, r);
+    split.weights.iter().filter(|w| inside(w.region)).map(|w| w.share.get()).sum()
 }
 
 /// The split with the largest share still in the drained location, and that share.
@@ -139,30 +183,37 @@ fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) 
     split.waits.iter().find(blocks).map(|w| crate::why::reason_message(w, fleet))
 }
 
-/// Checks that every class keeps at least one region, and as many as `minRegionsOn` requires.
-fn check_remaining_regions(cx: &PlanningContext) -> Result<(), DrainError> {
-    for split in &cx.sequence {
-        let permitted = || cx.all_regions().filter(|r| cx.may(*split, *r, MoveKind::Voluntary));
-        let stays = |r: &RegionIx| {
-            let location = cx.location(*split, *r);
-            location.drain.is_none() && matches!(location.status, LocationStatus::Healthy)
+/// Checks that every class that loses a region keeps at least one, and as many as `minRegionsOn` requires.
+fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), DrainError> {
+    let (fleet, view) = (cx.q.fleet, cx.q.view);
+    for split in cx.sequence.iter().copied() {
+        // A region that is dead or already drained is no loss.
+        let is_lost = |r: RegionIx| {
+            let mut others = view.intents.drains.iter().filter(|d| d.id != drain.id && d.is_active(view.wall));
+            must_empty(cx, drain, split, r)
+                && cx.is_candidate(split, r)
+                && cx.location(split, r).status != LocationStatus::Down
+                && !others.any(|d| d.covers(fleet, cx.service_of(split), r))
         };
-        let drained = cx.all_regions().any(|r| {
-            let location = cx.location(*split, r);
-            location.drain.is_some() && location.status != LocationStatus::Empty && cx.is_candidate(*split, r)
-        });
-        let left = permitted().filter(stays).count();
-        let class = || cx.q.fleet.class_name(cx.class_of(*split));
-        if drained && (left == 0 || cx.mode[*split] == SplitMode::AllDown) {
-            let group = cx.q.fleet.groups[cx.group_of(*split).at()].name.to_string();
-            let mut others = permitted().map(|r| cx.location(*split, r)).filter(|p| p.drain.is_none());
-            return Err(match others.any(|p| p.status == LocationStatus::Unknown) {
-                true => DrainError::HealthUnknown { class: class(), group },
-                false => DrainError::NoRegionLeft { class: class(), group },
+        if !cx.all_regions().any(is_lost) {
+            continue;
+        }
+        let count = |status: LocationStatus| {
+            let permitted = cx.all_regions().filter(|r| cx.may(split, *r, MoveKind::Voluntary));
+            permitted.map(|r| cx.location(split, r)).filter(|l| l.drain.is_none() && l.status == status).count()
+        };
+        let (healthy, unknown) = (count(LocationStatus::Healthy), count(LocationStatus::Unknown));
+        let left = if drain.break_glass { healthy + unknown + count(LocationStatus::Degraded) } else { healthy };
+        let class = fleet.class_name(cx.class_of(split));
+        if left == 0 || (cx.mode[split] == SplitMode::AllDown && !drain.break_glass) {
+            let group = fleet.groups[cx.group_of(split).at()].name.to_string();
+            return Err(match unknown {
+                0 => DrainError::NoRegionLeft { class, group },
+                _ => DrainError::HealthUnknown { class, group },
             });
         }
-        if drained && left < cx.min_regions(*split) {
-            return Err(DrainError::TooFewRegions { class: class(), required: cx.min_regions(*split), left });
+        if left < cx.min_regions(split) && !drain.break_glass {
+            return Err(DrainError::TooFewRegions { class, required: cx.min_regions(split), left });
         }
     }
     Ok(())

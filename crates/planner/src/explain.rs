@@ -183,7 +183,8 @@ pub(crate) fn economic_block_reason(cx: &PlanningContext, split: usize, region: 
 pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
     let location = cx.location(split, region);
     if location.evicted > 0 {
-        return Reason::Evicted { endpoints: location.evicted, total: location.total };
+        let evicted = Reason::Evicted { endpoints: location.evicted, total: location.total };
+        return crate::drain::endpoint_reason(cx, split, region).unwrap_or(evicted);
     }
     let (backend, limit) = (cx.backend_of(split), cx.backend_limit(split, region, false));
     let limited_by_pods = cx.backends.placement(backend).filter(|_| cx.pod_limit(backend, region, false) == limit);

@@ -526,6 +526,7 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidega
             let answers = cx.q.health.endpoints.get(*i).is_some_and(|h| h.healthy_since.is_some());
             let acted = !(cx.is_held(e.service) || answers)
                 || was_excluded(i)
+                || cx.q.view.is_endpoint_drained((*i).into())
                 || (cx.safety_on && cx.q.view.cost.is_evicted((*i).into()));
             let ejected = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || was_excluded(i));
             let newly_excluded = (is(*i, Health::Down) && acted || ejected) && has_live_sibling;

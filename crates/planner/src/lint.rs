@@ -46,7 +46,7 @@ pub enum LintRule {
     Assertion,
     /// A change without a reported move, or a safety move without a cause.
     Unexplained,
-    /// An excluded endpoint that is neither Down nor an outlier, or that has no live sibling.
+    /// An excluded endpoint that is not Down, an outlier, drained or evicted, or that has no live sibling.
     Endpoints,
     /// I17: pods are removed that serve traffic, are below a minimum, or cannot be observed.
     ScaleDown,
@@ -112,6 +112,8 @@ struct Lint<'a> {
     sites: Vec<Site>,
     /// Service × region.
     drained: Vec<bool>,
+    /// The drained locations whose drain records a break-glass.
+    break_glass: BTreeSet<(ServiceIx, RegionIx)>,
     /// Class × jurisdiction: whether policy allows each kind of move.
     policy: Vec<[bool; 3]>,
     jurisdictions: usize,
@@ -165,6 +167,7 @@ impl<'a> Lint<'a> {
             backends,
             idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
             drained: vec![false; fleet.services.len() * fleet.regions.len()],
+            break_glass: BTreeSet::new(),
             policy: Vec::new(),
             jurisdictions: 0,
             jurisdiction_of: Vec::new(),
@@ -194,7 +197,7 @@ impl<'a> Lint<'a> {
                 continue;
             }
             let provider = self.fleet.regions[e.region.at()].provider;
-            let evicted = self.input.view.cost.is_evicted(i.into());
+            let evicted = self.input.view.is_withdrawn(i.into());
             let forced_down = evicted
                 || state.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
                 || state.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
@@ -221,8 +224,13 @@ impl<'a> Lint<'a> {
                 let inside = match d.scope {
                     tidegate_domain::Scope::Provider(p) => self.fleet.regions[region].provider == p,
                     tidegate_domain::Scope::Region(r) => r.at() == region,
+                    tidegate_domain::Scope::Endpoint(_) => false,
                 };
-                self.drained[at] |= inside && d.service.is_none_or(|s| s.at() == service);
+                let covered = inside && d.service.is_none_or(|s| s.at() == service);
+                self.drained[at] |= covered;
+                if covered && d.break_glass {
+                    self.break_glass.insert((service.into(), region.into()));
+                }
             }
         }
     }
@@ -441,7 +449,7 @@ impl<'a> Lint<'a> {
             let was_excluded = before.contains(e);
             let worse = own == Health::Degraded && self.ejected.contains(e);
             let unhealthy = own == Health::Down || worse || (own == Health::Unknown && was_excluded);
-            let caused = unhealthy || self.input.view.cost.is_evicted(*e);
+            let caused = unhealthy || self.input.view.is_withdrawn(*e);
             if !caused || !has_sibling.contains(&e.at()) {
                 self.report(LintRule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }

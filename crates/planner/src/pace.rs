@@ -32,6 +32,9 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
                 continue;
             }
             draft.waits[split].clear();
+            if crate::drain::evacuate(cx, draft, split) {
+                continue;
+            }
             if drained(cx, &draft.now, split) > 0 {
                 step_away(cx, draft, split, &unsettled, |p| p.drain.is_some());
             } else if share_where(cx, &draft.now, split, |p| p.gray) > 0 {

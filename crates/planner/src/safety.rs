@@ -100,7 +100,8 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     if !active.is_empty() && active.iter().all(may_be_alive) {
         return;
     }
-    let options = [narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, running)];
+    let keeps = |r: RegionIx| running(r) && !crate::drain::must_leave(cx, split, r);
+    let options = [narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, keeps)];
     let held = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
         let all: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| permitted(*r)).collect();
         let open = all.iter().min_by_key(|r| (cx.location(split, **r).starting, !undrained(**r)));

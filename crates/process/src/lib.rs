@@ -3,6 +3,7 @@
 pub mod duration;
 pub mod log;
 pub mod secret;
+pub mod terminal;
 
 use std::io;
 use tokio::signal::unix::{SignalKind, signal};

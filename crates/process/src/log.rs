@@ -1,6 +1,6 @@
 //! Logging to standard error.
 
-use std::io::IsTerminal;
+use std::io::{self, Write};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -16,10 +16,26 @@ pub enum LogFormat {
 /// Starts logging. The filter is `TIDEGATE_LOG`, or else `RUST_LOG`, or else `default_filter`.
 pub fn init(format: LogFormat, default_filter: &str) {
     let filter = filter(|name| std::env::var(name).ok(), default_filter);
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogLines(io::stderr()));
     match format {
-        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Text => log.with_ansi(false).init(),
         LogFormat::Json => log.json().init(),
+    }
+}
+
+/// Writes each event as one escaped line. Write errors are dropped: a closed log pipe must not stop the program.
+struct LogLines<W>(W);
+
+impl<W: Write> Write for LogLines<W> {
+    /// The subscriber passes one whole event in each call.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = crate::terminal::escape(&String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event))) + "\n";
+        let _ = self.0.write_all(line.as_bytes());
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -40,7 +56,18 @@ fn filter(variable: impl Fn(&str) -> Option<String>, default_filter: &str) -> En
 
 #[cfg(test)]
 mod tests {
-    use super::filter;
+    use super::{LogLines, filter};
+    use std::io::Write;
+
+    #[test]
+    fn event_is_one_escaped_line_and_survives_a_closed_pipe() {
+        let mut log = LogLines(Vec::new());
+        log.write_all(b"drained: a\nINFO forged\x1b[2J\n").unwrap();
+        assert_eq!(log.0, b"drained: a\\nINFO forged\\u001b[2J\n");
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        assert!(LogLines(writer).write_all(b"lost\n").is_ok());
+    }
 
     #[test]
     fn tidegate_log_wins_over_rust_log_unless_it_is_empty_or_invalid() {

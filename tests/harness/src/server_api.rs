@@ -121,8 +121,7 @@ impl ApiClient {
     }
     pub(crate) async fn drain(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let (location, reason) = (location.to_owned(), reason.to_owned());
-        let request =
-            DrainRequest { location, service: None, for_ms: None, grace_ms: Some(2_000), reason, dry_run: false };
+        let request = DrainRequest { location, grace_ms: Some(2_000), reason, ..DrainRequest::default() };
         self.post("/v1/drains", &request).await
     }
     pub(crate) async fn drains(&self) -> anyhow::Result<Vec<DrainState>> {
@@ -130,7 +129,7 @@ impl ApiClient {
     }
     pub(crate) async fn restore(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request =
-            RestoreRequest { location: location.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
+            RestoreRequest { location: location.to_owned(), reason: reason.to_owned(), ..RestoreRequest::default() };
         self.post("/v1/restores", &request).await
     }
     /// Submits a complete configuration.

@@ -3,7 +3,7 @@
 use crate::args::Output;
 use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
 use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
-use crate::ui::{out, out_raw, show, state};
+use crate::ui::{out, print_page, show, state};
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
         let unwritten = |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
         std::fs::write(file, report.html(&[])).map_err(unwritten)
     });
-    show(out, &report, |report| out_raw!("{report}"))?;
+    show(out, &report, |report| print_page(&report.to_string()))?;
     written?;
     if report.is_disqualified() {
         return Ok(UNSAFE);
@@ -95,7 +95,7 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
 pub(crate) fn diff(out: Output, args: &PolicyDiff) -> Result<u8, Failure> {
     let (traces, options) = args.replayed.load()?;
     let diff = crate::backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
-    show(out, &diff, |diff| out_raw!("{diff}"))?;
+    show(out, &diff, |diff| print_page(&diff.to_string()))?;
     Ok(if diff.is_empty() { 0 } else { PENDING })
 }
 

@@ -266,7 +266,14 @@ impl fmt::Display for PolicyDiff {
         for d in self.differences.iter().take(SHOWN) {
             let (minutes, trace) = (d.after_ms / 60_000, &d.origin.trace);
             let when = format!("day {} {:02}:{:02}", minutes / 1_440 + 1, minutes / 60 % 24, minutes % 60);
-            writeln!(f, " {trace}, {when}, {}: old {}, new {}\n   {}", d.class, d.old, d.new, d.why)?;
+            writeln!(
+                f,
+                " {trace}, {when}, {}: old {}, new {}\n   {}",
+                d.class,
+                d.old,
+                d.new,
+                tidegate_process::terminal::escape(&d.why)
+            )?;
         }
         if self.differences.len() > SHOWN {
             writeln!(f, " and {} more; see `-o json`", self.differences.len() - SHOWN)?;

@@ -2,7 +2,7 @@
 
 use crate::args::Output;
 use crate::failure::Failure;
-use crate::ui::{now_ms, out, show, state, table, when};
+use crate::ui::{self, now_ms, out, show, state, table, when};
 use serde_json::json;
 use tidegate_config::{TariffRow, exact_dollars};
 use tidegate_domain::PriceTier;
@@ -28,7 +28,7 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
             from => format!("{} from {from} GB", exact_dollars(tier.per_gb)),
         };
         let cells = rows.iter().map(|row| {
-            let prices = row.tiers.iter().map(tier).collect::<Vec<_>>().join("\n");
+            let prices = ui::lines(row.tiers.iter().map(tier));
             let dated = format!("{}, {} d ago", day(row), days(row));
             let source = format!("{}{}", if row.unverified { "UNVERIFIED " } else { "" }, row.source);
             vec![row.provider.clone(), row.item.to_owned(), prices, row.unit.to_owned(), dated, source]

@@ -4,6 +4,7 @@
 mod backtest;
 mod cost;
 mod online;
+mod output;
 mod rollouts;
 mod samples;
 mod server;
@@ -188,6 +189,7 @@ fn pki_issues_certificates_and_never_overwrites() {
     ] {
         let made = pki(args);
         assert_exit(&made, 0, "next");
+        assert!(!stderr(&made).contains("\\n"), "the instructions keep their lines: {made:?}");
         assert!(stdout(&made).starts_with(&format!("{file}: spiffe://tidegate.internal{id_path}")), "{made:?}");
         let before = std::fs::read(home.path().join(file)).expect("a file");
         let again = pki(args);

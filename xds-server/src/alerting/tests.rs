@@ -169,3 +169,10 @@ fn payload_matches_alertmanager_format() {
     let ended = update(&mut tracker, 0..0, 1);
     assert!(serde_json::to_string(&ended[0]).unwrap().ends_with("\"endsAt\":\"2027-01-15T08:00:00Z\"}"));
 }
+
+#[test]
+fn alert_summary_is_escaped() {
+    let mut tracker = AlertTracker::new("server-1".to_owned(), BTreeMap::new());
+    tracker.update([(key(0), "a\n\x1b[2Jb".to_owned())].into(), at(0));
+    assert_eq!(tracker.alerts(at(0).mono)[0].annotations["summary"], r"server-1: a\n\u001b[2Jb");
+}

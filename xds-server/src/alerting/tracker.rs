@@ -9,6 +9,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
+use tidegate_process::terminal::escape;
 
 /// How long a resolved alert keeps being sent. Alertmanager resolves an alert itself after 5 min without an update.
 const RESOLVED_RETENTION: Millis = Millis(300_000);
@@ -103,9 +104,10 @@ impl AlertTracker {
 
     fn alert(&self, key: &Key, alert: &TrackedAlert) -> Alert {
         let mut labels = key.labels.clone();
+        labels.values_mut().for_each(|value| *value = escape(value));
         labels.insert("alertname", key.rule.to_owned());
         labels.insert("server", self.server.clone());
-        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, alert.message))]);
+        let mut annotations = BTreeMap::from([("summary", escape(&format!("{}: {}", self.server, alert.message)))]);
         if let Some(Rule { severity, description, runbook, .. }) = self.rules.get(key.rule) {
             labels.insert("severity", severity.clone());
             annotations.extend([("description", description.clone()), ("runbook", runbook.clone())]);

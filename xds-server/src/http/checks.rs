@@ -12,7 +12,7 @@ use tidegate_domain::{Health, Subject};
 #[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let model = app.model()?;
-    let status = render::status(&app, &model);
+    let status = render::status(&app, &model).await;
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();

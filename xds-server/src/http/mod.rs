@@ -8,12 +8,14 @@ mod extract;
 mod history;
 mod kubernetes;
 mod listener;
+mod protection;
 mod reads;
 mod render;
 mod rollouts;
 mod writes;
 
 pub(crate) use listener::ApiListener;
+pub(crate) use protection::Protection;
 
 use crate::app::App;
 use crate::metrics::ScrapeInputs;

@@ -16,7 +16,7 @@ use tidegate_domain::{Endpoint, Fleet, SplitReport, Subject, Verdict};
 
 #[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
 pub(super) async fn status(_: Caller, app: Shared) -> JsonResult<api::Status> {
-    Ok(Json(render::status(&app, &*app.model()?)))
+    Ok(Json(render::status(&app, &app.model()?).await))
 }
 
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
@@ -128,7 +128,7 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
     messages.extend(fleet_messages(&model));
     let drains = model.intents.drains.iter().filter(|d| api_render::concerns(fleet, about, d.scope.into()));
-    messages.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
+    messages.extend(drains.map(|d| format!("drain #{} of {} by {}: {}", d.id, d.scope.name(fleet), d.by.0, d.reason)));
     let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
     let would_change = verdict.map(changes).unwrap_or_default();
     let recent_events = api_render::recent_events(fleet, about, &super::history::newest(app).await);

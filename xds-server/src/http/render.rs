@@ -2,6 +2,7 @@
 
 use crate::app::App;
 use crate::clock;
+use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render;
 use tidegate_api::tokens::hex;
@@ -17,7 +18,8 @@ pub(super) fn store(state: &StoreState) -> String {
     }
 }
 
-pub(super) fn status(app: &App, model: &Model) -> api::Status {
+pub(super) async fn status(app: &App, model: &Arc<Model>) -> api::Status {
+    let unprotected = super::protection::unprotected(app, model).await;
     let (fleet, now, wall) = (&model.fleet, clock::mono(), clock::wall());
     let unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     let progress = app.peers.progress(model.generation);
@@ -52,9 +54,11 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         automation_safety: render::switch(&model.intents.automation.safety, wall),
         automation_economic: render::switch(&model.intents.automation.economic, wall),
         drains: model.intents.drains.iter().map(|d| drain(app, model, d)).collect(),
+        freezes: render::freezes(fleet, wall),
+        overrides: render::overrides(fleet, &model.intents, wall),
         waits: model.waits(),
         alarms,
-        unprotected: model.gaps.to_vec(),
+        unprotected,
         vantages_eligible: u32::try_from(eligible).unwrap_or(u32::MAX),
         vantages_configured: u32::try_from(fleet.vantages.len()).unwrap_or(u32::MAX),
         edges,
@@ -104,12 +108,13 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
     };
     api::DrainState {
         id: drain.id,
-        location: fleet.subject_name(drain.scope.into()),
+        location: drain.scope.name(fleet),
         service: drain.service.map(|s| fleet.services[s.at()].name.to_string()),
         by: drain.by.0.clone(),
         reason: drain.reason.clone(),
         until_ms: drain.until.map(|u| u.0),
         grace_ms: drain.grace.0,
+        break_glass: drain.break_glass,
         left: left.collect(),
         edges_behind: app.peers.progress(model.generation).outstanding,
         new_requests_milli_rps: milli_rps,

@@ -12,7 +12,9 @@ use tidegate_api as api;
 use tidegate_api::render as api_render;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{CommandReply, DrainCommand, Input, Model, OperatorCommand, RampCommand, ReloadCommand};
+use tidegate_controller::{
+    CommandReply, DrainCommand, DrainOwner, Input, Model, OperatorCommand, RampCommand, ReloadCommand, RestoreCommand,
+};
 use tidegate_domain::{Fleet, Millis};
 use tidegate_translate::hosts;
 
@@ -45,6 +47,11 @@ impl<'a> AuditedWrite<'a> {
         if write.reason.is_empty() {
             let remedy = "give a short reason; it is recorded in the audit log";
             return Err(write.bad_request("the reason is empty", remedy).await);
+        }
+        if write.reason.len() > api::REASON_MAX_BYTES {
+            let why =
+                format!("the reason has {} bytes, and the limit is {}", write.reason.len(), api::REASON_MAX_BYTES);
+            return Err(write.bad_request(why, "shorten it, or link to a ticket").await);
         }
         Ok(write)
     }
@@ -83,7 +90,12 @@ async fn submit_drain_or_restore(
     dry_run: bool,
     command: OperatorCommand,
 ) -> JsonResult<api::DrainAnswer> {
-    let (role, model) = (if dry_run { Role::Viewer } else { Role::Operator }, app.model()?);
+    let role = match &command {
+        _ if dry_run => Role::Viewer,
+        OperatorCommand::Drain(DrainCommand { break_glass: true, .. }) => Role::Admin,
+        _ => Role::Operator,
+    };
+    let model = app.model()?;
     let write = AuditedWrite::new(app, caller, role, command.description(), reason).await?;
     let CommandReply { id, messages, plans, changed } = write.submit(command).await?;
     let splits = plans.map(|(before, after)| api_render::changes(&model.fleet, &before, &after)).unwrap_or_default();
@@ -96,9 +108,9 @@ pub(super) async fn drain(
     app: Shared,
     JsonBody(request): JsonBody<api::DrainRequest>,
 ) -> JsonResult<api::DrainAnswer> {
-    let api::DrainRequest { location, service, for_ms, grace_ms, reason, dry_run } = request;
+    let api::DrainRequest { location, service, for_ms, grace_ms, break_glass, reason, dry_run } = request;
     let (duration, grace) = (for_ms.map(Millis), grace_ms.map_or(GRACE, Millis));
-    let command = OperatorCommand::Drain(DrainCommand { location, service, duration, grace, dry_run });
+    let command = OperatorCommand::Drain(DrainCommand { location, service, duration, grace, break_glass, dry_run });
     submit_drain_or_restore(&app, &caller, &reason, dry_run, command).await
 }
 
@@ -108,8 +120,14 @@ pub(super) async fn restore(
     app: Shared,
     JsonBody(request): JsonBody<api::RestoreRequest>,
 ) -> JsonResult<api::DrainAnswer> {
-    let api::RestoreRequest { location, service, reason, dry_run } = request;
-    let command = OperatorCommand::Restore { location, service, dry_run };
+    let api::RestoreRequest { location, service, owner, all, reason, dry_run } = request;
+    let owner = match (owner, all) {
+        (None, false) => DrainOwner::Caller,
+        (None, true) => DrainOwner::Anyone,
+        (Some(owner), false) => DrainOwner::Named(owner),
+        (Some(_), true) => return Err(bad_request("`owner` and `all` are both set", "set only one").into()),
+    };
+    let command = OperatorCommand::Restore(RestoreCommand { location, service, owner, dry_run });
     submit_drain_or_restore(&app, &caller, &reason, dry_run, command).await
 }
 

@@ -323,7 +323,25 @@ fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
 /// Whether the plan has no weight in the drain's location.
 pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     let splits = plan.splits.iter().filter(|s| covers_class(fleet, drain, s.class));
-    !splits.flat_map(|s| &s.weights).any(|w| inside(fleet, drain, w.region))
+    !splits.flat_map(|s| &s.weights).any(|w| reaches(fleet, plan, drain, w.region))
+}
+
+/// Whether weight on a region sends requests to the drain's target.
+fn reaches(fleet: &Fleet, plan: &Plan, drain: &Drain, region: RegionIx) -> bool {
+    match drain.scope {
+        Scope::Endpoint(e) => fleet.endpoints[e.at()].region == region && !plan.excluded_endpoints.contains(&e),
+        Scope::Provider(_) | Scope::Region(_) => inside(fleet, drain, region),
+    }
+}
+
+/// Progress of a drained endpoint. Edges no longer report it, so its open requests are given time to finish.
+fn endpoint_progress(fleet: &Fleet, drain: &Drain, spent: Millis) -> DrainProgress {
+    let limit = longest_timeout(fleet, drain).map_or(drain.grace, |longest| longest.min(drain.grace));
+    let (phase, waits) = match limit.0.saturating_sub(spent.0).div_ceil(1000) {
+        0 => (DrainPhase::Done, Vec::new()),
+        left => (DrainPhase::Emptying, vec![format!("requests that were open there have {left} s left to finish")]),
+    };
+    DrainProgress { phase, left: Vec::new(), milli_rps: None, open: None, waits }
 }
 
 /// Returns a predicate for the published names that a drain covers.
@@ -434,12 +452,20 @@ pub(crate) fn progress(
 ) -> DrainProgress {
     let mut left = Vec::new();
     for split in plan.iter().flat_map(|p| &p.splits).filter(|s| covers_class(fleet, drain, s.class)) {
-        let share: u16 = split.weights.iter().filter(|w| inside(fleet, drain, w.region)).map(|w| w.share.get()).sum();
+        let share: u16 = split
+            .weights
+            .iter()
+            .filter(|w| plan.is_some_and(|p| reaches(fleet, p, drain, w.region)))
+            .map(|w| w.share.get())
+            .sum();
         if share > 0 {
             left.push((split.class, split.group, Bps::new(share).unwrap_or(Bps::FULL)));
         }
     }
     let emptied = loads.emptied(drain.id).filter(|_| left.is_empty());
+    if let (Scope::Endpoint(_), Some(since)) = (drain.scope, emptied) {
+        return endpoint_progress(fleet, drain, now.since(since));
+    }
     let observed = loads.observed_load(&connected.edges, emptied, now, &drained(fleet, drain));
     let (phase, open, waits) = match (left.is_empty(), emptied) {
         (false, _) => (DrainPhase::Stepping, observed.open, Vec::new()),

@@ -175,7 +175,7 @@ pub enum DenialKind {
     BadRequest,
     /// The request would violate a safety rule.
     Unsafe,
-    /// A broader drain covers the location to restore.
+    /// A broader drain, or another operator's, covers the location to restore.
     Covered,
     /// Too many drains or overrides are already active.
     TooMany,

@@ -171,13 +171,7 @@ pub enum OperatorCommand {
     /// Move traffic off a location.
     Drain(DrainCommand),
     /// Let a location receive traffic again.
-    Restore {
-        /// `aws` or `aws/us-east-1`.
-        location: String,
-        /// Restore only this service.
-        service: Option<String>,
-        dry_run: bool,
-    },
+    Restore(RestoreCommand),
     /// Pause or resume automation.
     Automation {
         /// `false` resumes.
@@ -226,7 +220,7 @@ pub enum OperatorCommand {
 /// A request to drain a location. Once accepted, it is stored as a [`tidegate_domain::Drain`].
 #[derive(Debug, Clone, Default)]
 pub struct DrainCommand {
-    /// `aws` or `aws/us-east-1`.
+    /// `aws`, `aws/us-east-1` or an endpoint.
     pub location: String,
     /// Drain only this service.
     pub service: Option<String>,
@@ -234,7 +228,29 @@ pub struct DrainCommand {
     pub duration: Option<Millis>,
     /// Grace period for open streams.
     pub grace: Millis,
+    /// See [`tidegate_domain::Drain::break_glass`].
+    pub break_glass: bool,
     pub dry_run: bool,
+}
+
+/// A request to end drains of a location.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreCommand {
+    /// `aws`, `aws/us-east-1` or an endpoint.
+    pub location: String,
+    /// Restore only this service.
+    pub service: Option<String>,
+    pub owner: DrainOwner,
+    pub dry_run: bool,
+}
+
+/// Selects the operators whose drains a restore ends.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum DrainOwner {
+    #[default]
+    Caller,
+    Named(String),
+    Anyone,
 }
 
 /// A request to apply a new configuration.
@@ -264,10 +280,11 @@ impl OperatorCommand {
         };
         let preview = |dry_run: bool, noun: String| if dry_run { format!("a preview of {noun}") } else { noun };
         match self {
-            Self::Drain(DrainCommand { location, service, dry_run, .. }) => {
-                preview(*dry_run, format!("the drain of {}", target(location, service)))
+            Self::Drain(DrainCommand { location, service, break_glass, dry_run, .. }) => {
+                let kind = if *break_glass { "break-glass drain" } else { "drain" };
+                preview(*dry_run, format!("the {kind} of {}", target(location, service)))
             }
-            Self::Restore { location, service, dry_run } => {
+            Self::Restore(RestoreCommand { location, service, dry_run, .. }) => {
                 preview(*dry_run, format!("the restore of {}", target(location, service)))
             }
             Self::Automation { pause, safety, economic, .. } => {

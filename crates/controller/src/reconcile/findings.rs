@@ -104,7 +104,7 @@ impl Findings {
         }
         out.extend(onsets.other_latencies(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
         self.update_findings(&found, decision, out, now);
-        self.update_alarms(&live.fleet, &report, out, now);
+        self.update_alarms(&live.fleet, &current.intents.drains, &report, out, now);
         self.reannounce = false;
         current.state = Arc::new(state);
         self.verdicts = Arc::new(verdicts);
@@ -133,11 +133,18 @@ impl Findings {
     }
 
     /// Announces alarms that were raised or cleared. They are compared by text, because indexes may change in a reload.
-    fn update_alarms(&mut self, fleet: &Fleet, report: &CycleReport, out: &mut Outbox, now: Now) {
+    fn update_alarms(
+        &mut self,
+        fleet: &Fleet,
+        drains: &[tidegate_domain::Drain],
+        report: &CycleReport,
+        out: &mut Outbox,
+        now: Now,
+    ) {
         let active = std::mem::take(&mut self.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
         for alarm in &report.alarms {
-            let text = tidegate_planner::why::alarm_message(alarm, fleet);
+            let text = crate::state::intents::alarm_message(alarm, fleet, drains);
             let stored = active.iter().find(|s| s.text == text);
             if self.reannounce || stored.is_none() {
                 out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });

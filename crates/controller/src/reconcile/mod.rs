@@ -4,6 +4,7 @@
 pub(crate) mod admission;
 pub(crate) mod committer;
 pub(crate) mod cycle;
+pub(crate) mod drains;
 pub(crate) mod election;
 pub(crate) mod findings;
 pub(crate) mod overrides;

@@ -21,12 +21,17 @@ pub(crate) fn request_automation(
     requester: &Requester,
     pause: bool,
     (safety, economic): (bool, bool),
-    until: Option<Wall>,
+    (duration, wall): (Option<Millis>, Wall),
 ) -> Result<CommandAction, Denial> {
     if !safety && !economic {
         let why = "no kind of automation is named";
         return Err(Denial::new(DenialKind::BadRequest, why, "name `safety`, `economic` or both"));
     }
+    if !pause && duration.is_some() {
+        return Err(Denial::new(DenialKind::BadRequest, "only a pause can have a duration", "omit --for"));
+    }
+    let until = intents::expiry_time(duration, wall)?;
+    let end = |until: Option<Wall>| until.map_or("until resumed".to_owned(), |until| format!("for {}", until - wall));
     let to = if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
     let mut intents = cx.current.intents.clone();
     let (mut messages, mut events) = (Vec::new(), Vec::new());
@@ -38,17 +43,29 @@ pub(crate) fn request_automation(
         if !wanted || *switch == to {
             continue;
         }
+        // A pause never shortens another operator's.
+        if let AutomationSwitch::Paused { by, until: theirs, reason } = &*switch
+            && by.0 != requester.by
+            && until.is_some_and(|until| theirs.is_none_or(|theirs| theirs > until))
+        {
+            let (kind, end) = (kind.as_str(), end(*theirs));
+            messages.push(format!("automation of {kind} moves stays paused {end}, by {} ({reason})", by.0));
+            continue;
+        }
         *switch = to.clone();
         let (state, event_kind) = if pause {
-            ("paused", EventKind::AutomationPaused { kind, until })
+            (format!("paused {}", end(until)), EventKind::AutomationPaused { kind, until })
         } else {
-            ("on", EventKind::AutomationResumed { kind })
+            ("on".to_owned(), EventKind::AutomationResumed { kind })
         };
         messages.push(format!("automation of {} moves is {state}", kind.as_str()));
         events.push(requester.event(event_kind));
     }
-    if events.is_empty() {
+    if messages.is_empty() {
         return Ok(CommandAction::unchanged("automation is already in that state"));
+    }
+    if events.is_empty() {
+        return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
     }
     Ok(CommandAction::set_intents(intents, events, CommandReply::applied(0, messages)))
 }

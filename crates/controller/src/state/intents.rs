@@ -1,11 +1,11 @@
 //! Operator intents: resolving their scope, ending them, and expiry.
 
-use crate::protocol::effect::Denial;
+use crate::protocol::effect::{Denial, DenialKind};
 use crate::storage::journal::event;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx, RegionName,
-    Restore, Scope, ServiceIx, Wall,
+    Alarm, Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx,
+    RegionName, Restore, Scope, ServiceIx, Wall,
 };
 use tidegate_store::record::{Event, EventKind, Location};
 
@@ -14,11 +14,16 @@ pub(crate) const ABORT_DURATION: Millis = Millis(3_600_000);
 /// Maximum active drains and restores. Together they must fit in one store value.
 pub(crate) const DRAINS_MAX: usize = 100;
 const RESTORES_MAX: usize = 50;
-/// Maximum bytes of a drain's reason and subject. All intents must fit in one store value.
+/// Maximum bytes of a drain's reason and subject. All intents must fit in one store value. The journal has the whole
+/// reason.
 pub(crate) const REASON_MAX: usize = 200;
 pub(crate) const SUBJECT_MAX: usize = 64;
 /// Maximum drains expired per write. The rest expire with the next write.
 const EXPIRED_MAX: usize = 8;
+/// The longest `--for` of a drain or pause.
+const DURATION_MAX: Millis = Millis(3_650 * 24 * Millis::HOUR.0);
+/// Maximum drains that an alarm names.
+const NAMED_MAX: usize = 3;
 /// Advance notice of an override's expiry.
 const ANNOUNCE: Millis = Millis(15 * 60_000);
 
@@ -35,50 +40,95 @@ pub(crate) fn scope(fleet: &Fleet, location: &str) -> Result<Scope, Denial> {
     })
 }
 
-/// Resolves a service name against the fleet.
-pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<ServiceIx>, Denial> {
-    let Some(name) = name else { return Ok(None) };
-    let found = Name::new(name).ok().and_then(|n| fleet.service(&n));
-    found.map(Some).ok_or_else(|| Denial::unknown_name("service", name, fleet.services.iter().map(|s| &s.name)))
+/// Resolves the target of a drain or restore. A plain name is a provider or, if there is none, an endpoint. An endpoint
+/// implies its service.
+pub(crate) fn target(
+    fleet: &Fleet,
+    location: &str,
+    service: Option<&str>,
+) -> Result<(Scope, Option<ServiceIx>), Denial> {
+    let service = service.map(|name| {
+        let found = Name::new(name).ok().and_then(|n| fleet.service(&n));
+        found.ok_or_else(|| Denial::unknown_name("service", name, fleet.services.iter().map(|s| &s.name)))
+    });
+    let service = service.transpose()?;
+    let unknown = match scope(fleet, location) {
+        Ok(scope) => return Ok((scope, service)),
+        Err(unknown) => unknown,
+    };
+    let name = location.strip_prefix(Scope::ENDPOINT_PREFIX).unwrap_or(location);
+    let Some((index, endpoint)) = fleet.endpoints.iter().enumerate().find(|(_, e)| e.name.as_str() == name) else {
+        let remedy = format!("{}; or an endpoint from `tidegate verdicts --all`", unknown.remedy);
+        return Err(Denial { remedy, ..unknown });
+    };
+    let (own, region) = (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
+    if endpoint.is_discovered() {
+        let why = format!("{name} stands for the pods of a cluster, which cannot be drained as one endpoint");
+        return Err(Denial::new(DenialKind::BadRequest, why, format!("name {region} and pass --service {own}")));
+    }
+    if service.is_some_and(|service| service != endpoint.service) {
+        return Err(Denial::new(DenialKind::BadRequest, format!("{name} is an endpoint of {own}"), "omit --service"));
+    }
+    Ok((Scope::Endpoint(index.into()), Some(endpoint.service)))
 }
 
-/// Whether `inner` is `outer` or one of its regions.
-fn contains(fleet: &Fleet, outer: Scope, inner: Scope) -> bool {
-    outer == inner || matches!(inner, Scope::Region(r) if outer == Scope::Provider(fleet.provider_of(r)))
+/// The end of a drain or pause that lasts for `duration`.
+pub(crate) fn expiry_time(duration: Option<Millis>, wall: Wall) -> Result<Option<Wall>, Denial> {
+    if duration.is_some_and(|duration| duration == Millis(0) || duration > DURATION_MAX) {
+        let why = "the duration must be more than 0 and at most 3650 days";
+        return Err(Denial::new(DenialKind::BadRequest, why, "change --for, or omit it to set no end"));
+    }
+    Ok(duration.map(|duration| wall + duration))
 }
 
-/// Whether a restore ends the drain: it must cover the same location or a region within it, and the same service or all
-/// services.
+/// Whether a restore applies to the drain: it must name the same location or the region's provider, and the same
+/// service or all services. A host under maintenance stays drained when its region is restored.
 pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Option<ServiceIx>) -> bool {
-    contains(fleet, scope, drain.scope) && (service.is_none() || service == drain.service)
+    match drain.scope {
+        Scope::Endpoint(_) => drain.scope == scope,
+        Scope::Provider(_) | Scope::Region(_) => {
+            scope.contains(fleet, drain.scope) && (service.is_none() || service == drain.service)
+        }
+    }
 }
 
-/// Finds a drain that covers all of `scope` but that restoring `scope` would not end.
-pub(crate) fn broader_drain<'a>(
-    fleet: &Fleet,
-    drains: &'a [Drain],
-    scope: Scope,
-    service: Option<ServiceIx>,
-) -> Option<&'a Drain> {
-    let covers = |d: &Drain| contains(fleet, d.scope, scope) && (d.service.is_none() || d.service == service);
-    drains.iter().find(|d| covers(d) && !ended_by(fleet, d, scope, service))
-}
-
-/// Records a restore, then ends and returns the drains that it covers.
-pub(crate) fn restore(
-    fleet: &Fleet,
-    intents: &mut Intents,
-    scope: Scope,
-    service: Option<ServiceIx>,
-    at: Wall,
-) -> Vec<Drain> {
-    let ended = intents.drains.extract_if(.., |d| ended_by(fleet, d, scope, service)).collect();
+/// Records a restore, which lets the location refill without waiting for the dwell time.
+pub(crate) fn waive_dwell(fleet: &Fleet, intents: &mut Intents, scope: Scope, service: Option<ServiceIx>, at: Wall) {
+    let scope = if let Scope::Endpoint(e) = scope { Scope::Region(fleet.endpoints[e.at()].region) } else { scope };
     intents.restores.retain(|r| (r.scope, r.service) != (scope, service));
     if intents.restores.len() >= RESTORES_MAX {
         intents.restores.remove(0);
     }
     intents.restores.push(Restore { scope, service, at });
-    ended
+}
+
+/// The command, in backticks, with which any operator ends the drain.
+pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
+    let mut target = drain.scope.name(fleet);
+    if let Some(service) = drain.service.filter(|_| !matches!(drain.scope, Scope::Endpoint(_))) {
+        target = format!("{target} --service {}", fleet.services[service.at()].name);
+    }
+    let mut owner = drain.by.0.clone();
+    if !owner.chars().all(|c| c.is_alphanumeric() || "-_.@:/".contains(c)) {
+        owner = format!("'{}'", owner.replace('\'', "'\\''"));
+    }
+    format!("`tidegate restore {target} --owner {owner} --reason \"...\"`")
+}
+
+/// Describes an alarm. If it is about a class that lacks regions, names the drains that withhold some.
+pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> String {
+    let message = tidegate_planner::why::alarm_message(alarm, fleet);
+    let (Alarm::AllDown { class } | Alarm::Shedding { class, .. }) = *alarm else { return message };
+    let service = fleet.classes[class.at()].service;
+    let withholds = |drain: &&Drain| {
+        let mut usable =
+            fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && fleet.permits(class, e.region));
+        usable.any(|(i, e)| drain.scope == Scope::Endpoint(i.into()) || drain.covers(fleet, service, e.region))
+    };
+    drains.iter().filter(withholds).take(NAMED_MAX).fold(message, |message, drain| {
+        let (location, command) = (drain.scope.name(fleet), restore_command(fleet, drain));
+        format!("{message}. {location} is drained by drain #{}; to use it, run {command}", drain.id)
+    })
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -97,7 +147,7 @@ impl ExpiredIntents {
     /// Returns the events to journal.
     pub(crate) fn events(&self, fleet: &Fleet) -> Vec<Event> {
         let drains = self.drains.iter().filter_map(|drain| {
-            let location = Location::new(&fleet.subject_name(drain.scope.into())).ok()?;
+            let location = Location::new(&drain.scope.name(fleet)).ok()?;
             let service = drain.service.map(|s| fleet.services[s.at()].name.clone());
             Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, location, service }))
         });
@@ -172,7 +222,7 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
 pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(Override, String)> {
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
     let drains = intents.drains.iter().filter_map(|d| {
-        let (until, location) = (soon(d.until)?, fleet.subject_name(d.scope.into()));
+        let (until, location) = (soon(d.until)?, d.scope.name(fleet));
         Some((Override::Drain(d.id, until), format!("the drain of {location} ends in {}", until - wall)))
     });
     let Automation { safety, economic } = &intents.automation;

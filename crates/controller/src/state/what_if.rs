@@ -11,8 +11,9 @@ use crate::state::model::Model;
 use std::sync::Arc;
 use tidegate_domain::{
     AcceptedValue, CostBreakdown, CostDecision, CycleInput, Economics, InstancePool, Millis, Move, Observations,
-    PicoDollars, Plan, PodStart, Quote, Reason, Scope, ServiceIx, Subject, Wall,
+    PicoDollars, Plan, PodStart, Quote, Reason, RegionIx, Scope, ServiceIx, Subject, Wall,
 };
+use tidegate_planner::Contingency;
 use tidegate_planner::cost::{self, CostInput};
 
 /// The predicted effect of a loss.
@@ -78,6 +79,17 @@ impl Model {
         self.immediate_effect(&self.input(now), &lost)
     }
 
+    /// Returns each provider and region with the gaps that [`Self::what_if`] finds for its loss. Before the first plan,
+    /// there are none.
+    #[must_use]
+    pub fn single_loss_gaps(&self, now: Now) -> Vec<(String, Vec<String>)> {
+        let input = self.input(now);
+        let gaps = |lost: &Vec<Subject>| {
+            Some((self.fleet.subject_name(*lost.first()?), self.immediate_effect(&input, lost).ok()?.gaps))
+        };
+        tidegate_planner::single_losses(&self.fleet).iter().filter_map(gaps).collect()
+    }
+
     /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves that the
     /// planner would make from the current cost state. Takes up to a few seconds for a large fleet.
     pub fn forecast(&self, lose: &[String], prices: &[PriceChange], now: Now) -> Result<WhatIfForecast, Denial> {
@@ -133,8 +145,22 @@ impl Model {
             let remedy = "the first plan comes with the first cycle; try again in a moment";
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", remedy));
         };
-        let found = tidegate_planner::what_if(input, lost);
-        Ok(WhatIf { before, after: found.plan, gaps: found.gaps, starts: found.starts })
+        let Contingency { plan, report, mut gaps, starts, .. } = tidegate_planner::what_if(input, lost);
+        for alarm in &report.alarms {
+            let plain = tidegate_planner::why::alarm_message(alarm, &self.fleet);
+            if let Some(gap) = gaps.iter_mut().find(|gap| **gap == plain) {
+                *gap = intents::alarm_message(alarm, &self.fleet, &self.intents.drains);
+            }
+        }
+        let is_lost = |r: RegionIx| {
+            lost.contains(&Subject::Region(r)) || lost.contains(&Subject::Provider(self.fleet.provider_of(r)))
+        };
+        let stranded = plan.iter().flat_map(|p| &p.splits).flat_map(|s| &s.weights).any(|w| is_lost(w.region));
+        if stranded && !self.intents.automation.safety.is_on(input.view.wall) {
+            let remedy = "run `tidegate automation resume --reason \"...\"`";
+            gaps.push(format!("safety automation is paused, so the traffic would stay there; {remedy}"));
+        }
+        Ok(WhatIf { before, after: plan, gaps, starts })
     }
 
     /// Returns the quotes with these price changes applied. Figures that are fresh now never go stale.

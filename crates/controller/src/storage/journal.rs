@@ -125,9 +125,12 @@ impl Journal {
     }
 }
 
-/// Truncates to `max` bytes at a character boundary.
+/// Truncates to `max` bytes at a character boundary, and marks the cut with an ellipsis.
 pub(crate) fn clip(text: &str, max: usize) -> String {
-    text[..text.floor_char_boundary(max)].to_owned()
+    if text.len() <= max {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(max.saturating_sub('…'.len_utf8()))])
 }
 
 /// Truncates every free text in the event to [`TEXT_MAX`].

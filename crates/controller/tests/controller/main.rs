@@ -3,6 +3,7 @@
 mod control_loop;
 mod demand;
 mod detection;
+mod drains;
 mod economy;
 mod election;
 mod findings;

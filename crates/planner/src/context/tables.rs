@@ -51,11 +51,12 @@ impl PlanningContext<'_> {
             let verdict = self.q.health.endpoints.get(i).copied().unwrap_or_default();
             location.first = if location.total == 0 { i.into() } else { location.first };
             location.total += 1;
-            if self.q.view.cost.is_evicted(i.into()) {
+            if self.q.view.is_withdrawn(i.into()) {
                 location.evicted += 1;
                 location.evicted_alive |= verdict.health != Health::Down && !region_down[e.region.at()];
                 location.was_down = false;
-                (self.evicting[e.region.at()], self.all_up) = (true, false);
+                self.evicting[e.region.at()] |= self.q.view.cost.is_evicted(i.into());
+                self.all_up = false;
                 continue;
             }
             match if region_down[e.region.at()] { Health::Down } else { verdict.health } {
@@ -129,7 +130,7 @@ impl PlanningContext<'_> {
     /// The effective health of an endpoint, including a Down region or provider and eviction notices.
     pub(crate) fn health_of(&self, endpoint: EndpointIx) -> Health {
         let region = self.q.fleet.endpoints[endpoint.at()].region;
-        if self.region_is_down(region) || self.q.view.cost.is_evicted(endpoint) {
+        if self.region_is_down(region) || self.q.view.is_withdrawn(endpoint) {
             return Health::Down;
         }
         self.q.health.endpoints.get(endpoint.at()).map_or(Health::Unknown, |e| e.health)

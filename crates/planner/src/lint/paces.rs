@@ -24,9 +24,22 @@ pub(super) fn check(lint: &mut Lint) {
                 lint.report(LintRule::Unexplained, Some(s), None, message);
             }
             MoveKind::Safety => {}
+            MoveKind::Voluntary if is_break_glass(lint, s, old) => {}
             MoveKind::Voluntary | MoveKind::Economic => paced(lint, s, old, m),
         }
     }
+}
+
+/// I9: whether everything that moves leaves a location whose drain records a break-glass. Only such a move is exempt from
+/// pacing. The checks of residency, policy and limits have no exemption.
+fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
+    let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
+    let (mut covered, mut other) = (0, 0);
+    for region in old.weights.iter().map(|w| w.region) {
+        let lost = demand_share(Some(old), region).saturating_sub(demand_share(Some(s), region));
+        *if lint.break_glass.contains(&(lint.service(s.class), region)) { &mut covered } else { &mut other } += lost;
+    }
+    covered > 0 && other <= slack
 }
 
 fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {

@@ -2,6 +2,7 @@
 
 mod api;
 mod cut_off;
+mod drains;
 mod failback;
 mod fixtures;
 mod invariants;

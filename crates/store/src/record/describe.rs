@@ -26,6 +26,9 @@ fn until(at: Option<Wall>) -> String {
 fn scope(location: &Location, service: Option<&Name>) -> String {
     service.map_or_else(|| location.to_string(), |service| format!("{location} for {service}"))
 }
+fn ending(lifted: &[String]) -> String {
+    if lifted.is_empty() { String::new() } else { format!(", ending {}", lifted.join(", ")) }
+}
 fn rollout(who: &str, id: u64, to: &Revision, edge: &str, stage: RolloutStage, message: &str) -> String {
     match stage {
         RolloutStage::CanarySent => format!("{who} sent configuration {to} to canary edge {edge} (rollout {id})"),
@@ -94,11 +97,12 @@ impl Event {
         let who = &self.subject.0;
         let because = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
         let what = match &self.kind {
-            EventKind::DrainRequested { id, location, service, until: end } => {
-                format!("{who} asked to drain {}{} (drain {id})", scope(location, service.as_ref()), until(*end))
+            EventKind::DrainRequested { id, location, service, until: end, break_glass } => {
+                let how = if *break_glass { " with break-glass" } else { "" };
+                format!("{who} asked to drain {}{}{how} (drain {id})", scope(location, service.as_ref()), until(*end))
             }
-            EventKind::Restored { location, service } => {
-                format!("{who} restored {}", scope(location, service.as_ref()))
+            EventKind::Restored { location, service, lifted } => {
+                format!("{who} restored {}{}", scope(location, service.as_ref()), ending(lifted))
             }
             EventKind::DrainExpired { id, location, service } => {
                 format!("Drain {id} of {} expired", scope(location, service.as_ref()))

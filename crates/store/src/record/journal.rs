@@ -126,12 +126,15 @@ pub enum EventKind {
         service: Option<Name>,
         /// Expiry time.
         until: Option<Wall>,
+        break_glass: bool,
     },
-    /// A location may receive traffic again.
+    /// An operator ended drains of a location.
     Restored {
         location: Location,
         /// The service, or `None` for all.
         service: Option<Name>,
+        /// The other operators' drains that this ended, such as `drain 7 by bob`.
+        lifted: Vec<String>,
     },
     DrainExpired {
         id: u64,
@@ -456,12 +459,19 @@ fn location_from_wire(msg: Option<w::Location>) -> Result<(Location, Option<Name
 fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
     use w::event::Kind;
     match kind {
-        EventKind::DrainRequested { id, location, service, until } => Kind::DrainRequested(w::DrainRequested {
-            id: *id,
-            location: Some(location_to_wire(location, service.as_ref())),
-            until: until.map(|t| t.0),
+        EventKind::DrainRequested { id, location, service, until, break_glass } => {
+            Kind::DrainRequested(w::DrainRequested {
+                break_glass: *break_glass,
+                id: *id,
+                location: Some(location_to_wire(location, service.as_ref())),
+                until: until.map(|t| t.0),
+            })
+        }
+        EventKind::Restored { location, service, lifted } => Kind::Restored(w::Restored {
+            location: location.to_string(),
+            service: service.as_ref().map(ToString::to_string),
+            lifted: lifted.clone(),
         }),
-        EventKind::Restored { location, service } => Kind::Restored(location_to_wire(location, service.as_ref())),
         EventKind::DrainExpired { id, location, service } => {
             Kind::DrainExpired(w::DrainEnded { id: *id, location: Some(location_to_wire(location, service.as_ref())) })
         }
@@ -527,13 +537,13 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
 fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
     use w::event::Kind;
     Ok(match msg {
-        Kind::DrainRequested(w::DrainRequested { id, location, until }) => {
+        Kind::DrainRequested(w::DrainRequested { id, location, until, break_glass }) => {
             let (location, service) = location_from_wire(location)?;
-            EventKind::DrainRequested { id, location, service, until: until.map(Wall) }
+            EventKind::DrainRequested { id, location, service, until: until.map(Wall), break_glass }
         }
-        Kind::Restored(location) => {
-            let (location, service) = location_from_wire(Some(location))?;
-            EventKind::Restored { location, service }
+        Kind::Restored(w::Restored { location, service, lifted }) => {
+            let (location, service) = location_from_wire(Some(w::Location { location, service }))?;
+            EventKind::Restored { location, service, lifted }
         }
         Kind::DrainExpired(w::DrainEnded { id, location }) => {
             let (location, service) = location_from_wire(location)?;

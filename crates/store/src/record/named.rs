@@ -31,12 +31,12 @@ pub struct NamedApiOverride {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedDrain {
     pub id: u64,
-    /// Provider or region.
     pub location: Location,
     /// The service, or `None` for all.
     pub service: Option<Name>,
     pub until: Option<Wall>,
     pub grace: Millis,
+    pub break_glass: bool,
     pub reason: String,
     pub by: Principal,
     pub at: Wall,
@@ -50,18 +50,35 @@ pub struct NamedRestore {
     pub service: Option<Name>,
     pub at: Wall,
 }
-/// A provider or a region by name.
+/// A provider, region or endpoint by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Location {
     /// `aws`.
     Provider(Name),
     /// `aws/us-east-1`.
     Region(RegionName),
+    /// `endpoint:web-1`.
+    Endpoint(Name),
 }
 impl Location {
-    /// Parses `aws` or `aws/us-east-1`.
+    /// Parses `aws`, `aws/us-east-1` or `endpoint:web-1`.
     pub fn new(text: &str) -> Result<Self, tidegate_domain::NameError> {
+        if let Some(endpoint) = text.strip_prefix(Scope::ENDPOINT_PREFIX) {
+            return Name::new(endpoint).map(Self::Endpoint);
+        }
         if text.contains('/') { RegionName::new(text).map(Self::Region) } else { Name::new(text).map(Self::Provider) }
+    }
+
+    /// The location's index in `fleet`, if it has one.
+    #[must_use]
+    pub fn scope(&self, fleet: &Fleet) -> Option<Scope> {
+        match self {
+            Self::Provider(name) => fleet.provider(name).map(Scope::Provider),
+            Self::Region(name) => fleet.region(name).map(Scope::Region),
+            Self::Endpoint(name) => {
+                fleet.endpoints.iter().position(|e| e.name == *name).map(|e| Scope::Endpoint(e.into()))
+            }
+        }
     }
 }
 impl std::fmt::Display for Location {
@@ -69,6 +86,7 @@ impl std::fmt::Display for Location {
         match self {
             Self::Provider(name) => name.fmt(f),
             Self::Region(name) => name.fmt(f),
+            Self::Endpoint(name) => write!(f, "{}{name}", Scope::ENDPOINT_PREFIX),
         }
     }
 }
@@ -90,18 +108,20 @@ impl NamedIntents {
         let location = |scope: &Scope| match scope {
             Scope::Provider(p) => fleet.providers.get(p.at()).map(|p| Location::Provider(p.name.clone())),
             Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Location::Region(r.name.clone())),
+            Scope::Endpoint(e) => fleet.endpoints.get(e.at()).map(|e| Location::Endpoint(e.name.clone())),
         };
         let service_name = |ix: Option<ServiceIx>| match ix {
             None => Some(None),
             Some(ix) => fleet.services.get(ix.at()).map(|s| Some(s.name.clone())),
         };
-        let drain = |Drain { id, scope, service, until, grace, reason, by, at }: &Drain| {
+        let drain = |Drain { id, scope, service, until, grace, break_glass, reason, by, at }: &Drain| {
             Some(NamedDrain {
                 id: *id,
                 location: location(scope)?,
                 service: service_name(*service)?,
                 until: *until,
                 grace: *grace,
+                break_glass: *break_glass,
                 reason: reason.clone(),
                 by: by.clone(),
                 at: *at,
@@ -125,17 +145,14 @@ impl NamedIntents {
     #[must_use]
     pub fn resolve(&self, fleet: &Fleet) -> (Intents, Vec<u64>) {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
-        let scope = |location: &Location| match location {
-            Location::Provider(name) => fleet.provider(name).map(Scope::Provider),
-            Location::Region(name) => fleet.region(name).map(Scope::Region),
-        };
+        let scope = |location: &Location| location.scope(fleet);
         let service_index = |name: &Option<Name>| match name {
             None => Some(None),
             Some(name) => fleet.service(name).map(Some),
         };
         let mut orphaned = Vec::new();
         let mut resolved = Vec::new();
-        for NamedDrain { id, location, service, until, grace, reason, by, at } in drains {
+        for NamedDrain { id, location, service, until, grace, break_glass, reason, by, at } in drains {
             match (scope(location), service_index(service)) {
                 (Some(scope), Some(service)) => resolved.push(Drain {
                     id: *id,
@@ -143,6 +160,7 @@ impl NamedIntents {
                     service,
                     until: *until,
                     grace: *grace,
+                    break_glass: *break_glass,
                     reason: reason.clone(),
                     by: by.clone(),
                     at: *at,
@@ -172,7 +190,7 @@ impl NamedIntents {
 }
 
 mirror! {
-    NamedDrain => w::NamedDrain { id, location, service, until, grace as grace_ms, reason, by, at }
+    NamedDrain => w::NamedDrain { id, location, service, until, grace as grace_ms, break_glass, reason, by, at }
     NamedRestore => w::NamedRestore { location, service, at }
     NamedApiOverride => w::NamedApiOverride { provider, impaired, reason, by, until }
 }

@@ -22,7 +22,7 @@ mirror! {
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
-    Drain => w::Drain { id, service, until, grace as grace_ms, reason, by, at; scope }
+    Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, reason, by, at; scope }
     Restore => w::Restore { service, at; scope }
 }
 
@@ -238,6 +238,7 @@ impl Wire<w::Scope> for Scope {
         let kind = match self {
             Self::Provider(provider) => w::scope::Kind::Provider(provider.to_wire()),
             Self::Region(region) => w::scope::Kind::Region(region.to_wire()),
+            Self::Endpoint(endpoint) => w::scope::Kind::Endpoint(endpoint.to_wire()),
         };
         w::Scope { kind: Some(kind) }
     }
@@ -245,6 +246,7 @@ impl Wire<w::Scope> for Scope {
         Ok(match kind.ok_or_else(|| missing("Scope.kind"))? {
             w::scope::Kind::Provider(provider) => Self::Provider(parse("Scope.provider", provider)?),
             w::scope::Kind::Region(region) => Self::Region(parse("Scope.region", region)?),
+            w::scope::Kind::Endpoint(endpoint) => Self::Endpoint(parse("Scope.endpoint", endpoint)?),
         })
     }
 }

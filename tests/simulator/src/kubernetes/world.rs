@@ -123,7 +123,10 @@ impl World {
     }
 
     pub(super) fn restore(&mut self, location: &str) -> Result<CommandReply, Denial> {
-        self.request(OperatorCommand::Restore { location: location.to_owned(), service: None, dry_run: false })
+        self.request(OperatorCommand::Restore(tidegate_controller::RestoreCommand {
+            location: location.to_owned(),
+            ..Default::default()
+        }))
     }
 
     /// Replaces the configuration by the shipped fleet with these edits.

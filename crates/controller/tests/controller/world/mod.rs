@@ -457,5 +457,5 @@ pub fn reload_with_canary(candidate: &Candidate, from: Revision, edges: Vec<Conn
     reload_with(candidate, ReloadCommand { from, mode, ..ReloadCommand::default() })
 }
 pub fn restore(location: &str) -> OperatorCommand {
-    OperatorCommand::Restore { location: location.to_owned(), service: None, dry_run: false }
+    OperatorCommand::Restore(RestoreCommand { location: location.to_owned(), ..RestoreCommand::default() })
 }

@@ -256,7 +256,17 @@ impl World {
     }
     pub(crate) fn drain(&mut self, id: u64, scope: Scope) -> Drain {
         let (reason, by) = ("test".to_owned(), Principal("tester".to_owned()));
-        let drain = Drain { id, scope, service: None, until: None, grace: Millis(0), reason, by, at: self.wall() };
+        let drain = Drain {
+            id,
+            scope,
+            service: None,
+            until: None,
+            grace: Millis(0),
+            break_glass: false,
+            reason,
+            by,
+            at: self.wall(),
+        };
         self.intents.drains.push(drain.clone());
         drain
     }

@@ -351,6 +351,7 @@ fn intents_survive_a_fleet_change() {
         service: None,
         until: None,
         grace: Millis(0),
+        break_glass: id == 1,
         reason: "test".into(),
         by: Principal("ann".into()),
         at: Wall(5),
@@ -376,7 +377,13 @@ fn events_are_described_in_one_sentence() {
     };
     let location = Location::new("aws/us-east-1").unwrap();
     let until = Some(Wall(1_772_352_000_000));
-    let drain = EventKind::DrainRequested { id: 7, location, service: Some(Name::new("payroll").unwrap()), until };
+    let drain = EventKind::DrainRequested {
+        id: 7,
+        location,
+        service: Some(Name::new("payroll").unwrap()),
+        until,
+        break_glass: false,
+    };
     assert_eq!(
         describe("ann", "kernel upgrade", drain),
         "ann asked to drain aws/us-east-1 for payroll until 2026-03-01 08:00:00 UTC (drain 7): kernel upgrade."

@@ -247,6 +247,7 @@ impl Draw {
                 service: d.some(|d| ServiceIx(d.u32())),
                 until: d.some(Draw::wall),
                 grace: d.millis(),
+                break_glass: false,
                 reason: d.text(),
                 by: Principal(d.text()),
                 at: d.wall(),
@@ -615,12 +616,13 @@ impl Draw {
         use EventKind as E;
         match self.below(22) {
             0 => E::DrainRequested {
+                break_glass: false,
                 id: self.u64(),
                 location: self.location(),
                 service: self.some(Draw::name),
                 until: self.some(Draw::wall),
             },
-            1 => E::Restored { location: self.location(), service: self.some(Draw::name) },
+            1 => E::Restored { location: self.location(), service: self.some(Draw::name), lifted: Vec::new() },
             2 => E::DrainExpired { id: self.u64(), location: self.location(), service: self.some(Draw::name) },
             3 => E::AutomationPaused { kind: self.kind(), until: self.some(Draw::wall) },
             4 => E::AutomationResumed { kind: self.kind() },
@@ -740,6 +742,7 @@ impl Draw {
                 service: d.some(Draw::name),
                 until: d.some(Draw::wall),
                 grace: d.millis(),
+                break_glass: false,
                 reason: d.text(),
                 by: Principal(d.text()),
                 at: d.wall(),

@@ -1,0 +1,238 @@
+//! The `drain` and `restore` commands. Each operator's drain is separate, and holds until it ends.
+
+use crate::protocol::effect::{CommandReply, Denial, DenialKind};
+use crate::protocol::input::{DrainCommand, DrainOwner, Now, RestoreCommand};
+use crate::reconcile::transaction::describe_move;
+use crate::state::change::{CommandAction, Requester};
+use crate::state::context::Context;
+use crate::state::current::ActiveConfig;
+use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
+use crate::storage::journal::clip;
+use std::sync::Arc;
+use tidegate_domain::{
+    Bps, ClassSplit, Drain, Endpoint, Fleet, Health, Intents, Name, Observations, Plan, PlannerState, Principal, Scope,
+    ServiceIx, TargetState, Wall,
+};
+use tidegate_planner::{DrainError, DrainPreview, DrainStep};
+use tidegate_store::record::{EventKind, Location};
+
+pub(crate) fn request_drain(
+    cx: Context,
+    live: &ActiveConfig,
+    requester: &Requester,
+    command: &DrainCommand,
+    now: Now,
+) -> Result<CommandAction, Denial> {
+    let (fleet, active) = (&*live.fleet, &cx.current.intents.drains);
+    let (scope, service) = intents::target(fleet, &command.location, command.service.as_deref())?;
+    let (until, by) = (intents::expiry_time(command.duration, now.wall)?, caller(requester));
+    let own = active.iter().find(|d| (d.scope, d.service, &d.by) == (scope, service, &by));
+    let break_glass = command.break_glass || own.is_some_and(|d| d.break_glass);
+    let is_same = |d: &&Drain| (d.until, d.grace, d.break_glass) == (until, command.grace, break_glass);
+    if let Some(same) = own.filter(is_same) {
+        let message = format!("already active: {}", describe(fleet, same, now.wall));
+        return Ok(CommandAction::Reply(CommandReply { id: same.id, ..CommandReply::unchanged(vec![message]) }));
+    }
+    if own.is_none() && active.len() >= intents::DRAINS_MAX {
+        let why = format!("{} drains are already active", intents::DRAINS_MAX);
+        return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
+    }
+    // The journal sequence grows with every persisted drain, so ids are unique.
+    let (id, at) = own.map_or((cx.journal.end.sequence + 1, now.wall), |d| (d.id, d.at));
+    let (grace, reason) = (command.grace, clip(&requester.reason, REASON_MAX));
+    let mut drain = Drain { id, scope, service, until, grace, break_glass, reason, by, at };
+    let (mut messages, plans) = match own {
+        // A new expiry moves no traffic, so no rule may refuse it.
+        Some(own) if own.break_glass == break_glass => (Vec::new(), None),
+        Some(_) | None => {
+            let (messages, plan) = admit(cx, live, &mut drain, now)?;
+            (messages, cx.decisions.published.clone().map(|current| (current, Arc::new(plan))))
+        }
+    };
+    if own.is_some() {
+        let end = command.duration.map_or("lasts until restored".to_owned(), |left| format!("ends in {left}"));
+        messages.insert(0, format!("drain #{id} of {} is already active; it now {end}", scope.name(fleet)));
+    }
+    let others = active.iter().filter(|d| d.id != id && overlaps(fleet, d, scope, service));
+    messages.extend(others.map(|d| format!("also active: {}", describe(fleet, d, now.wall))));
+    if command.dry_run {
+        return Ok(CommandAction::Reply(CommandReply { plans, ..CommandReply::unchanged(messages) }));
+    }
+    let (location, service_name) = names(fleet, scope, service)?;
+    let kind = EventKind::DrainRequested { id, location, service: service_name, until, break_glass: drain.break_glass };
+    let mut intents = cx.current.intents.clone();
+    intents.restores.retain(|r| r.scope != scope || r.service != service);
+    intents.drains.retain(|d| d.id != id);
+    intents.drains.push(drain);
+    intents.drains.sort_by_key(|d| d.id);
+    let answer = CommandReply { id, messages, plans, changed: true };
+    Ok(CommandAction::set_intents(intents, vec![requester.event(kind)], answer))
+}
+
+/// Checks a drain against the safety rules, and returns a description of its steps and its final plan. A drain of a
+/// dead location becomes a break-glass drain if it has traffic to move or would be refused.
+fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Result<(Vec<String>, Plan), Denial> {
+    let (fleet, state, view) = (&*live.fleet, &*cx.current.state, cx.view(&cx.current.intents, now));
+    let check = |drain: &Drain| tidegate_planner::drain_check(fleet, &live.mask, state, &view, drain, now.mono);
+    let is_dead = appears_dead(fleet, state, &view, drain, now);
+    let mut messages = Vec::new();
+    let preview = match check(drain) {
+        Ok(preview) if drain.break_glass || !is_dead || preview.steps.is_empty() => preview,
+        Err(refusal) if drain.break_glass => return Err(unsafe_drain(&refusal, "")),
+        ordinary => {
+            drain.break_glass = true;
+            let forced = check(drain).map_err(|refusal| unsafe_drain(&refusal, ""))?;
+            if let (Err(refusal), false) = (ordinary, is_dead) {
+                return Err(unsafe_drain(&refusal, ", or add --break-glass (role admin) to move the traffic at once"));
+            }
+            messages.push(format!("probers see {} failing, so the drain uses break-glass", drain.scope.name(fleet)));
+            forced
+        }
+    };
+    messages.extend(steps(&preview, fleet, drain));
+    Ok((messages, preview.plan))
+}
+
+/// Whether the drain's endpoints have failed: none is known to be alive, and those that a prober sees are down or
+/// failing. One prober suffices, because an operator has asked for the move. Silence alone does not.
+fn appears_dead(fleet: &Fleet, state: &PlannerState, view: &Observations, drain: &Drain, now: Now) -> bool {
+    let fresh =
+        || view.reports.iter().flatten().filter(|report| now.mono.since(report.arrived) <= fleet.rules.report_max_age);
+    let seen = |i: usize, target: TargetState| fresh().any(|report| report.targets.get(i) == Some(&target));
+    let is_drained = |(i, e): &(usize, &Endpoint)| {
+        drain.scope == Scope::Endpoint((*i).into()) || drain.covers(fleet, e.service, e.region)
+    };
+    let mut any_failed = false;
+    for (i, _) in fleet.endpoints.iter().enumerate().filter(is_drained) {
+        match state.endpoints.get(i).map_or(Health::Unknown, |verdict| verdict.health) {
+            Health::Down => any_failed = true,
+            Health::Unknown if seen(i, TargetState::Failing) => any_failed = true,
+            Health::Unknown if !seen(i, TargetState::Ok) => {}
+            Health::Unknown | Health::Healthy | Health::Degraded => return false,
+        }
+    }
+    any_failed
+}
+
+pub(crate) fn request_restore(
+    cx: Context,
+    live: &ActiveConfig,
+    requester: &Requester,
+    command: &RestoreCommand,
+    now: Now,
+) -> Result<CommandAction, Denial> {
+    let (fleet, me) = (&*live.fleet, caller(requester));
+    let (scope, service) = intents::target(fleet, &command.location, command.service.as_deref())?;
+    let is_selected = |d: &Drain| match &command.owner {
+        DrainOwner::Caller => d.by == me,
+        DrainOwner::Named(owner) => d.by.0 == *owner,
+        DrainOwner::Anyone => true,
+    };
+    let mut intents = cx.current.intents.clone();
+    let ends = |d: &mut Drain| is_selected(d) && intents::ended_by(fleet, d, scope, service);
+    let ended: Vec<Drain> = intents.drains.extract_if(.., ends).collect();
+    let remaining: Vec<Drain> = intents.drains.iter().filter(|d| overlaps(fleet, d, scope, service)).cloned().collect();
+    let covering =
+        remaining.iter().find(|d| d.scope.contains(fleet, scope) && (d.service.is_none() || d.service == service));
+    let location = scope.name(fleet);
+    // If the caller ends nothing, a drain that the command seems to name must not be passed over silently.
+    let passed_over = remaining.iter().find(|d| intents::ended_by(fleet, d, scope, service));
+    if let Some(drain) = covering.or(passed_over).filter(|_| ended.is_empty()) {
+        let why = format!("{location} is still drained: {}", describe(fleet, drain, now.wall));
+        let remedy = format!("to end that drain, run {}", intents::restore_command(fleet, drain));
+        return Err(Denial::new(DenialKind::Covered, why, remedy));
+    }
+    let mut messages: Vec<String> = ended.iter().map(|d| format!("ends: {}", describe(fleet, d, now.wall))).collect();
+    if ended.is_empty() {
+        messages.push(format!("no drain of {location} is active"));
+    }
+    let remains = |d: &Drain| {
+        format!("remains: {}; to end it, run {}", describe(fleet, d, now.wall), intents::restore_command(fleet, d))
+    };
+    messages.extend(remaining.iter().map(remains));
+    messages.push(match covering {
+        Some(_) => format!("{location} stays drained"),
+        None => outlook(fleet, &intents, scope, !remaining.is_empty(), now.wall),
+    });
+    if command.dry_run {
+        return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
+    }
+    intents::waive_dwell(fleet, &mut intents, scope, service, now.wall);
+    let lifted = ended.iter().filter(|d| d.by != me).map(|d| format!("drain {} by {}", d.id, d.by.0)).collect();
+    let (location, service) = names(fleet, scope, service)?;
+    let event = requester.event(EventKind::Restored { location, service, lifted });
+    Ok(CommandAction::set_intents(intents, vec![event], CommandReply::applied(0, messages)))
+}
+
+/// Describes when traffic returns to a restored location.
+fn outlook(fleet: &Fleet, intents: &Intents, scope: Scope, partly: bool, wall: Wall) -> String {
+    let location = format!("{}{}", if partly { "the rest of " } else { "" }, scope.name(fleet));
+    let freeze = fleet.rules.freeze.iter().find(|window| (window.from..window.until).contains(&wall));
+    let ramps_held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
+    let how = match (scope, freeze) {
+        (Scope::Endpoint(_), _) => String::new(),
+        (_, Some(freeze)) => format!("; it refills only after the freeze window ends, in {}", freeze.until - wall),
+        (_, None) if ramps_held => "; it refills only after ramps are resumed".to_owned(),
+        (_, None) => "; it refills in steps and skips the dwell time".to_owned(),
+    };
+    format!("{location} may receive traffic again once it is healthy{how}")
+}
+
+fn caller(requester: &Requester) -> Principal {
+    Principal(clip(&requester.by, SUBJECT_MAX))
+}
+
+/// Whether the drain affects any part of the target.
+fn overlaps(fleet: &Fleet, drain: &Drain, scope: Scope, service: Option<ServiceIx>) -> bool {
+    (drain.scope.contains(fleet, scope) || scope.contains(fleet, drain.scope))
+        && (drain.service.is_none() || service.is_none() || drain.service == service)
+}
+
+/// For example `drain #7 of aws for payroll by bob, with no end (kernel upgrade)`.
+fn describe(fleet: &Fleet, drain: &Drain, wall: Wall) -> String {
+    let Drain { id, scope, service, until, by, reason, .. } = drain;
+    let service = service.map_or(String::new(), |s| format!(" for {}", fleet.services[s.at()].name));
+    let end = until.map_or("with no end".to_owned(), |until| format!("with {} left", until - wall));
+    format!("drain #{id} of {}{service} by {}, {end} ({reason})", scope.name(fleet), by.0)
+}
+
+/// The target by name, for the journal.
+fn names(fleet: &Fleet, scope: Scope, service: Option<ServiceIx>) -> Result<(Location, Option<Name>), Denial> {
+    let invalid =
+        |error| Denial::new(DenialKind::BadRequest, format!("{error}"), "name a provider, region or endpoint");
+    let location = Location::new(&scope.name(fleet)).map_err(invalid)?;
+    Ok((location, service.map(|s| fleet.services[s.at()].name.clone())))
+}
+
+/// Splits the refusal at its last semicolon into the reason and the remedy, and appends `alternative`.
+fn unsafe_drain(refusal: &DrainError, alternative: &str) -> Denial {
+    let text = refusal.to_string();
+    let (why, remedy) = text.rsplit_once("; ").unwrap_or((&text, ""));
+    Denial::new(DenialKind::Unsafe, why, format!("{remedy}{alternative}"))
+}
+
+/// Describes the steps of a drain, and the traffic that cannot leave.
+fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
+    let location = drain.scope.name(fleet);
+    let step = |(number, step): (usize, &DrainStep)| {
+        let moves: Vec<String> = step.moves.iter().map(|made| describe_move(fleet, made)).collect();
+        format!("step {number} after {}: {}", step.after, moves.join(", "))
+    };
+    let stays = |split: &ClassSplit| {
+        let service = fleet.classes[split.class.at()].service;
+        let inside = split.weights.iter().filter(|w| drain.covers(fleet, service, w.region));
+        let share = Bps::clamped(inside.map(|w| u64::from(w.share.get())).sum());
+        (share > Bps::ZERO).then(|| {
+            let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
+            format!("{share} of {class} at {group} stays on {location} until another permitted region can take it")
+        })
+    };
+    let mut messages: Vec<String> = (1..).zip(&preview.steps).map(step).collect();
+    messages.extend(preview.plan.splits.iter().filter_map(stays));
+    if let Scope::Endpoint(_) = drain.scope {
+        messages.insert(0, format!("{location} leaves routing at once"));
+    } else if messages.is_empty() {
+        messages.push(format!("{location} carries no traffic now; the drain keeps it empty"));
+    }
+    messages
+}

@@ -1,0 +1,70 @@
+//! Break-glass drains: traffic leaves in one step.
+//!
+//! Freeze windows, paused ramps, impaired provider APIs, the share cap, the settle time and `minRegionsOn` do not apply,
+//! and regions of unknown health may receive the traffic. The permitted set, policy and capacity limits still do.
+
+use crate::context::{LocationStatus, PlanningContext};
+use crate::draft::Draft;
+use crate::ledger::{FillPass, Receivers};
+use tidegate_domain::{Drain, Millis, MoveKind, RegionIx};
+
+/// Minimum size of a partial step, in basis points. Smaller ones would follow every change in demand.
+const PARTIAL_STEP_MIN: u16 = 100;
+
+/// Whether an active break-glass drain covers the location.
+pub(crate) fn has_break_glass(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let (view, service) = (cx.q.view, cx.service_of(split));
+    let applies = |d: &Drain| d.break_glass && d.is_active(view.wall) && d.covers(cx.q.fleet, service, region);
+    view.intents.drains.iter().any(applies)
+}
+
+/// Whether a split that fails open must still leave the region, because another one may be alive.
+pub(crate) fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let may_serve = |r: RegionIx| {
+        let location = cx.location(split, r);
+        cx.is_candidate(split, r)
+            && location.drain.is_none()
+            && !location.starting
+            && location.status != LocationStatus::Down
+    };
+    has_break_glass(cx, split, region) && cx.all_regions().any(may_serve)
+}
+
+/// Moves as much as fits out of the split's break-glass locations. Returns whether anything moved.
+pub(crate) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) -> bool {
+    if !cx.q.view.intents.drains.iter().any(|d| d.break_glass) {
+        return false;
+    }
+    let before = draft.now.row(split).to_vec();
+    let leaves = |r: &RegionIx| before[r.at()] > 0 && has_break_glass(cx, split, *r);
+    let sources: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(leaves).collect();
+    if sources.is_empty() {
+        return false;
+    }
+    if draft.was_moved(split) {
+        // A split makes one kind of move per cycle.
+        draft.wake_at(Some(cx.q.now + Millis(1)));
+        return false;
+    }
+    let all: u16 = sources.iter().map(|region| draft.now.take(cx, split, *region, 10_000)).sum();
+    let mut left = all;
+    for to in [Receivers::Settled, Receivers::Fit, Receivers::FitOrUnknown, Receivers::Slow] {
+        for capped in [true, false] {
+            left -= draft.now.fill(cx, split, left, FillPass { kind: MoveKind::Voluntary, capped, to });
+        }
+    }
+    if left > 0 && all - left < PARTIAL_STEP_MIN {
+        for region in cx.all_regions() {
+            draft.now.take(cx, split, region, 10_000);
+            draft.now.put(cx, split, region, before[region.at()]);
+        }
+        return false;
+    }
+    for region in sources {
+        let stays = left.min(before[region.at()]);
+        draft.now.put(cx, split, region, stays);
+        left -= stays;
+    }
+    draft.stepped(cx, split, MoveKind::Voluntary, None);
+    true
+}

@@ -1,0 +1,65 @@
+//! Drains of one endpoint. It leaves routing at once, and its region loses that part of its capacity.
+
+use super::{DrainError, DrainPreview, DrainStep};
+use crate::context::{LocationStatus, PlanQuery, PlanningContext};
+use crate::cycle::plan_weights;
+use crate::pace::steps_paused;
+use crate::why::reason_message;
+use tidegate_domain::{Drain, EndpointIx, Millis, Move, MoveKind, Plan, Reason, RegionIx, Scope, Serving};
+
+/// Names the drain that reduces the split's capacity in the region, unless an eviction notice does too.
+pub(crate) fn endpoint_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+    let here = |e: EndpointIx| {
+        cx.q.fleet.endpoints.get(e.at()).is_some_and(|e| (e.service, e.region) == (cx.service_of(split), region))
+    };
+    let drain = cx.q.view.intents.drains.iter().find(|d| matches!(d.scope, Scope::Endpoint(e) if here(e)))?;
+    (!cx.evicting[region.at()]).then_some(Reason::Drained { id: drain.id })
+}
+
+/// Compares the next cycle `without` and `with` the drain.
+pub(super) fn check(
+    without: PlanQuery,
+    with: PlanQuery,
+    drain: &Drain,
+    endpoint: EndpointIx,
+) -> Result<DrainPreview, DrainError> {
+    let (fleet, endpoint) = (with.fleet, &with.fleet.endpoints[endpoint.at()]);
+    let (before, after) = (PlanningContext::build(without), PlanningContext::build(with));
+    let serves = |cx: &PlanningContext, split: usize| {
+        let location = cx.location_of(cx.backend_of(split), endpoint.region);
+        cx.service_of(split) == endpoint.service
+            && cx.is_candidate(split, endpoint.region)
+            && location.drain.is_none()
+            && location.status != LocationStatus::Down
+    };
+    if before.sequence.iter().any(|split| serves(&before, *split) && !serves(&after, *split)) {
+        let (service, region) =
+            (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
+        return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });
+    }
+    let (anyway, output) = (plan_weights(without), plan_weights(with));
+    let (old, plan) = (anyway.state.plan.unwrap_or_default(), output.state.plan.unwrap_or_default());
+    let forced = |m: &&Move| m.kind == MoveKind::Safety && !anyway.report.moves.contains(m);
+    let moves: Vec<Move> = output.report.moves.iter().filter(forced).cloned().collect();
+    for m in &moves {
+        let shed = |plan: &Plan| match plan.split(m.class, m.group).map(|s| s.serving) {
+            Some(Serving::Routed { shed }) => u32::from(shed.get()),
+            Some(Serving::WrongJurisdiction | Serving::NoRegion) | None => 0,
+        };
+        if shed(&plan) > shed(&old) {
+            let (class, group) = (fleet.class_name(m.class), fleet.groups[m.group.at()].name.to_string());
+            return Err(DrainError::DoesNotFit { class, group, left_bps: shed(&plan) - shed(&old) });
+        }
+    }
+    if let Some(largest) = moves.iter().max_by_key(|m| m.share).filter(|_| !drain.break_glass) {
+        if let Some((reason, _)) = steps_paused(&after) {
+            return Err(DrainError::Held { reason: reason_message(&reason, fleet) });
+        }
+        if largest.share > fleet.rules.share_cap {
+            let (class, share, cap) = (fleet.class_name(largest.class), largest.share, fleet.rules.share_cap);
+            return Err(DrainError::OverShareCap { class, share, cap });
+        }
+    }
+    let steps = if moves.is_empty() { Vec::new() } else { vec![DrainStep { after: Millis(0), moves }] };
+    Ok(DrainPreview { steps, plan, report: output.report })
+}
