@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
-use crate::ui::{ignore_stdout_errors, out, print_if_changed, show, state, stdout_exit_code, table, when};
+use crate::ui::{lines, out, print_if_changed, show, state, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -67,12 +67,10 @@ async fn send(
     let (from, old) = live(client).await?;
     let mut diff = between(&old, &new)?;
     diff.refusals.retain(|_| !options.yes_remove);
-    // A reader that leaves early, such as `head`, must not end the command with 0 before anything is applied.
-    ignore_stdout_errors();
     if out == Output::Table {
         diff::print(&diff);
     }
-    if stdout_exit_code() != 0 {
+    if crate::output::stdout_error().is_some_and(|kind| kind != std::io::ErrorKind::BrokenPipe) {
         return Err(Failure::new("the changes could not be shown; nothing was sent", "fix the output and try again"));
     }
     let ended = |rollout: Option<RolloutLine>| {
@@ -186,7 +184,7 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
             let stage = if r.active { "active" } else { &r.stage };
             let outcome = if r.why.is_empty() { state(stage) } else { format!("{} ({})", state(stage), r.why) };
             let id = r.id.to_string();
-            vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), what.join("\n"), outcome]
+            vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), lines(&what), outcome]
         });
         out!("{}", table(&["ID", "SUBMITTED", "REVISION", "BY", "REASON", "CHANGES", "OUTCOME"], rows));
     })

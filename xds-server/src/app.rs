@@ -61,6 +61,8 @@ pub(crate) struct App {
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) market: Arc<Market>,
+    /// The losses that the live state could not absorb.
+    pub(crate) protection: crate::http::Protection,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
     /// The probers that try new targets before a configuration is committed.
@@ -107,6 +109,7 @@ impl App {
             health_query_problem: std::sync::Mutex::default(),
             paging,
             databases: Arc::default(),
+            protection: crate::http::Protection::default(),
             discovery: Arc::default(),
             preflight: Preflight::default(),
             stopped: AtomicBool::new(false),

@@ -4,6 +4,7 @@
 pub mod duration;
 pub mod log;
 pub mod secret;
+pub mod terminal;
 pub mod text;
 pub mod timestamp;
 
