@@ -184,7 +184,7 @@ impl MassFailure {
                 downs.push((EndpointIx::from(i), now));
             } else if pass.proposed_down(i, proposed) {
                 downs.push((EndpointIx::from(i), proposed_at(pass, i)));
-                if awaits_fleet_reports(pass, i) && !self.is_mass(ServiceIx::from(service)) {
+                if awaits_fleet_reports(pass, i) {
                     // This is not a mass-failure hold, and the awaited reports trigger a cycle themselves.
                     continue;
                 }

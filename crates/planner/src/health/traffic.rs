@@ -6,7 +6,7 @@ use super::quorum::{EndpointVotes, VoteOutcome};
 use crate::slowdown::{self, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Bps, Diversion, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
+    Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
     PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, SharedSlowdown, Slowness, TrafficStats,
 };
 
@@ -278,7 +278,7 @@ pub(super) fn evaluate(
     before: &PlannerState,
     (followed, now): (&[FollowedFailure], Mono),
 ) -> (Vec<PassiveFailure>, Option<Mono>) {
-    let (received, before) = (&before.diversions, &before.passive_failures);
+    let (endpoints, received, before) = (&before.endpoints, &before.diversions, &before.passive_failures);
     let mut found: BTreeMap<(ServiceIx, RegionIx), PassiveFailure> =
         before.iter().map(|f| ((f.service, f.region), *f)).collect();
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
@@ -291,6 +291,7 @@ pub(super) fn evaluate(
         let is_active = before.iter().any(|f| (f.service, f.region) == key && f.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
             || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
+            || (!is_active && has_just_recovered(fleet, endpoints, key, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
             || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, key, problem.slowness.is_some()))
         {
@@ -311,7 +312,19 @@ pub(super) fn evaluate(
     (active, wake)
 }
 
-/// Whether a quorum of probers sees every endpoint of the service in the region failing. If requests are getting
+/// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold
+/// the errors of that outage.
+fn has_just_recovered(fleet: &Fleet, healths: &[EndpointHealth], site: (ServiceIx, RegionIx), now: Mono) -> bool {
+    let mut own = fleet.endpoints.iter().zip(healths).filter(|(e, _)| (e.service, e.region) == site).peekable();
+    own.peek().is_some()
+        && own.all(|(_, h)| match h.health {
+            Health::Down => h.healthy_since.is_some(),
+            Health::Healthy => h.recoveries > 0 && now < h.since + TrafficStats::WINDOW,
+            Health::Degraded | Health::Unknown => false,
+        })
+}
+
+/// Whether the probers see every endpoint of the service in the region failing. If requests are getting
 /// through, the vote must be strong (nearly unanimous). The quorum can come from the voters outside the region or from
 /// those outside its provider, because with two clouds down the first set may be unable to reach one.
 fn is_seen_down(
@@ -325,7 +338,7 @@ fn is_seen_down(
     own.peek().is_some()
         && own.all(|(_, c)| {
             let found = [c.outside_region, c.outside_provider];
-            if through { found.iter().any(|f| f.is_strong()) } else { found.iter().any(|f| f.is_down()) }
+            if through { found.iter().any(|f| f.is_strong()) } else { found.iter().any(|f| f.is_down()) || c.outside_region == VoteOutcome::Unconfirmed }
         })
 }
 

@@ -1,5 +1,6 @@
 //! Fleets without a quorum of providers: two clouds, three with one lost, and one cloud.
 
+use crate::fixtures::edge_stats;
 use crate::support::*;
 use crate::world::World;
 use tidegate_domain::*;
@@ -221,6 +222,26 @@ fn timeouts_in_every_region_are_a_stall_for_ten_seconds() {
         w.run(1_000);
         time_out(&mut w, 12_000, |_| true);
         assert!(matches!(w.report().alarms[0], Alarm::AllDown { .. }), "{regions:?}");
+    }
+}
+
+#[test]
+fn errors_of_an_outage_do_not_outlast_it() {
+    for regions in [TWO_CLOUDS, THREE_CLOUDS] {
+        let mut w = World::settled(fleet(regions, 2, true));
+        let stats = |w: &World, location, errors| edge_stats(region(&w.fleet, location), GroupIx(0), &[(100, errors); 3]);
+        w.traffic = vec![stats(&w, "aws/a", 20), stats(&w, regions[1], 0)];
+        w.tick(500);
+        assert_eq!(w.state.passive_failures.len(), 1, "the edges notice first");
+        w.traffic[0] = stats(&w, "aws/a", 100);
+        w.kill("aws");
+        w.run(5_000);
+        // The statistics lag behind the repair.
+        w.dead.clear();
+        w.run(4_000);
+        w.traffic.clear();
+        w.run(1_500);
+        assert_eq!((w.health("aws/a"), w.state.passive_failures.len()), (Health::Healthy, 0), "{regions:?}");
     }
 }
 
