@@ -10,7 +10,8 @@ use tidegate_e2e::{Process, Testbed, until_value};
 async fn two_clouds() -> Result<Testbed> {
     let mut testbed = Testbed::edited(false, None, |dir, _| {
         let text = fs::read_to_string(dir.join("places.yaml"))?;
-        let kept: Vec<&str> = text.split("---\n").filter(|d| !d.contains("outside") && !d.contains("Reference")).collect();
+        let kept: Vec<&str> =
+            text.split("---\n").filter(|d| !d.contains("outside") && !d.contains("Reference")).collect();
         Ok(fs::write(dir.join("places.yaml"), kept.join("---\n"))?)
     })
     .await?;
@@ -58,11 +59,13 @@ async fn health_query_confirms_a_prober_and_moves_nothing_alone() -> Result<()> 
     let Ok(_prometheus) = Process::start(Path::new("prometheus"), &args, &testbed.file("prometheus.log")) else {
         return tidegate_e2e::skip("Prometheus is not on PATH: run `cargo xtask setup`");
     };
-    let query = r#"label_replace(vector(1), "region", "one/a", "", "") or label_replace(vector(1), "region", "typo", "", "")"#;
+    let query =
+        r#"label_replace(vector(1), "region", "one/a", "", "") or label_replace(vector(1), "region", "typo", "", "")"#;
     testbed.server_flags = vec![format!("--health-query-url=http://{address}"), format!("--health-query={query}")];
     testbed.stop_server().await?;
     testbed.restart_server()?;
-    let names_typo = |checks: Checks| checks.checks.iter().any(|c| c.grade == "warning" && c.found.contains("\"typo\""));
+    let names_typo =
+        |checks: Checks| checks.checks.iter().any(|c| c.grade == "warning" && c.found.contains("\"typo\""));
     until_value("the query has a result", || testbed.json("/v1/checks"), names_typo).await?;
     testbed.await_healthy().await?;
     ensure!(testbed.share("one/a").await? == 6_000, "the query moved traffic alone");

@@ -1,7 +1,7 @@
 //! Tests of the controller, an on-disk store and the API handlers together, without sockets.
 
-mod rollouts;
 mod retention;
+mod rollouts;
 mod store;
 mod writes;
 

@@ -24,8 +24,9 @@ pub use protocol::effect::{
 };
 pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand, DrainOwner,
-    EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand, QueriedFailure,
-    RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket, WriteResult,
+    EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand,
+    QueriedFailure, RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket,
+    WriteResult,
 };
 pub use state::decisions::LastDecision;
 pub use state::model::{AlarmLine, EdgeMeasurements, Model};

@@ -103,13 +103,23 @@ pub struct Reversal {
     pub at: Mono,
 }
 
-/// A period in which a service responds slowly wherever it runs, so that no region is to blame.
+/// A service that responds slowly in several failure domains. If it does in all of them, no region is to blame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SharedSlowdown {
     pub service: ServiceIx,
     pub since: Mono,
-    /// When it ends, unless probers see it again.
+    /// No region is blamed before this time. Equal to `since` once it has passed.
     pub until: Mono,
+}
+impl SharedSlowdown {
+    /// How long a slowdown in some domains is given to appear in the others.
+    pub const ONSET: Millis = Millis(2_000);
+
+    /// Whether it was seen in every domain.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.until > self.since + Self::ONSET
+    }
 }
 
 /// The plan from before the first Down verdict of a mass-failure window. It is the fallback when every region is down.

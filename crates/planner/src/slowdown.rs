@@ -6,67 +6,77 @@
 use crate::health::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx, ServiceIx,
-    SharedSlowdown, TargetState, TrafficStats, VantageReport,
+    EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,
+    ServiceIx, SharedSlowdown, TargetState, TrafficStats, VantageReport,
 };
 
-/// How long a slowdown outlasts its last sign: one window for the backlog to clear, and one to leave the statistics.
-const AFTERMATH: Millis = Millis(2 * TrafficStats::WINDOW.0);
+/// How long a slowdown outlasts its last sign: two windows for the backlog to clear, and one to leave the statistics.
+const AFTERMATH: Millis = Millis(3 * TrafficStats::WINDOW.0);
 /// A failure domain is affected if one in this many of the responses to its probes is slow.
 const SLOW_ONE_IN: u64 = 10;
-
 /// An endpoint whose probes time out for longer than this is failing, even if all others are too.
 const STALL_MAX: Millis = Millis(10_000);
 /// Timeouts count again this long after the last sign of a slowdown. Not all endpoints recover at the same moment.
 const TIMEOUT_AFTERMATH: Millis = Millis(2_000);
 
+/// The region and the report of a prober that may vote.
+type Prober<'a> = (RegionIx, &'a VantageReport);
+
+/// What the probers see of an endpoint.
+pub(crate) struct Probed {
+    /// Most of them get a response.
+    pub(crate) responds: bool,
+    /// At least one sees a problem.
+    pub(crate) is_suspect: bool,
+}
+
 /// The result of [`evaluate`].
 pub(crate) struct Slowdowns {
     pub(crate) services: Vec<SharedSlowdown>,
-    /// The indexes of those services' endpoints whose only failures are timeouts that the slowdown explains.
+    /// The indexes of the endpoints whose only failures are timeouts that a slowdown explains.
     pub(crate) stalled: Vec<usize>,
     /// When either list could next change.
     pub(crate) wake: Option<Mono>,
 }
 
-/// `is_suspect` says whether any prober sees a problem with the endpoint of that index; it is `None` for an endpoint that
-/// does not count.
+/// `probed` describes the endpoint of that index, or is `None` for one that does not count.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    is_suspect: impl Fn(usize) -> Option<bool>,
+    probed: impl Fn(usize) -> Option<Probed>,
     now: Mono,
 ) -> Slowdowns {
-    let mut found: BTreeMap<ServiceIx, SharedSlowdown> =
-        before.slowdowns.iter().filter(|s| s.until > now).map(|s| (s.service, *s)).collect();
-    let candidates = candidates(fleet, &is_suspect);
-    if candidates.is_empty() && found.is_empty() {
-        return Slowdowns { services: Vec::new(), stalled: Vec::new(), wake: None };
-    }
-    let reports = view.reports.iter().take(fleet.vantages.len()).map(Option::as_ref).zip(&fleet.vantages);
+    let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
     let eligible = reports.filter(|(report, _)| not_eligible(fleet, *report, now).is_none());
-    let probers: Vec<_> = eligible.filter_map(|(report, v)| Some((v.region, report?))).collect();
-    // Until when the endpoint's timeouts may be put down to a stall.
-    let excused_until = |e: usize| match before.endpoints.get(e) {
-        Some(was) if was.health == Health::Down => None,
-        Some(was) if was.health == Health::Unknown => Some(was.since + STALL_MAX).filter(|until| *until > now),
-        _ => Some(now + STALL_MAX),
+    let probers: Vec<Prober<'_>> = eligible.filter_map(|(report, vantage)| Some((vantage.region, report?))).collect();
+    let excused = |e: usize| excused_until(before.endpoints.get(e), now).filter(|_| only_times_out(&probers, e));
+    let is_suspect = |e: usize| probed(e).filter(|p| p.responds || excused(e).is_some()).map(|p| p.is_suspect);
+    let earlier: BTreeMap<ServiceIx, SharedSlowdown> = before.slowdowns.iter().map(|s| (s.service, *s)).collect();
+    let mut found = earlier.clone();
+    found.retain(|_, s| s.until > now);
+    let has_signs = |(_, report): &Prober<'_>| {
+        report.causes.iter().any(|(_, cause)| cause.is_timeout())
+            || report.targets.iter().fold(false, |any, state| any | (*state == TargetState::Slow))
     };
-    for (service, mut endpoints) in candidates {
-        endpoints.retain(|e| excused_until(*e).is_some());
-        if is_shared(fleet, &endpoints, &probers) {
-            let until = now + AFTERMATH;
-            found.entry(service).or_insert(SharedSlowdown { service, since: now, until }).until = until;
+    let candidates = if probers.iter().any(has_signs) { candidates(fleet, &is_suspect) } else { BTreeMap::new() };
+    for (service, endpoints) in candidates {
+        let new = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET };
+        match extent(fleet, &endpoints, &probers) {
+            Extent::Local => {}
+            // Keep an expired entry while it is partial, so that it delays verdicts only once.
+            Extent::Partial => {
+                let expired = earlier.get(&service).map(|s| SharedSlowdown { until: s.since, ..*s });
+                found.entry(service).or_insert(expired.unwrap_or(new));
+            }
+            Extent::Everywhere => found.entry(service).or_insert(new).until = now + AFTERMATH,
         }
     }
-    let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).min());
-    for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| is_suspect(*i) == Some(true)) {
+    let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).filter(|until| *until > now).min());
+    for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !found.is_empty()) {
         let Some(slowdown) = found.get(&e.service) else { continue };
         let left = Millis(slowdown.until.since(now).0.saturating_sub(AFTERMATH.0 - TIMEOUT_AFTERMATH.0));
-        let failing = probers.iter().filter(|(_, report)| report.targets.get(i) == Some(&TargetState::Failing));
-        let only_timeouts = failing.map(|(_, report)| times_out(report, i)).reduce(|a, b| a && b) == Some(true);
-        if let Some(until) = excused_until(i).filter(|_| left.0 > 0 && only_timeouts) {
+        if let Some(until) = excused(i).filter(|_| left.0 > 0 && probed(i).is_some()) {
             stalled.push(i);
             wake = wake.into_iter().chain([until, now + left]).min();
         }
@@ -74,11 +84,27 @@ pub(crate) fn evaluate(
     Slowdowns { services: found.into_values().collect(), stalled, wake }
 }
 
+/// Until when the timeouts of an endpoint with this verdict may be put down to a stall.
+fn excused_until(verdict: Option<&EndpointHealth>, now: Mono) -> Option<Mono> {
+    match verdict {
+        Some(was) if was.health == Health::Down => None,
+        Some(was) if was.health == Health::Unknown => Some(was.since + STALL_MAX).filter(|until| *until > now),
+        _ => Some(now + STALL_MAX),
+    }
+}
+
+/// Whether some probers see the endpoint failing, and all of those by timeouts.
+fn only_times_out(probers: &[Prober<'_>], endpoint: usize) -> bool {
+    let failing = probers.iter().filter(|(_, report)| report.targets.get(endpoint) == Some(&TargetState::Failing));
+    failing.map(|(_, report)| times_out(report, endpoint)).reduce(|a, b| a && b) == Some(true)
+}
+
 fn times_out(report: &VantageReport, endpoint: usize) -> bool {
     report.cause(endpoint).is_some_and(ProbeFailure::is_timeout)
 }
 
-/// The endpoints of the services that have a suspect one in each of their providers. This keeps the check cheap.
+/// The endpoints of the services that have suspect ones in two providers, or in their only one. This keeps the check
+/// cheap.
 fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTreeMap<ServiceIx, Vec<usize>> {
     let width = fleet.providers.len().max(1);
     let mut cells: Vec<Option<bool>> = vec![None; fleet.services.len() * width];
@@ -86,7 +112,11 @@ fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTr
         let cell = &mut cells[e.service.at() * width + fleet.provider_of(e.region).at()];
         *cell = is_suspect(i).max(*cell);
     }
-    let suspect: Vec<bool> = cells.chunks(width).map(|own| !own.contains(&Some(false))).collect();
+    let is_candidate = |own: &[Option<bool>]| {
+        let providers = || own.iter().flatten();
+        providers().filter(|suspect| **suspect).count() >= providers().count().clamp(1, 2)
+    };
+    let suspect: Vec<bool> = cells.chunks(width).map(is_candidate).collect();
     let mut found: BTreeMap<ServiceIx, Vec<usize>> = BTreeMap::new();
     if suspect.contains(&true) {
         for (i, e) in fleet.endpoints.iter().enumerate().filter(|(_, e)| suspect[e.service.at()]) {
@@ -96,12 +126,21 @@ fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTr
     found
 }
 
-/// Whether the endpoints respond slowly or time out in every failure domain in which they respond. The domains are the providers,
-/// or the regions of a service that has only one provider.
+/// How many failure domains have slow responses or timeouts.
+#[derive(Debug, Clone, Copy)]
+enum Extent {
+    /// At most one.
+    Local,
+    Partial,
+    /// All that respond, and they are several.
+    Everywhere,
+}
+
+/// The domains are the providers, or the regions of a service that responds in only one provider.
 ///
-/// INVARIANT: the probers of one domain alone never make another look slow, since the problem could be their own
+/// INVARIANT: the probers of one domain alone never make a slowdown shared, since the problem could be their own
 /// (test `slow_provider_is_left_although_its_probers_see_everything_slow`).
-fn is_shared(fleet: &Fleet, endpoints: &[usize], probers: &[(RegionIx, &VantageReport)]) -> bool {
+fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent {
     let providers: BTreeSet<_> = endpoints.iter().map(|e| fleet.provider_of(fleet.endpoints[*e].region)).collect();
     let domain = |region: RegionIx| if providers.len() > 1 { fleet.provider_of(region).at() } else { region.at() };
     // By the endpoints' domain and the probers': slow responses, and all responses.
@@ -124,7 +163,13 @@ fn is_shared(fleet: &Fleet, endpoints: &[usize], probers: &[(RegionIx, &VantageR
         let (slow, all) = by_prober.values().fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
         slow > worst.0 && (slow - worst.0) * SLOW_ONE_IN >= all - worst.1
     };
-    counts.len() > 1 && counts.values().all(is_affected)
+    if counts.values().filter(|by_prober| by_prober.values().any(|(slow, _)| *slow > 0)).count() < 2 {
+        Extent::Local
+    } else if counts.values().all(is_affected) {
+        Extent::Everywhere
+    } else {
+        Extent::Partial
+    }
 }
 
 pub(crate) fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
@@ -134,5 +179,5 @@ pub(crate) fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
             "probers see slow responses wherever it runs, so no region loses traffic for being slow".to_owned();
         Some(Finding { kind: "service", name, status: "slow everywhere", since: s.since, evidence })
     };
-    state.slowdowns.iter().filter_map(finding).collect()
+    state.slowdowns.iter().filter(|s| s.is_confirmed()).filter_map(finding).collect()
 }

@@ -152,6 +152,13 @@ pub(crate) fn scale_demand(fleet: &mut Fleet, percent: u64) {
     }
 }
 
+/// Scales every serving region's safe utilisation by a percentage.
+pub(crate) fn scale_limits(fleet: &mut Fleet, percent: u64) {
+    for region in fleet.regions.iter_mut().filter(|r| !r.vantage_only) {
+        region.safe_utilisation = Bps::clamped(u64::from(region.safe_utilisation.get()) * percent / 100);
+    }
+}
+
 /// The documents of `fleet`, followed by the policy files.
 pub(crate) fn documents(fleet: &Fleet, policy: &[(String, String)]) -> anyhow::Result<Vec<(String, String)>> {
     anyhow::ensure!(fleet.rules.freeze.is_empty(), "the harness cannot write freeze windows");

@@ -31,7 +31,7 @@ use tokio_rustls::TlsConnector;
 /// A request without a response by this time has failed.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Requests that the generator itself is this late in sending are skipped and recorded as such.
-const STALL: Duration = Duration::from_millis(500);
+pub(crate) const STALL: Duration = Duration::from_millis(500);
 
 /// Configuration of the generator, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -140,6 +140,8 @@ pub(crate) enum MarkKind {
         #[serde(rename = "judged")]
         checked: bool,
     },
+    /// From now on, every region's limit is this percentage of its usual one.
+    LimitsScaled { percent: u64 },
     /// An assertion of the scenario and whether it held.
     Claim { text: String, held: bool },
     /// A check failed that no slowness of the machine can explain.

@@ -27,6 +27,8 @@ use crate::topology::ControlPlane;
 use splits::{covers, describe_step};
 use std::time::{Duration, Instant};
 
+/// Peak demand, as a percentage of normal.
+const PEAK_PERCENT: u64 = 150;
 /// Time for a move that is due to be committed and seen.
 const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 
@@ -238,7 +240,7 @@ impl<'a> ScenarioRunner<'a> {
         self.log(Icon::Act, "restoring the initial state");
         self.repair().await?;
         if self.demand_percent != 100 {
-            self.demand(100).await?;
+            self.demand(100, 100).await?;
         }
         if self.changed_config {
             self.restore_config().await?;
@@ -282,7 +284,7 @@ impl<'a> ScenarioRunner<'a> {
             Step::Apply { replace } => self.apply(*replace).await?,
             Step::HealthPath(path) => self.health_path(path).await?,
             Step::AllSeenDown(limit) => self.all_seen_down(*limit).await?,
-            Step::Demand(percent) => self.demand(*percent).await?,
+            Step::Demand(percent) => self.demand(*percent, 100).await?,
             Step::DemandOver(provider) => self.demand_over(provider).await?,
             Step::Pause(time) => self.pause(*time).await,
             Step::KillServer => self.kill_server().await,
@@ -312,14 +314,15 @@ impl<'a> ScenarioRunner<'a> {
         Ok(())
     }
 
-    /// Raises demand above the capacity that remains without `provider`.
+    /// Raises demand, and lowers the regions' limits until those that remain without `provider` cannot carry it. Raising
+    /// demand alone would take more CPU than a small host has.
     async fn demand_over(&mut self, provider: &str) -> anyhow::Result<()> {
         let left = |r: &&crate::topology::Region| r.provider != provider;
         let capacity: u64 = self.deployment.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
         let declared: u64 = self.deployment.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
         // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
         // excess would shed them too.
-        self.demand((capacity * 102).div_ceil(declared.max(1))).await
+        self.demand(PEAK_PERCENT, declared * PEAK_PERCENT * 100 / (capacity * 101).max(1)).await
     }
 
     /// Keeps the load running, and checks several times a second whether a weight has moved.

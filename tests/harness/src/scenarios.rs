@@ -81,7 +81,7 @@ pub(crate) enum Step {
     AllSeenDown(Duration),
     /// Sets load and declared demand, as a percentage of normal.
     Demand(u64),
-    /// Sets load and declared demand slightly above the capacity that remains without this provider.
+    /// Sets demand slightly above the limits that remain without this provider.
     DemandOver(&'static str),
     /// Pauses all processes at once.
     Pause(Duration),

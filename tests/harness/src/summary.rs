@@ -231,9 +231,19 @@ impl RunRecords {
             baseline: has_baseline.then(|| self.measures(scenario, |p| p == BASELINE_PROXY)),
             skipped: scenario.skipped.clone(),
             violations,
-            starved_ms: scenario.starved_ms,
+            starved_ms: scenario.starved_ms.max(self.generator_delay_ms(scenario)),
             inconclusive: scenario.failed_checks.clone(),
         }
+    }
+
+    /// A lower bound on how long the load generator waited for a CPU, if it had to skip requests.
+    fn generator_delay_ms(&self, scenario: &ScenarioSpan) -> Option<u64> {
+        let during = scenario.begin..scenario.span().1;
+        let stalls = |proxy: &String| self.stalls.iter().filter(|(p, t, _)| p == proxy && during.contains(t)).count();
+        let most = self.metadata.proxies.iter().map(stalls).max()? as u64;
+        // That scenario pauses the generator once on purpose.
+        let unplanned = most.saturating_sub(u64::from(scenario.name == "machine-stall"));
+        (unplanned > 0).then(|| unplanned * crate::load::STALL.as_millis() as u64)
     }
 
     fn measures(&self, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool + Copy) -> Measures {
@@ -410,8 +420,9 @@ impl RunRecords {
         }
         let mut over: BTreeSet<u64> = BTreeSet::new();
         for ((region, window), n) in counts {
-            let limit = topology.regions.iter().find(|r| r.name == region).map_or(0, |r| r.safe_milli_rps) / 1000;
+            let limit = topology.regions.iter().find(|r| r.name == region).map_or(0, |r| r.safe_milli_rps);
             let at = from + window * LIMIT_WINDOW_NS;
+            let limit = limit * scenario.limit_percent(at) / 100_000;
             if n > limit + limit / 20 + 3 && scenario.limits_apply(at) {
                 over.insert(window);
             }

@@ -3,11 +3,11 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown::{self, Slowdowns};
+use crate::slowdown::{self, Probed, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
-    PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, SharedSlowdown, Slowness, TrafficStats,
+    Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier,
+    PassiveFailure, PathFailure, PathFrom, PlannerState, RegionIx, ServiceIx, SharedSlowdown, Slowness, TrafficStats,
 };
 
 /// How long to wait before evaluating a region that took over traffic: one statistics window, so that no data from
@@ -49,8 +49,8 @@ pub(super) struct EdgeStats {
     errors_contradicted: bool,
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
-    /// Since when the problems here are shared with all other regions.
-    shared_since: Option<Mono>,
+    /// The slowdown that this region shares, or may turn out to share, with all others.
+    slowdown: Option<SharedSlowdown>,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
@@ -155,7 +155,7 @@ impl EdgeStats {
         let shows_errors = |affected: u32, rate: Bps| {
             enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
-        if self.edges < EDGES_MIN || (self.shared_since.is_some() && self.rate() < OUTAGE_RATE) {
+        if self.edges < EDGES_MIN || (self.slowdown.is_some() && self.rate() < OUTAGE_RATE) {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
             Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
@@ -169,7 +169,8 @@ impl EdgeStats {
     }
     /// Whether the failure was only the first sign of a shared slowdown.
     pub(super) fn explains(&self, failure: &PassiveFailure) -> bool {
-        failure.rate < OUTAGE_RATE && self.shared_since.is_some_and(|since| failure.since + EDGES_LEAD > since)
+        failure.rate < OUTAGE_RATE
+            && self.slowdown.is_some_and(|s| s.is_confirmed() && failure.since + EDGES_LEAD > s.since)
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
@@ -244,18 +245,24 @@ pub(super) fn discard_shared(
     before: &PlannerState,
     now: Mono,
 ) -> (Vec<SharedSlowdown>, Option<Mono>) {
-    let is_suspect = |i: usize| (!counts[i].idle).then_some(!counts[i].all_healthy);
-    let Slowdowns { services: slowdowns, stalled, wake } = slowdown::evaluate(fleet, view, before, is_suspect, now);
+    let state = |i: usize| {
+        let responds = matches!(counts[i].outside_region, VoteOutcome::Healthy | VoteOutcome::Slow);
+        (!counts[i].idle).then_some(Probed { responds, is_suspect: !counts[i].all_healthy })
+    };
+    let Slowdowns { services: slowdowns, stalled, wake } = slowdown::evaluate(fleet, view, before, state, now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
     }
-    let since = |service| slowdowns.binary_search_by_key(&service, |s| s.service).ok().map(|at| slowdowns[at].since);
-    sums.iter_mut().for_each(|((service, _), sum)| sum.shared_since = since(*service));
+    let active = |service| {
+        let at = slowdowns.binary_search_by_key(&service, |s| s.service).ok()?;
+        Some(slowdowns[at]).filter(|s| s.until > now)
+    };
+    sums.iter_mut().for_each(|((service, _), sum)| sum.slowdown = active(*service));
     for (endpoint, sum) in endpoint_stats {
-        sum.shared_since = fleet.endpoints.get(endpoint.at()).and_then(|e| since(e.service));
+        sum.slowdown = fleet.endpoints.get(endpoint.at()).and_then(|e| active(e.service));
     }
-    for (_, count) in fleet.endpoints.iter().zip(counts).filter(|(e, _)| since(e.service).is_some()) {
+    for (_, count) in fleet.endpoints.iter().zip(counts).filter(|(e, _)| active(e.service).is_some()) {
         for outcome in [&mut count.outside_region, &mut count.outside_provider] {
             if *outcome == VoteOutcome::Slow {
                 *outcome = VoteOutcome::Healthy;
@@ -338,7 +345,11 @@ fn is_seen_down(
     own.peek().is_some()
         && own.all(|(_, c)| {
             let found = [c.outside_region, c.outside_provider];
-            if through { found.iter().any(|f| f.is_strong()) } else { found.iter().any(|f| f.is_down()) || c.outside_region == VoteOutcome::Unconfirmed }
+            if through {
+                found.iter().any(|f| f.is_strong())
+            } else {
+                found.iter().any(|f| f.is_down()) || c.outside_region == VoteOutcome::Unconfirmed
+            }
         })
 }
 

@@ -18,6 +18,8 @@ fn flapping_endpoint_does_not_starve_a_drain() {
         let tick = |w: &mut World| {
             let fails = flickers(w.clock + 250, 8_000);
             assert_eq!(w.tick_failing(250, |e| e == flapping && fails), []);
+            // Without a hold-down, as when many endpoints take turns.
+            w.state.endpoints[flapping].recoveries = 0;
         };
         (0..80).for_each(|_| tick(&mut w));
         w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));

@@ -39,6 +39,7 @@ impl Run {
         self.state.regions.clone_from(&result.regions);
         self.state.providers.clone_from(&result.providers);
         self.state.recent_downs.clone_from(&result.recent_downs);
+        self.state.slowdowns.clone_from(&result.slowdowns);
         result
     }
     /// Evaluates fresh reports every probe period from `from` to `to`, and returns the last result.

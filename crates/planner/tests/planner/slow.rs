@@ -156,11 +156,11 @@ fn slowdown_that_all_providers_share_degrades_no_region() {
     }
     assert_eq!(w.weights(), weights);
     assert_eq!(why::findings(&w.state, &w.fleet)[0].status, "slow everywhere");
-    // Errors count again ten seconds later. Until then, only an outage does.
+    // Errors count again fifteen seconds later. Until then, only an outage does.
     let errors = |errors| [Row { failing: 3, errors, ..row(AWS, 0) }, row(AZURE, 0)];
     let (clock, during) = (w.clock, w.state.clone());
     for (after, rows, expected) in
-        [(9_500, errors(2_000), false), (0, errors(2_800), true), (10_000, errors(2_000), true)]
+        [(14_500, errors(2_000), false), (0, errors(2_800), true), (15_000, errors(2_000), true)]
     {
         tick(&mut w, after, &rows);
         assert_eq!(w.health(AWS) == Health::Down, expected, "after {after} ms");
@@ -189,5 +189,24 @@ fn slow_provider_is_left_although_its_probers_see_everything_slow() {
             if slow { TargetState::Slow } else { TargetState::Ok }
         });
     }
-    assert_eq!((w.state.slowdowns.len(), w.provider_share("payroll/eu", "edge-de", "aws")), (0, 0));
+    assert_eq!(w.provider_share("payroll/eu", "edge-de", "aws"), 0);
+}
+
+/// AWS is slow for every prober and GCP for one. Azure follows a second later, or never.
+#[test]
+fn slowdown_in_several_providers_gets_two_seconds_to_spread() {
+    for spreads in [true, false] {
+        let mut w = World::steady(payroll());
+        let fleet = w.fleet.clone();
+        for step in 0..12 {
+            w.tick_seeing(500, |v, e| {
+                let is_in = |cloud| fleet.provider_of(e.region) == provider(&fleet, cloud);
+                let slow = is_in("aws") || (is_in("gcp") && v.at() == 0) || (spreads && step >= 2);
+                if slow { TargetState::Slow } else { TargetState::Ok }
+            });
+            assert_eq!(w.health(AWS) == Health::Degraded, !spreads && step >= 4, "step {step}");
+            assert_eq!(w.repeat_cycle().state.slowdowns, w.state.slowdowns);
+        }
+        assert_eq!(why::findings(&w.state, &w.fleet).len(), usize::from(spreads));
+    }
 }

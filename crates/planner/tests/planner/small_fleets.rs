@@ -229,7 +229,8 @@ fn timeouts_in_every_region_are_a_stall_for_ten_seconds() {
 fn errors_of_an_outage_do_not_outlast_it() {
     for regions in [TWO_CLOUDS, THREE_CLOUDS] {
         let mut w = World::settled(fleet(regions, 2, true));
-        let stats = |w: &World, location, errors| edge_stats(region(&w.fleet, location), GroupIx(0), &[(100, errors); 3]);
+        let stats =
+            |w: &World, location, errors| edge_stats(region(&w.fleet, location), GroupIx(0), &[(100, errors); 3]);
         w.traffic = vec![stats(&w, "aws/a", 20), stats(&w, regions[1], 0)];
         w.tick(500);
         assert_eq!(w.state.passive_failures.len(), 1, "the edges notice first");

@@ -114,9 +114,12 @@ impl ScenarioRunner<'_> {
         Ok(())
     }
 
-    pub(super) async fn demand(&mut self, percent: u64) -> anyhow::Result<()> {
+    /// Sets the demand and the regions' limits, each as a percentage of normal.
+    pub(super) async fn demand(&mut self, percent: u64, limit_percent: u64) -> anyhow::Result<()> {
         let mut fleet = self.deployment.fleet.clone();
         fleet_dir::scale_demand(&mut fleet, percent);
+        fleet_dir::scale_limits(&mut fleet, limit_percent);
+        self.mark(MarkKind::LimitsScaled { percent: limit_percent });
         self.reload(&fleet, "demo: demand changes").await?;
         let rate = self.deployment.options.rate * percent / 100;
         // The baseline cannot shed, so more load on it would only slow down the host.
@@ -125,6 +128,9 @@ impl ScenarioRunner<'_> {
         }
         self.demand_percent = percent;
         self.log(Icon::Act, &format!("demand is {percent} % of normal: {rate} requests/s per proxy"));
+        if limit_percent != 100 {
+            self.log(Icon::Act, &format!("every region's safe utilisation is {limit_percent} % of its usual value"));
+        }
         Ok(())
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct ScenarioSpan {
     pub(super) starved_ms: Option<u64>,
     /// Intervals in which load is not checked against the regions' limits.
     unchecked: Vec<(u64, u64)>,
+    /// When the regions' limits changed, and to what percentage of the usual ones.
+    scaled: Vec<(u64, u64)>,
     /// Times at which an operator applied a configuration.
     pub(super) applied: Vec<u64>,
     /// Time of the last price rise.
@@ -72,6 +74,7 @@ impl ScenarioSpan {
                     open.1 = t;
                 }
             }
+            MarkKind::LimitsScaled { percent } => self.scaled.push((t, *percent)),
             MarkKind::Emptied { provider } => self.emptied.push((provider.clone(), t, u64::MAX)),
             MarkKind::Refilling { provider } => {
                 for (_, _, until) in self.emptied.iter_mut().filter(|(p, ..)| p == provider) {
@@ -169,6 +172,10 @@ impl ScenarioSpan {
         let (killed, fault) = (self.server_killed?, self.fault?);
         let until = self.server_back.or(self.end)?;
         (fault >= killed && until > fault).then_some((fault, until))
+    }
+    /// The regions' limits at the end of the window that starts at `at`, as a percentage of the usual ones.
+    pub(super) fn limit_percent(&self, at: u64) -> u64 {
+        self.scaled.iter().rfind(|(t, _)| *t < at + LIMIT_WINDOW_NS).map_or(100, |(_, percent)| *percent)
     }
     /// Whether limits are checked at `at`. They apply only while Tidegate's weights govern the load: not in `all-down`,
     /// nor between an outage and the new weights, when the proxies' own ejection spreads it.

@@ -165,10 +165,11 @@ fn summary_is_computed_from_raw_lines_alone() {
     assert_eq!((baseline.requests, baseline.failed_get, baseline.reached_dead_before_ack), (1, 1, 25));
     let expected =
         ["forbidden for their class", "executed twice", "over its limit", "were shed", "invalidates the run"];
-    for (violation, fragment) in row.violations.iter().zip(expected) {
+    for (violation, fragment) in row.violations.iter().chain(&row.inconclusive).zip(expected) {
         assert!(violation.contains(fragment), "{violation}");
     }
-    assert!(!json.ok && row.violations.len() == 5, "{:?}", row.violations);
+    // The generator's stall shows that the machine was starved, which could explain the last three.
+    assert_eq!((json.ok, row.starved_ms, row.violations.len(), row.inconclusive.len()), (false, Some(500), 2, 3));
     assert_eq!(FAULT, 5_000 * MS);
 }
 
