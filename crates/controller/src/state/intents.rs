@@ -63,7 +63,7 @@ pub(crate) fn target(
     };
     let (own, region) = (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
     if endpoint.is_discovered() {
-        let why = format!("{name} stands for the pods of a cluster, which cannot be drained as one endpoint");
+        let why = format!("{name} represents the pods of a cluster, which cannot be drained as one endpoint");
         return Err(Denial::new(DenialKind::BadRequest, why, format!("name {region} and pass --service {own}")));
     }
     if service.is_some_and(|service| service != endpoint.service) {
