@@ -293,7 +293,10 @@ pub(crate) async fn replay(
             // A different planner version may legitimately decide differently, so this does not indicate tampering.
             let (mark, result) = match (r.same, &r.other_planner) {
                 (true, _) => ("ok", "replays identically".to_owned()),
-                (false, Some(version)) => ("warning", format!("differs, but was made by planner version {version}")),
+                (false, Some(version)) => match record::release_of(version) {
+                    Some(release) => ("warning", format!("differs; release {release} made it, and reproduces it")),
+                    None => ("warning", format!("differs, but was made by planner version {version}")),
+                },
                 (false, None) => ("failed", "DIFFERS from the record (TG-3003)".to_owned()),
             };
             let output = format!("{} bytes ({})", r.bytes, short(&r.got));

@@ -49,6 +49,7 @@ fn released_backup_opens_verifies_and_replays_identically() {
         let replayed =
             tidegate_store::record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle);
         assert!(replayed.unwrap().same, "decision {}", decision.id);
+        assert_eq!(tidegate_store::record::release_of(&decision.planner_version), Some("3ed9be9"));
     }
 }
 

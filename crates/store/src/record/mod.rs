@@ -47,7 +47,7 @@ pub use planned::{
     decode_cycle_input, decode_cycle_output, decode_plan, decode_state, decode_verdict, encode_cycle_input,
     encode_cycle_output, encode_plan, encode_state, encode_verdict,
 };
-pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
+pub use replay::{ReplayError, ReplayOutcome, output_hash, release_of, replay};
 pub use report::{decode_report, encode_report};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{

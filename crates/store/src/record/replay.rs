@@ -5,7 +5,7 @@ use crate::record::codec::RecordError;
 use crate::record::input::{InputError, read_input};
 use crate::record::journal::Decision;
 use crate::record::planned::encode_cycle_output;
-use tidegate_domain::{CycleInput, CycleOutput};
+use tidegate_domain::{CycleInput, CycleOutput, PlannerState};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
@@ -44,6 +44,18 @@ pub fn output_hash(output: &CycleOutput) -> [u8; 32] {
     sha256(&encode_cycle_output(output))
 }
 
+/// Removes the histories of flapping and slowdowns, which older planners did not keep. They matter only to later cycles.
+fn clear_histories(state: &mut PlannerState) {
+    state.endpoints.iter_mut().for_each(|endpoint| endpoint.recoveries = 0);
+    (state.lowered, state.reversals, state.slowdowns, state.ended_paths) = Default::default();
+}
+
+/// The release that contains this version of the planner, if it is an earlier one.
+#[must_use]
+pub fn release_of(planner_version: &str) -> Option<&'static str> {
+    (planner_version == "kernel-0.1.0+e3f27e164d136e16").then_some("3ed9be9")
+}
+
 /// Replays `decision` on its recorded input with `run`, the cycle of planner version `version`.
 pub fn replay(
     decision: &Decision,
@@ -62,9 +74,12 @@ pub fn replay(
     if input.mask.bundle != decision.policy {
         return Err(ReplayError::Mismatch { id, what: "policy" });
     }
-    let output = run(&input);
-    let got_hash = output_hash(&output);
+    let mut output = run(&input);
     let expected_hash = decision.output_hash;
     let other_planner = (decision.planner_version != version).then(|| decision.planner_version.clone());
+    if other_planner.is_some() && output_hash(&output) != expected_hash {
+        clear_histories(&mut output.state);
+    }
+    let got_hash = output_hash(&output);
     Ok(ReplayOutcome { same: got_hash == expected_hash, expected_hash, got_hash, other_planner, output })
 }
