@@ -9,7 +9,7 @@ use crate::draft::Draft;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned, quantum, receives};
 use crate::pods::Load;
 use std::collections::BTreeSet;
-use tidegate_domain::{MoveKind, RegionIx};
+use tidegate_domain::{Bps, MoveKind, RegionIx};
 
 /// Maximum searches per cycle. Shed splits beyond this are planned by the normal order alone.
 const SEARCHES_MAX: usize = 128;
@@ -33,6 +33,21 @@ struct Link {
     before: Option<usize>,
 }
 
+impl Link {
+    /// The basis points that its destination can take. With `capped`, only within the class's provider share.
+    fn headroom(&self, cx: &PlanningContext, now: &Ledger, capped: bool) -> u16 {
+        let fleet = cx.q.fleet;
+        let same_provider = self.from.is_some_and(|from| fleet.provider_of(from) == fleet.provider_of(self.region));
+        let max = fleet.classes[cx.class_of(self.split).at()].provider_share_max.get();
+        let allowed = if capped && !same_provider {
+            max.saturating_sub(now.provider_share(cx, self.split, self.region))
+        } else {
+            10_000
+        };
+        now.headroom(cx, self.split, self.region, allowed)
+    }
+}
+
 /// How a chain ends.
 #[derive(Debug, Clone, Copy)]
 enum ChainEnd {
@@ -45,6 +60,7 @@ enum ChainEnd {
 /// Tries chains for every split that would be shed, highest priority first.
 pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
     let slack = slack.iter().copied().max().unwrap_or(0);
+    let any_cap = cx.q.fleet.classes.iter().any(|class| class.provider_share_max < Bps::FULL);
     let mut searches = (CELLS_MAX / (cx.sequence.len() * cx.regions).max(1)).clamp(2, SEARCHES_MAX);
     for split in cx.sequence.iter().copied() {
         let movable = cx.mode[split] == SplitMode::Open && !cx.is_held(cx.service_of(split)) && quantum(cx, split) > 0;
@@ -62,8 +78,12 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
             while searches > 0 && draft.now.unplaced[split] >= min_gain {
                 searches -= 1;
                 let least = floor.max(quantum(cx, split) * Load::from(min_gain));
-                let Some((links, end)) = search(cx, &draft.now, split, least) else { break };
-                if !apply_chain(cx, draft, split, &links, end, min_gain) {
+                // A chain that keeps every class within its provider share comes first.
+                let mut applies = |capped| {
+                    let chain = search(cx, &draft.now, split, least, capped);
+                    chain.is_some_and(|(links, end)| apply_chain(cx, draft, split, (&links, end, capped), min_gain))
+                };
+                if !(any_cap && applies(true) || applies(false)) {
                     break;
                 }
             }
@@ -93,12 +113,18 @@ fn bottleneck(
 }
 
 /// Breadth-first search for the shortest chain that ends in headroom for `least`, or else the one that reaches the
-/// lowest-priority class.
-fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Link>, ChainEnd)> {
+/// lowest-priority class. With `capped`, the last move stays within its provider share and nothing is shed.
+fn search(
+    cx: &PlanningContext,
+    now: &Ledger,
+    split: usize,
+    least: Load,
+    capped: bool,
+) -> Option<(Vec<Link>, ChainEnd)> {
     let mut links: Vec<Link> = Vec::new();
     let mut visited = BTreeSet::new();
     let mut lowest: Option<(u8, ChainEnd)> = None;
-    let fits = |l: &Link| quantum(cx, l.split) * Load::from(now.headroom(cx, l.split, l.region, 10_000)) >= least;
+    let fits = |l: &Link| quantum(cx, l.split) * Load::from(l.headroom(cx, now, capped)) >= least;
     for region in cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
         visited.insert(bottleneck(cx, now, split, region, least));
         links.push(Link { split, from: None, region, before: None });
@@ -137,7 +163,7 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Opti
         }
         at += 1;
     }
-    lowest.map(|(_, end)| (links, end))
+    lowest.filter(|_| !capped).map(|(_, end)| (links, end))
 }
 
 /// One move within a chain. `None` stands for the unplaced share.
@@ -166,8 +192,7 @@ fn apply_chain(
     cx: &PlanningContext,
     draft: &mut Draft,
     split: usize,
-    links: &[Link],
-    end: ChainEnd,
+    (links, end, capped): (&[Link], ChainEnd, bool),
     min_gain: u16,
 ) -> bool {
     let chain = |last: usize| std::iter::successors(Some(last), |l| links[*l].before).map(|l| links[l]);
@@ -183,7 +208,7 @@ fn apply_chain(
     let mut done = Vec::new();
     match end {
         ChainEnd::Headroom(_) => {
-            let available = draft.now.headroom(cx, final_link.split, final_link.region, 10_000);
+            let available = final_link.headroom(cx, &draft.now, capped);
             through = through.min(load(final_link.split, available));
         }
         ChainEnd::Shed(_, victim) => {

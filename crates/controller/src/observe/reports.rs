@@ -3,7 +3,9 @@
 use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::input::IncomingReport;
 use std::collections::BTreeMap;
-use tidegate_domain::{Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageReport};
+use tidegate_domain::{
+    Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageReport,
+};
 
 /// Why a report was discarded. The variant names are values of a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +76,8 @@ pub(crate) struct Reports {
     /// When each vantage first reported each failure.
     pub(crate) onsets: FailureOnsets,
     previous_mapping: Option<TargetMapping>,
+    /// In a fleet without references: when each vantage last reported again after a silence.
+    returned: BTreeMap<String, Mono>,
 }
 
 impl Reports {
@@ -131,13 +135,24 @@ impl Reports {
                 (fit(report.targets, old_count)?, fit(report.rtt, old_count)?);
             (mapping.apply(&targets, count), mapping.apply(&rtt, count), mapping.apply_sparse(&report.causes))
         };
+        // Without references, a prober cannot know that it was cut off, and returns with the failures that it saw then.
+        let max_age = fleet.rules.report_max_age;
+        let was_silent = |old: &VantageReport| old.incarnation == report.incarnation && old.arrived + max_age < arrived;
+        if fleet.references.is_empty() && self.newest[vantage.at()].as_ref().is_some_and(was_silent) {
+            self.returned.insert(report.vantage.clone(), arrived);
+        }
+        let has_old_failures = self.returned.get(&report.vantage).is_some_and(|at| arrived < *at + max_age)
+            && causes.iter().any(|(_, cause)| cause.is_timeout());
         let report = VantageReport {
             vantage,
             incarnation: report.incarnation,
             sequence: report.sequence,
             revision: fleet.revision,
             arrived,
-            local_health: report.local_health,
+            local_health: VantageHealth {
+                unreliable: report.local_health.unreliable || has_old_failures,
+                ..report.local_health
+            },
             targets,
             rtt,
             causes,

@@ -169,7 +169,10 @@ impl HealthAssessment {
         for (p, provider) in self.providers.iter_mut().enumerate().filter(|(_, p)| p.0 != Health::Down) {
             let regions = (0..fleet.regions.len())
                 .filter(|r| fleet.regions[*r].provider.at() == p && fleet.has_endpoints((*r).into()));
-            if transition::provider_health(regions.map(|r| self.regions[r].0)) == Health::Down {
+            let subject = Subject::Provider(p.into());
+            // Two Down regions take the rest of their provider with them only by the votes of a quorum outside it.
+            let has_verdict = || lost_subjects.contains(&subject) || missing_quorum(fleet, subject).is_none();
+            if transition::provider_health(regions.map(|r| self.regions[r].0)) == Health::Down && has_verdict() {
                 *provider = (Health::Down, now);
             }
         }

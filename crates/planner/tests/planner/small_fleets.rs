@@ -192,7 +192,7 @@ fn flapping_cloud_is_held_down_unless_it_is_needed() {
         returns += usize::from(w.state.paths.is_empty());
     }
     assert_eq!(returns, 1);
-    assert!(why::findings(&w.state, &w.fleet)[0].evidence.ends_with("held down until it has been reached for 18s"));
+    assert!(why::findings(&w.state, &w.fleet)[0].evidence.ends_with("held down until it has been reached for 18.0 s"));
     lose(&mut w, "gcp/a");
     assert_eq!(w.share("web/all", "edge", "aws/a"), 10_000);
 }
