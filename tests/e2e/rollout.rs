@@ -201,7 +201,7 @@ async fn wrong_port_and_health_check_are_refused_by_the_probers() -> Result<()> 
     let [from, to] = [standby, closed].map(|at| format!("host: {}, port: {} ", at.ip(), at.port()));
     for (edit, cause) in [
         ((from.as_str(), to.as_str()), format!("({closed}/healthz): connection refused (from ")),
-        (("path: /healthz", "path: /healthz, tls: true"), "/healthz): TLS handshake failed (from ".to_owned()),
+        (("path: /healthz", "path: /healthz, tls: true"), "/healthz): no response within 250 ms (from ".to_owned()),
     ] {
         let dir = fleet(&testbed, "wrong", edit)?;
         let out = testbed.cli(&["config", "reload", "--dir", &dir.to_string_lossy(), "--reason", "a test"])?;

@@ -230,10 +230,7 @@ pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document
     let size = serde_json::to_vec(&documents).map_or(0, |json| json.len());
     if size > SENT_MAX {
         let what = format!("the files are too large to send: {size} bytes exceed the limit of {} MiB", SENT_MAX >> 20);
-        return Err(Failure::new(
-            what,
-            "copy them to the server's --config directory and run `tidegate config reload`",
-        ));
+        return Err(Failure::new(what, "copy them to the server's --config directory and reload without --dir"));
     }
     Ok(documents)
 }
