@@ -119,7 +119,8 @@ impl Evidence<'_> {
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let probers = assigned(fleet, fleet.endpoints[endpoint].region);
         (probers.len() == fleet.vantages.len() || self.has_fleet_quorum(fleet, outside))
-            && (self.probers_see_failing(fleet, endpoint, &probers, outside) || self.fails_unanimously(fleet, endpoint, &probers))
+            && (self.probers_see_failing(fleet, endpoint, &probers, outside)
+                || self.fails_unanimously(fleet, endpoint, &probers))
     }
 
     /// Whether half of all configured vantages `outside` may vote.

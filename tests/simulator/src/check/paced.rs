@@ -5,8 +5,8 @@ use super::Evidence;
 use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
-    PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
+    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan, PlannerState,
+    ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 use tidegate_store::record::{Decision, MoveSummary};
 

@@ -71,10 +71,12 @@ impl World {
     /// Updates the checkers when fault `i` begins or ends, before any server has noticed.
     pub(crate) fn outcomes_after_fault(&mut self, i: usize) {
         let (fleet, now, fault) = (Arc::clone(&self.fleet), self.now, &self.faults[i]);
-        let (leader, at) = (&self.servers[self.leader()].controller, self.server_now(self.leader()));
+        // Gossip-only runs have no server, and check no predictions.
+        let leader = self.monitor.outcomes.predictions.is_some().then(|| self.leader());
+        let leader = leader.and_then(|leader| Some((self.servers[leader].controller.model()?, self.server_now(leader))));
         let OutcomeCheckers { truth, failover, settling, predictions, .. } = &mut self.monitor.outcomes;
         if let Some(predictions) = predictions {
-            predictions.fault_changed(fault, truth, leader.model().as_ref(), at, now);
+            predictions.fault_changed(fault, truth, leader, now);
         }
         truth.update(&fleet, &self.faults, now);
         if let Some(settling) = settling {

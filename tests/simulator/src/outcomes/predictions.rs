@@ -58,18 +58,17 @@ impl PredictionChecker {
         Self { limit, pending: None, compared: 0, wrong: Vec::new() }
     }
 
-    /// Takes the predictions for a fault that has just begun. `truth` and `model` are still those from before it.
+    /// Takes the predictions for a fault that has just begun. `truth` and the leader's state are from before it.
     pub(super) fn fault_changed(
         &mut self,
         fault: &PlannedFault,
         truth: &GroundTruth,
-        model: Option<&Model>,
-        at: Now,
+        leader: Option<(Model, Now)>,
         now: Nanos,
     ) {
         self.pending = None;
         let is_quiet = truth.changed.is_none_or(|changed| changed + QUIET <= now);
-        let Some(model) = model.filter(|_| is_quiet && fault.active && fault.fault.what.is_outage()) else { return };
+        let Some((model, at)) = leader.filter(|_| is_quiet && fault.active && fault.fault.what.is_outage()) else { return };
         let (fleet, target) = (&*model.fleet, fault.target);
         let lost = match target {
             FaultTarget::Provider(provider) => Subject::Provider(provider),
