@@ -141,7 +141,7 @@ fn i9_a_safety_move_that_nothing_forces_trips() {
     let service = fleet.classes[CLASS.at()].service;
     let here = fleet.endpoints.iter().position(|e| (e.service, e.region) == (service, RegionIx(0)));
     let mut fewer = plans.clone();
-    fewer.1.excluded_endpoints = vec![EndpointIx::from(here.unwrap())];
+    fewer.1.excluded_endpoints = vec![here.unwrap().into()];
     assert!(check(&crowded, &healthy, &fewer).is_empty(), "half of its endpoints are left out");
 }
 
