@@ -73,7 +73,8 @@ impl World {
         let (fleet, now, fault) = (Arc::clone(&self.fleet), self.now, &self.faults[i]);
         // Gossip-only runs have no server, and check no predictions.
         let leader = self.monitor.outcomes.predictions.is_some().then(|| self.leader());
-        let leader = leader.and_then(|leader| Some((self.servers[leader].controller.model()?, self.server_now(leader))));
+        let leader =
+            leader.and_then(|leader| Some((self.servers[leader].controller.model()?, self.server_now(leader))));
         let OutcomeCheckers { truth, failover, settling, predictions, .. } = &mut self.monitor.outcomes;
         if let Some(predictions) = predictions {
             predictions.fault_changed(fault, truth, leader, now);

@@ -68,7 +68,9 @@ impl PredictionChecker {
     ) {
         self.pending = None;
         let is_quiet = truth.changed.is_none_or(|changed| changed + QUIET <= now);
-        let Some((model, at)) = leader.filter(|_| is_quiet && fault.active && fault.fault.what.is_outage()) else { return };
+        let Some((model, at)) = leader.filter(|_| is_quiet && fault.active && fault.fault.what.is_outage()) else {
+            return;
+        };
         let (fleet, target) = (&*model.fleet, fault.target);
         let lost = match target {
             FaultTarget::Provider(provider) => Subject::Provider(provider),

@@ -80,7 +80,7 @@ fn shed_half(plan: &mut Plan) {
 
 #[test]
 fn settling_checker_detects_late_moves_and_moves_in_stalls() {
-    let stall = "at: 31s, lasts: 3s, what: stall, of: everything, delay: 100ms";
+    let stall = "at: 31s, lasts: 3s, what: stall, of: everything, delay: 1ms";
     let remove_endpoint: fn(&mut Plan) = |plan| plan.excluded_endpoints.push(0.into());
     for (fault, seconds, change, fragment) in [
         (AWS_DIES, 34, shed_half as fn(&mut Plan), None),
