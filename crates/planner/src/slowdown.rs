@@ -1,7 +1,8 @@
 //! Detects a slowdown of a service that all its regions share, such as that of a common dependency, network or host.
 //!
 //! It never hits all regions equally at any one moment, so some region always looks worse than some other. No comparison
-//! between regions means anything until it is over, and `health::traffic` discards them.
+//! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
+//! some: a starved host can answer its few probes in time while real requests time out.
 
 use crate::health::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,18 +34,21 @@ pub(crate) struct Probed {
 /// The result of [`evaluate`].
 pub(crate) struct Slowdowns {
     pub(crate) services: Vec<SharedSlowdown>,
+    /// The services for which probers see it everywhere now.
+    pub(crate) probed: BTreeSet<ServiceIx>,
     /// The indexes of the endpoints whose only failures are timeouts that a slowdown explains.
     pub(crate) stalled: Vec<usize>,
     /// When either list could next change.
     pub(crate) wake: Option<Mono>,
 }
 
-/// `probed` describes the endpoint of that index, or is `None` for one that does not count.
+/// `probed` describes the endpoint of that index, or is `None` for one that does not count. Edges see the services
+/// in `measured` impaired everywhere.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    probed: impl Fn(usize) -> Option<Probed>,
+    (probed, measured): (impl Fn(usize) -> Option<Probed>, Vec<ServiceIx>),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -60,9 +64,12 @@ pub(crate) fn evaluate(
             || report.targets.iter().fold(false, |any, state| any | (*state == TargetState::Slow))
     };
     let candidates = if probers.iter().any(has_signs) { candidates(fleet, &is_suspect) } else { BTreeMap::new() };
-    for (service, endpoints) in candidates {
+    let extents: Vec<_> = candidates.iter().map(|(service, own)| (*service, extent(fleet, own, &probers))).collect();
+    let everywhere: BTreeSet<_> =
+        extents.iter().filter(|(_, e)| matches!(e, Extent::Everywhere)).map(|e| e.0).collect();
+    for (service, extent) in measured.into_iter().map(|service| (service, Extent::Everywhere)).chain(extents) {
         let new = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET };
-        match extent(fleet, &endpoints, &probers) {
+        match extent {
             Extent::Local => {}
             // Keep an expired entry while it is partial, so that it delays verdicts only once.
             Extent::Partial => {
@@ -76,12 +83,27 @@ pub(crate) fn evaluate(
     for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !found.is_empty()) {
         let Some(slowdown) = found.get(&e.service) else { continue };
         let left = Millis(slowdown.until.since(now).0.saturating_sub(AFTERMATH.0 - TIMEOUT_AFTERMATH.0));
-        if let Some(until) = excused(i).filter(|_| left.0 > 0 && probed(i).is_some()) {
+        // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no new timeout.
+        let applies =
+            everywhere.contains(&e.service) || before.endpoints.get(i).is_some_and(|h| h.health == Health::Unknown);
+        if let Some(until) = excused(i).filter(|_| applies && left.0 > 0 && probed(i).is_some()) {
             stalled.push(i);
             wake = wake.into_iter().chain([until, now + left]).min();
         }
     }
-    Slowdowns { services: found.into_values().collect(), stalled, wake }
+    Slowdowns { services: found.into_values().collect(), probed: everywhere, stalled, wake }
+}
+
+/// Whether edges see a service's problem everywhere: in at least half of the measured `regions` and in each of their
+/// providers or, with one provider, in every region. Each region comes with whether it has the problem.
+pub(crate) fn is_measured_everywhere(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> bool {
+    let affected = regions.iter().filter(|(_, affected)| *affected).count();
+    if affected < 2 || affected * 2 < regions.len() {
+        return false;
+    }
+    let mut providers: BTreeMap<_, bool> = BTreeMap::new();
+    regions.iter().for_each(|(r, affected)| *providers.entry(fleet.provider_of(*r)).or_default() |= affected);
+    providers.values().all(|affected| *affected) && (providers.len() > 1 || affected == regions.len())
 }
 
 /// Until when the timeouts of an endpoint with this verdict may be put down to a stall.
@@ -176,8 +198,8 @@ pub(crate) fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     let finding = |s: &SharedSlowdown| {
         let name = fleet.services.get(s.service.at())?.name.to_string();
         let evidence =
-            "probers see slow responses wherever it runs, so no region loses traffic for being slow".to_owned();
-        Some(Finding { kind: "service", name, status: "slow everywhere", since: s.since, evidence })
+            "responses are slow or fail in all its providers, so no region loses traffic for that".to_owned();
+        Some(Finding { kind: "service", name, status: "impaired everywhere", since: s.since, evidence })
     };
     state.slowdowns.iter().filter(|s| s.is_confirmed()).filter_map(finding).collect()
 }

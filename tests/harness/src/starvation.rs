@@ -40,6 +40,7 @@ pub(crate) struct StarvationMonitor {
 }
 
 impl StarvationMonitor {
+    #[expect(clippy::disallowed_methods, reason = "the length of the sleep is what is measured")]
     pub(crate) fn start() -> std::io::Result<Self> {
         let delay_ns = Arc::new(AtomicU64::new(0));
         let shared = Arc::downgrade(&delay_ns);

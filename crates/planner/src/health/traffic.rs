@@ -51,6 +51,8 @@ pub(super) struct EdgeStats {
     slowness_contradicted: bool,
     /// The slowdown that this region shares, or may turn out to share, with all others.
     slowdown: Option<SharedSlowdown>,
+    /// Probers see that slowdown everywhere, so it is no problem that followed the traffic.
+    slowdown_is_probed: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
@@ -170,7 +172,7 @@ impl EdgeStats {
     /// Whether the failure was only the first sign of a shared slowdown.
     pub(super) fn explains(&self, failure: &PassiveFailure) -> bool {
         failure.rate < OUTAGE_RATE
-            && self.slowdown.is_some_and(|s| s.is_confirmed() && failure.since + EDGES_LEAD > s.since)
+            && self.slowdown.is_some_and(|s| self.slowdown_is_probed && failure.since + EDGES_LEAD > s.since)
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
@@ -234,7 +236,7 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
     sums
 }
 
-/// Discards the timeouts, the votes for slowness and the edges' problems of each service that is slow everywhere. Returns those
+/// Discards the timeouts, slow votes and edges' problems of each service that is impaired everywhere. Returns those
 /// slowdowns, and the next time at which one ends.
 ///
 /// INVARIANT: a shared slowdown makes no region Degraded (test `shared_stalls_during_a_drain_and_restore_move_nothing`).
@@ -249,7 +251,8 @@ pub(super) fn discard_shared(
         let responds = matches!(counts[i].outside_region, VoteOutcome::Healthy | VoteOutcome::Slow);
         (!counts[i].idle).then_some(Probed { responds, is_suspect: !counts[i].all_healthy })
     };
-    let Slowdowns { services: slowdowns, stalled, wake } = slowdown::evaluate(fleet, view, before, state, now);
+    let Slowdowns { services: slowdowns, probed, stalled, wake } =
+        slowdown::evaluate(fleet, view, before, (state, impaired_everywhere(fleet, sums)), now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
@@ -258,7 +261,9 @@ pub(super) fn discard_shared(
         let at = slowdowns.binary_search_by_key(&service, |s| s.service).ok()?;
         Some(slowdowns[at]).filter(|s| s.until > now)
     };
-    sums.iter_mut().for_each(|((service, _), sum)| sum.slowdown = active(*service));
+    for ((service, _), sum) in sums {
+        (sum.slowdown, sum.slowdown_is_probed) = (active(*service), probed.contains(service));
+    }
     for (endpoint, sum) in endpoint_stats {
         sum.slowdown = fleet.endpoints.get(endpoint.at()).and_then(|e| active(e.service));
     }
@@ -270,6 +275,21 @@ pub(super) fn discard_shared(
         }
     }
     (slowdowns, wake)
+}
+
+/// The services for which edges see errors or slowness everywhere. Slowness does not count beside a failing region,
+/// whose retries may be its cause.
+fn impaired_everywhere(fleet: &Fleet, sums: &RegionStats) -> Vec<ServiceIx> {
+    let sums: Vec<_> = sums.iter().collect();
+    let is_impaired = |own: &&[(&(ServiceIx, RegionIx), &EdgeStats)]| {
+        let check_latency = own.iter().all(|(_, sum)| sum.rate() < TrafficStats::FAILING_RATE);
+        let is_affected = |sum: &EdgeStats| {
+            (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.problem().is_some())
+        };
+        let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
+        slowdown::is_measured_everywhere(fleet, &regions)
+    };
+    sums.chunk_by(|a, b| a.0.0 == b.0.0).filter(is_impaired).map(|own| own[0].0.0).collect()
 }
 
 /// Returns the current passive failures, and the next time at which they could change without new input.

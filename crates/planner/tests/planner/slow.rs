@@ -155,7 +155,7 @@ fn slowdown_that_all_providers_share_degrades_no_region() {
         assert_eq!(w.repeat_cycle().state.slowdowns, w.state.slowdowns);
     }
     assert_eq!(w.weights(), weights);
-    assert_eq!(why::findings(&w.state, &w.fleet)[0].status, "slow everywhere");
+    assert_eq!(why::findings(&w.state, &w.fleet)[0].status, "impaired everywhere");
     // Errors count again fifteen seconds later. Until then, only an outage does.
     let errors = |errors| [Row { failing: 3, errors, ..row(AWS, 0) }, row(AZURE, 0)];
     let (clock, during) = (w.clock, w.state.clone());
