@@ -42,13 +42,13 @@ pub(crate) struct Slowdowns {
     pub(crate) wake: Option<Mono>,
 }
 
-/// `probed` describes the endpoint of that index, or is `None` for one that does not count. Edges see the services
-/// in `measured` impaired everywhere.
+/// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
+/// the edges see.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured): (impl Fn(usize) -> Option<Probed>, Vec<ServiceIx>),
+    (probed, measured): (impl Fn(usize) -> Option<Probed>, Vec<(ServiceIx, Extent)>),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -67,7 +67,7 @@ pub(crate) fn evaluate(
     let extents: Vec<_> = candidates.iter().map(|(service, own)| (*service, extent(fleet, own, &probers))).collect();
     let everywhere: BTreeSet<_> =
         extents.iter().filter(|(_, e)| matches!(e, Extent::Everywhere)).map(|e| e.0).collect();
-    for (service, extent) in measured.into_iter().map(|service| (service, Extent::Everywhere)).chain(extents) {
+    for (service, extent) in measured.into_iter().chain(extents) {
         let new = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET };
         match extent {
             Extent::Local => {}
@@ -76,7 +76,10 @@ pub(crate) fn evaluate(
                 let expired = earlier.get(&service).map(|s| SharedSlowdown { until: s.since, ..*s });
                 found.entry(service).or_insert(expired.unwrap_or(new));
             }
-            Extent::Everywhere => found.entry(service).or_insert(new).until = now + AFTERMATH,
+            Extent::Everywhere => {
+                let since = found.get(&service).filter(|s| s.until > now).map_or(now, |s| s.since);
+                found.insert(service, SharedSlowdown { service, since, until: now + AFTERMATH });
+            }
         }
     }
     let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).filter(|until| *until > now).min());
@@ -94,16 +97,24 @@ pub(crate) fn evaluate(
     Slowdowns { services: found.into_values().collect(), probed: everywhere, stalled, wake }
 }
 
-/// Whether edges see a service's problem everywhere: in at least half of the measured `regions` and in each of their
-/// providers or, with one provider, in every region. Each region comes with whether it has the problem.
-pub(crate) fn is_measured_everywhere(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> bool {
+/// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is
+/// everywhere if it is in half of them and in each of their providers or, with one provider, in every region.
+pub(crate) fn measured(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> Extent {
     let affected = regions.iter().filter(|(_, affected)| *affected).count();
-    if affected < 2 || affected * 2 < regions.len() {
-        return false;
+    if affected < 2 {
+        return Extent::Local;
     }
     let mut providers: BTreeMap<_, bool> = BTreeMap::new();
     regions.iter().for_each(|(r, affected)| *providers.entry(fleet.provider_of(*r)).or_default() |= affected);
-    providers.values().all(|affected| *affected) && (providers.len() > 1 || affected == regions.len())
+    let domains = match providers.len() {
+        1 => (affected, regions.len()),
+        all => (providers.values().filter(|affected| **affected).count(), all),
+    };
+    match domains {
+        (1, _) => Extent::Local,
+        (some, all) if some == all && affected * 2 >= regions.len() => Extent::Everywhere,
+        _ => Extent::Partial,
+    }
 }
 
 /// Until when the timeouts of an endpoint with this verdict may be put down to a stall.
@@ -150,7 +161,7 @@ fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTr
 
 /// How many failure domains have slow responses or timeouts.
 #[derive(Debug, Clone, Copy)]
-enum Extent {
+pub(crate) enum Extent {
     /// At most one.
     Local,
     Partial,

@@ -91,7 +91,8 @@ fn shared_stalls_during_a_drain_and_restore_move_nothing() {
             }
         }
         let changes = s.w.generation() - first;
-        assert!(changes <= 8, "seed {seed}: {changes} plan changes");
+        let decisions = || s.w.notifications.iter().filter(|(_, n)| n.kind != "verdict").collect::<Vec<_>>();
+        assert!(changes <= 8, "seed {seed}: {changes} plan changes: {:?}", decisions());
         s.calm(30);
         assert_eq!((s.w.generation() - first, s.w.plan()), (changes, plan), "seed {seed}");
         assert_eq!(s.w.model().findings(), [], "seed {seed}");

@@ -3,7 +3,7 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown::{self, Probed, Slowdowns};
+use crate::slowdown::{self, Extent, Probed, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier,
@@ -252,7 +252,7 @@ pub(super) fn discard_shared(
         (!counts[i].idle).then_some(Probed { responds, is_suspect: !counts[i].all_healthy })
     };
     let Slowdowns { services: slowdowns, probed, stalled, wake } =
-        slowdown::evaluate(fleet, view, before, (state, impaired_everywhere(fleet, sums)), now);
+        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums)), now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
@@ -277,19 +277,19 @@ pub(super) fn discard_shared(
     (slowdowns, wake)
 }
 
-/// The services for which edges see errors or slowness everywhere. Slowness does not count beside a failing region,
+/// The extent of each service's errors and slowness at the edges. Slowness does not count beside a failing region,
 /// whose retries may be its cause.
-fn impaired_everywhere(fleet: &Fleet, sums: &RegionStats) -> Vec<ServiceIx> {
+fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> Vec<(ServiceIx, Extent)> {
     let sums: Vec<_> = sums.iter().collect();
-    let is_impaired = |own: &&[(&(ServiceIx, RegionIx), &EdgeStats)]| {
+    let extent = |own: &[(&(ServiceIx, RegionIx), &EdgeStats)]| {
         let check_latency = own.iter().all(|(_, sum)| sum.rate() < TrafficStats::FAILING_RATE);
         let is_affected = |sum: &EdgeStats| {
             (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.problem().is_some())
         };
         let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
-        slowdown::is_measured_everywhere(fleet, &regions)
+        (own[0].0.0, slowdown::measured(fleet, &regions))
     };
-    sums.chunk_by(|a, b| a.0.0 == b.0.0).filter(is_impaired).map(|own| own[0].0.0).collect()
+    sums.chunk_by(|a, b| a.0.0 == b.0.0).map(extent).collect()
 }
 
 /// Returns the current passive failures, and the next time at which they could change without new input.
