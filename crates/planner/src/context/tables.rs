@@ -69,6 +69,7 @@ impl PlanningContext<'_> {
                 Health::Degraded => counts[at][1] += 1,
                 Health::Unknown => counts[at][2] += 1,
                 Health::Down => {
+                    location.spared |= verdict.healthy_since == Some(crate::health::PRESUMED_HEALTHY);
                     location.recovering += u32::from(verdict.healthy_since.is_some());
                     recovering[at] |= verdict.healthy_since.is_some_and(|s| s != crate::health::PRESUMED_HEALTHY);
                     location.was_down &= self.q.state.endpoints.get(i).is_some_and(|h| h.health == Health::Down);

@@ -135,6 +135,10 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
     for s in lint.plan.splits.iter().filter(|s| !lint.paused && lint.is_all_down(s.class)) {
         regions_of(s).filter(|r| *r < n).for_each(|r| affected[r] = true);
     }
+    // A split that sheds may displace others from any region that it could use, even if it gains nothing there.
+    for s in lint.plan.splits.iter().filter(|s| !lint.paused && shed(s) > 0) {
+        (0..n).filter(|r| lint.is_candidate(s.class, (*r).into())).for_each(|r| affected[r] = true);
+    }
     loop {
         let before = affected.clone();
         for (i, s) in lint.plan.splits.iter().enumerate().filter(|(i, _)| moved[*i]) {

@@ -247,6 +247,17 @@ fn errors_of_an_outage_do_not_outlast_it() {
 }
 
 #[test]
+fn class_fails_open_to_the_living_region_of_a_down_provider() {
+    let mut fleet = fleet(&["aws/a", "aws/b", "aws/c", "azure/a", "gcp/a"], 1, true);
+    fleet.regions[3..].iter_mut().for_each(|region| region.jurisdiction = country("NL"));
+    fleet.classes[0].permitted = only(&["DE"]);
+    let mut w = World::settled(fleet);
+    w.dead = ["aws/a", "aws/b"].map(|location| region(&w.fleet, location)).to_vec();
+    w.run(2_000);
+    assert_eq!((w.state.providers[0].0, w.share("web/all", "edge", "aws/c")), (Health::Down, 10_000));
+}
+
+#[test]
 fn replacing_every_address_raises_no_alarm() {
     let mut w = World::settled(fleet(THREE_CLOUDS, 2, true));
     let old = w.fleet.clone();
