@@ -160,6 +160,9 @@ fn restrict(
             Some(fleet.classes[class.at()].permitted.clone())
         };
         let (Some(before), Some(after)) = (permitted(old), permitted(new)) else { continue };
+        let own = old.endpoints.iter().filter(|e| old.services[e.service.at()].name.as_str() == service);
+        let mut serving = own.map(|e| old.regions[e.region.at()].jurisdiction);
+        let may_widen = may_widen && !serving.any(|country| before.contains(country) && after.contains(country));
         let countries: Vec<String> = match (&before, &after) {
             (Permitted::Anywhere, Permitted::Anywhere) => continue,
             (_, Permitted::Only(set)) if may_widen && !before.is_within(&after) => {
