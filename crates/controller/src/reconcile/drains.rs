@@ -103,9 +103,13 @@ fn appears_dead(fleet: &Fleet, state: &PlannerState, view: &Observations, drain:
         drain.scope == Scope::Endpoint((*i).into()) || drain.covers(fleet, e.service, e.region)
     };
     let mut any_failed = false;
-    for (i, _) in fleet.endpoints.iter().enumerate().filter(is_drained) {
+    for (i, e) in fleet.endpoints.iter().enumerate().filter(is_drained) {
+        let is_reached = fresh()
+            .filter(|report| fleet.vantages[report.vantage.at()].region != e.region)
+            .any(|report| report.targets.get(i) == Some(&TargetState::Ok));
         match state.endpoints.get(i).map_or(Health::Unknown, |verdict| verdict.health) {
             Health::Down => any_failed = true,
+            Health::Unknown if is_reached => return false,
             Health::Unknown if seen(i, TargetState::Failing) => any_failed = true,
             Health::Unknown if !seen(i, TargetState::Ok) => {}
             Health::Unknown | Health::Healthy | Health::Degraded => return false,
