@@ -52,8 +52,8 @@ pub(crate) struct Location {
     pub(crate) frozen: bool,
     /// Endpoints that are still Down but respond again and are in their recovery delay.
     pub(crate) recovering: u32,
-    /// An endpoint passes its checks, and is Down only because its region or provider is.
-    pub(crate) spared: bool,
+    /// Endpoints that have not failed, and are Down only because their region or provider is.
+    pub(crate) spared: u32,
     /// Endpoints that are drained or have an eviction notice. They count as Down regardless of probes.
     pub(crate) evicted: u32,
     /// At least one evicted endpoint is still alive.
@@ -75,7 +75,7 @@ impl Location {
         first: EndpointIx(0),
         was_down: true,
         recovering: 0,
-        spared: false,
+        spared: 0,
         evicted: 0,
         evicted_alive: false,
         starting: false,

@@ -200,6 +200,7 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
         }
         let count = |status: LocationStatus| {
             let permitted = cx.all_regions().filter(|r| cx.may(split, *r, MoveKind::Voluntary));
+            let permitted = permitted.filter(|r| cx.failed_path(split, *r).is_none());
             permitted.map(|r| cx.location(split, r)).filter(|l| l.drain.is_none() && l.status == status).count()
         };
         let (healthy, unknown) = (count(LocationStatus::Healthy), count(LocationStatus::Unknown));

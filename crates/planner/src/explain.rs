@@ -376,6 +376,14 @@ fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
     let lost = cx.q.health.all_down.iter().chain(&cx.q.health.all_unknown).filter(is_stranded);
     let mut alarms: Vec<Alarm> = lost.map(|class| Alarm::AllDown { class: *class }).collect();
     for (split, s) in plan.splits.iter().enumerate() {
+        // Its clients cannot reach the region, and have nowhere else to go: the others may be drained.
+        let is_lost = |r: RegionIx| {
+            cx.location(split, r).status == LocationStatus::Unknown
+                && cx.failed_path(split, r).is_some_and(|path| path.service.is_some())
+        };
+        if !cx.is_held(cx.service_of(split)) && s.receivers().any(is_lost) {
+            alarms.push(Alarm::AllDown { class: s.class });
+        }
         match (cx.mode[split], s.serving) {
             (SplitMode::AllDown, _) => alarms.push(Alarm::AllDown { class: s.class }),
             (_, Serving::NoRegion) => alarms.push(Alarm::NoRegion { class: s.class }),

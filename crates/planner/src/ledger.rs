@@ -352,6 +352,8 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
             | Receivers::FitOrUnknown
             | Receivers::Any => true,
         },
+        // A break-glass drain may go where nothing is known, but not where the clients are known to fail.
+        LocationStatus::Unknown if pass.kind == MoveKind::Voluntary && cx.failed_path(split, region).is_some() => false,
         LocationStatus::Unknown => matches!(pass.to, Receivers::FitOrUnknown | Receivers::Any),
         LocationStatus::Degraded => matches!(pass.to, Receivers::Slow | Receivers::Any),
         LocationStatus::Unreachable | LocationStatus::Held | LocationStatus::Down => pass.to == Receivers::Any,

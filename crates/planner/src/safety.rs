@@ -102,9 +102,10 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     }
     let keeps = |r: RegionIx| running(r) && !crate::drain::must_leave(cx, split, r);
     // A region that is Down only because the rest of its provider is still serves, unlike those that failed.
-    let spared = |r: RegionIx| undrained(r) && cx.location(split, r).spared;
-    let nearest_spared = cx.ranked(split).iter().find(|r| spared(**r)).map(|r| Weight { region: *r, share: Bps::FULL });
-    let options = [narrow(&active, spared), Vec::from_iter(nearest_spared), narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, keeps)];
+    let spared = |r: RegionIx| undrained(r) && cx.location(split, r).spared == cx.location(split, r).total;
+    let everywhere: Vec<Weight> = cx.all_regions().map(|region| Weight { region, share: Bps::FULL }).collect();
+    let options =
+        [narrow(&everywhere, spared), narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, keeps)];
     let held = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
         let all: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| permitted(*r)).collect();
         let open = all.iter().min_by_key(|r| (cx.location(split, **r).starting, !undrained(**r)));

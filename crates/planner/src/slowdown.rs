@@ -4,20 +4,23 @@
 //! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
 //! some: a starved host can answer its few probes in time while real requests time out.
 
-use crate::health::not_eligible;
+use crate::health::{PRESUMED_HEALTHY, not_eligible};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,
+    Endpoint, EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,
     ServiceIx, SharedSlowdown, TargetState, TrafficStats, VantageReport,
 };
 
 /// How long a slowdown outlasts its last sign: two windows for the backlog to clear, and one to leave the statistics.
 const AFTERMATH: Millis = Millis(3 * TrafficStats::WINDOW.0);
+/// For this long, a slowdown that was seen everywhere goes on while several domains have symptoms, since its weaker
+/// bursts miss some. After that they must be everywhere again, or those domains are to blame after all.
+pub(crate) const PARTIAL_MAX: Millis = Millis(120_000);
 /// A failure domain is affected if one in this many of the responses to its probes is slow.
 const SLOW_ONE_IN: u64 = 10;
 /// An endpoint whose probes time out for longer than this is failing, even if all others are too.
 const STALL_MAX: Millis = Millis(10_000);
-/// Timeouts count again this long after the last sign of a slowdown. Not all endpoints recover at the same moment.
+/// Timeouts count again this long after other endpoints came out of a stall. Not all do at the same moment.
 const TIMEOUT_AFTERMATH: Millis = Millis(2_000);
 
 /// The region and the report of a prober that may vote.
@@ -69,11 +72,15 @@ pub(crate) fn evaluate(
         extents.iter().filter(|(_, e)| matches!(e, Extent::Everywhere)).map(|e| e.0).collect();
     for (service, extent) in measured.into_iter().chain(extents) {
         let new = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET };
-        match extent {
+        let goes_on = found.get(&service).is_some_and(|s| s.is_confirmed() && now < s.since + PARTIAL_MAX);
+        match if goes_on && matches!(extent, Extent::Partial) { Extent::Everywhere } else { extent } {
             Extent::Local => {}
-            // Keep an expired entry while it is partial, so that it delays verdicts only once.
+            // Keep an expired onset while it is partial, so that it delays verdicts only once.
             Extent::Partial => {
-                let expired = earlier.get(&service).map(|s| SharedSlowdown { until: s.since, ..*s });
+                let expired = earlier
+                    .get(&service)
+                    .filter(|s| !s.is_confirmed())
+                    .map(|s| SharedSlowdown { until: s.since, ..*s });
                 found.entry(service).or_insert(expired.unwrap_or(new));
             }
             Extent::Everywhere => {
@@ -82,19 +89,39 @@ pub(crate) fn evaluate(
             }
         }
     }
+    share_onset(fleet, &mut found, now);
     let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).filter(|until| *until > now).min());
-    for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !found.is_empty()) {
-        let Some(slowdown) = found.get(&e.service) else { continue };
-        let left = Millis(slowdown.until.since(now).0.saturating_sub(AFTERMATH.0 - TIMEOUT_AFTERMATH.0));
-        // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no new timeout.
-        let applies =
-            everywhere.contains(&e.service) || before.endpoints.get(i).is_some_and(|h| h.health == Health::Unknown);
-        if let Some(until) = excused(i).filter(|_| applies && left.0 > 0 && probed(i).is_some()) {
+    // By service: until when timeouts are excused. Errors that only edges see everywhere may be the retries of a real
+    // outage, so this needs the probers: they see the slowdown now, or saw other endpoints come out of it just before.
+    let mut excuses: BTreeMap<ServiceIx, Mono> = everywhere.iter().map(|s| (*s, now + TIMEOUT_AFTERMATH)).collect();
+    let in_slowdown = |(_, e): &(usize, &Endpoint)| found.get(&e.service).is_some_and(SharedSlowdown::is_confirmed);
+    let affected = || fleet.endpoints.iter().enumerate().take_while(|_| !found.is_empty()).filter(in_slowdown);
+    for (i, e) in affected() {
+        let returned = match before.endpoints.get(i) {
+            Some(was) if was.health == Health::Healthy => was.since,
+            Some(was) if was.healthy_since == Some(PRESUMED_HEALTHY) && probed(i).is_some_and(|p| p.responds) => now,
+            _ => continue,
+        };
+        let until = excuses.entry(e.service).or_default();
+        *until = (*until).max(returned + TIMEOUT_AFTERMATH);
+    }
+    for (i, e) in affected().filter(|(i, _)| probed(*i).is_some()) {
+        if let Some((own, shared)) = excused(i).zip(excuses.get(&e.service).filter(|until| **until > now)) {
             stalled.push(i);
-            wake = wake.into_iter().chain([until, now + left]).min();
+            wake = wake.into_iter().chain([own, *shared]).min();
         }
     }
     Slowdowns { services: found.into_values().collect(), probed: everywhere, stalled, wake }
+}
+
+/// Starts the onset for every service when one becomes slow everywhere. A stall of hosts or networks reaches them all,
+/// but not at the same moment.
+fn share_onset(fleet: &Fleet, found: &mut BTreeMap<ServiceIx, SharedSlowdown>, now: Mono) {
+    let beginning = found.values().filter(|s| s.is_confirmed() && now < s.since + SharedSlowdown::ONSET);
+    let Some(since) = beginning.map(|s| s.since).min() else { return };
+    for service in (0..fleet.services.len()).map(ServiceIx::from) {
+        found.entry(service).or_insert(SharedSlowdown { service, since, until: since + SharedSlowdown::ONSET });
+    }
 }
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is

@@ -91,8 +91,8 @@ fn shared_stalls_during_a_drain_and_restore_move_nothing() {
             }
         }
         let changes = s.w.generation() - first;
-        let decisions = || s.w.notifications.iter().filter(|(_, n)| n.kind != "verdict").collect::<Vec<_>>();
-        assert!(changes <= 8, "seed {seed}: {changes} plan changes: {:?}", decisions());
+        let decisions: Vec<&String> = s.w.notifications_of("decision").into_iter().map(|n| &n.text).collect();
+        assert!(changes <= 8, "seed {seed}: {changes} plan changes: {decisions:#?}");
         s.calm(30);
         assert_eq!((s.w.generation() - first, s.w.plan()), (changes, plan), "seed {seed}");
         assert_eq!(s.w.model().findings(), [], "seed {seed}");

@@ -69,7 +69,8 @@ impl PlanningContext<'_> {
                 Health::Degraded => counts[at][1] += 1,
                 Health::Unknown => counts[at][2] += 1,
                 Health::Down => {
-                    location.spared |= verdict.healthy_since == Some(crate::health::PRESUMED_HEALTHY);
+                    let is_spared = verdict.healthy_since == Some(crate::health::PRESUMED_HEALTHY);
+                    location.spared += u32::from(is_spared && verdict.recoveries == 0);
                     location.recovering += u32::from(verdict.healthy_since.is_some());
                     recovering[at] |= verdict.healthy_since.is_some_and(|s| s != crate::health::PRESUMED_HEALTHY);
                     location.was_down &= self.q.state.endpoints.get(i).is_some_and(|h| h.health == Health::Down);

@@ -26,6 +26,7 @@ pub(crate) fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -
             && location.drain.is_none()
             && !location.starting
             && location.status != LocationStatus::Down
+            && cx.failed_path(split, r).is_none()
     };
     has_break_glass(cx, split, region) && cx.all_regions().any(may_serve)
 }

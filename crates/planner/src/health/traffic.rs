@@ -262,7 +262,12 @@ pub(super) fn discard_shared(
         Some(slowdowns[at]).filter(|s| s.until > now)
     };
     for ((service, _), sum) in sums {
-        (sum.slowdown, sum.slowdown_is_probed) = (active(*service), probed.contains(service));
+        let is_probed = probed.contains(service);
+        // Lasting errors of a few percent elsewhere must not hide a region that fails most requests.
+        let applies = |s: &SharedSlowdown| {
+            is_probed || now < s.since + slowdown::PARTIAL_MAX || sum.rate() < TrafficStats::FAILING_RATE
+        };
+        (sum.slowdown, sum.slowdown_is_probed) = (active(*service).filter(applies), is_probed);
     }
     for (endpoint, sum) in endpoint_stats {
         sum.slowdown = fleet.endpoints.get(endpoint.at()).and_then(|e| active(e.service));

@@ -210,3 +210,17 @@ fn slowdown_in_several_providers_gets_two_seconds_to_spread() {
         assert_eq!(why::findings(&w.state, &w.fleet).len(), usize::from(spreads));
     }
 }
+
+#[test]
+fn slowdown_that_stays_in_two_of_three_providers_is_blamed_on_them_in_the_end() {
+    let mut w = World::steady(payroll());
+    let (fleet, azure) = (w.fleet.clone(), provider(&w.fleet, "azure"));
+    w.tick_seeing(500, |_, _| TargetState::Slow);
+    for seconds in (5..=140).step_by(5) {
+        w.tick_seeing(
+            5_000,
+            |_, e| if fleet.provider_of(e.region) == azure { TargetState::Ok } else { TargetState::Slow },
+        );
+        assert_eq!(w.health(AWS) == Health::Degraded, seconds >= 135, "after {seconds} s");
+    }
+}

@@ -258,6 +258,51 @@ fn class_fails_open_to_the_living_region_of_a_down_provider() {
 }
 
 #[test]
+fn unreachable_cloud_pages_when_the_other_is_drained() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 2, true));
+    w.drain(1, Scope::Provider(provider(&w.fleet, "gcp")));
+    lose(&mut w, "aws/a");
+    assert!(matches!(w.report().alarms[0], Alarm::AllDown { .. }));
+}
+
+#[test]
+fn break_glass_moves_nothing_into_an_unreachable_cloud() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 2, true));
+    lose(&mut w, "aws/a");
+    w.drain(1, Scope::Provider(provider(&w.fleet, "gcp")));
+    w.intents.drains[0].break_glass = true;
+    w.run(15_000);
+    assert_eq!(w.share("web/all", "edge", "gcp/a"), 10_000);
+}
+
+#[test]
+fn errors_in_every_cloud_do_not_excuse_one_that_hangs() {
+    let mut w = World::steady(fleet(THREE_CLOUDS, 2, true));
+    w.traffic = THREE_CLOUDS.iter().map(|r| edge_stats(region(&w.fleet, r), GroupIx(0), &[(100, 10); 3])).collect();
+    w.run(5_000);
+    let first = region(&w.fleet, "aws/a");
+    w.tick_seeing(500, |v, e| if v.0 > 3 && e.region == first { TargetState::Failing } else { TargetState::Ok });
+    assert_eq!((w.health("aws/a"), w.state.slowdowns.len()), (Health::Unknown, 1));
+    time_out(&mut w, 1_000, |e| e.region == first);
+    assert_eq!(w.share("web/all", "edge", "aws/a"), 0);
+}
+
+#[test]
+fn slowdown_of_one_service_gets_two_seconds_to_reach_the_others() {
+    let mut w = World::steady(fleet(THREE_CLOUDS, 2, true));
+    let (first, api) = (region(&w.fleet, "aws/a"), ServiceIx(1));
+    let watched = w.fleet.endpoints.iter().position(|e| e.region == first && e.service == api).unwrap();
+    for step in 0..8 {
+        w.tick_seeing(
+            500,
+            |_, e| if e.service != api || e.region == first { TargetState::Slow } else { TargetState::Ok },
+        );
+        assert_eq!(w.state.endpoints[watched].health == Health::Degraded, step >= 4, "step {step}");
+        assert_eq!(w.repeat_cycle().state.slowdowns, w.state.slowdowns);
+    }
+}
+
+#[test]
 fn replacing_every_address_raises_no_alarm() {
     let mut w = World::settled(fleet(THREE_CLOUDS, 2, true));
     let old = w.fleet.clone();
