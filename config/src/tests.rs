@@ -250,9 +250,9 @@ fn semantic_errors_point_at_the_key() {
 
 #[test]
 fn fleet_wide_errors_point_at_last_document_of_the_kind() {
-    let last = example_text("senses.yaml").lines().position(|line| line == "name: outside-2").unwrap() + 1;
-    let moved = [("senses.yaml", "region: outside/frankfurt", "region: aws/eu-central-1"); 2];
-    assert_one_diagnostic(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage is outside"));
+    let last = example_text("senses.yaml").lines().position(|line| line == "name: reference-3").unwrap() + 1;
+    let moved = ["network: south", "network: west"].map(|from| ("senses.yaml", from, "network: north"));
+    assert_one_diagnostic(&moved, &format!("senses.yaml:{last}: Reference: all references are in one network"));
 }
 
 #[test]
@@ -305,11 +305,11 @@ fn warnings_do_not_reject_the_configuration() {
 fn too_few_vantages_and_references_are_rejected() {
     let mut files = example_payroll();
     let text = text_of(&mut files, "senses.yaml");
-    let remaining: Vec<_> = text.split("---\n").filter(|d| d.contains("aws-") || d.contains("reference-1")).collect();
+    let remaining: Vec<_> = text.split("---\n").filter(|d| d.contains("name: reference-1")).collect();
     *text = remaining.join("---\n");
     let got = load_documents(files).expect_err("too few").diagnostics;
     let got: Vec<String> = got.iter().map(ToString::to_string).collect();
-    assert!(got.iter().any(|line| line.contains("all 2 vantages are in one provider")), "{got:#?}");
+    assert!(got.iter().any(|line| line.contains("the fleet has no vantage")), "{got:#?}");
     assert!(got.iter().any(|line| line.contains("1 reference is too few")), "{got:#?}");
 }
 

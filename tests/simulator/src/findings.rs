@@ -105,7 +105,9 @@ impl Monitor {
 
     /// Records a server's current findings and returns the new false ones.
     fn found(&mut self, fleet: &Fleet, server: usize, state: &PlannerState, now: Nanos) -> Vec<ServerFinding> {
-        let paths = state.paths.iter().map(|p| ServerFinding::Path(p.from, p.to, p.service));
+        // A path that is held down after a relapse is known to work again.
+        let failing = state.paths.iter().filter(|p| p.recoveries == 0 || p.healthy_since.is_none());
+        let paths = failing.map(|p| ServerFinding::Path(p.from, p.to, p.service));
         let probers = state.cut_off.iter().map(|c| ServerFinding::CutOff(c.vantage));
         let all = paths.chain(probers).chain(state.partition.iter().map(|_| ServerFinding::Gossip));
         let wrong: BTreeSet<ServerFinding> =
