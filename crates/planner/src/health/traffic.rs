@@ -323,7 +323,7 @@ pub(super) fn evaluate(
         let is_active = before.iter().any(|f| (f.service, f.region) == key && f.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
             || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
-            || (!is_active && has_just_recovered(fleet, endpoints, key, now))
+            || (!is_active && has_just_recovered(fleet, endpoints, counts, key, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
             || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, key, problem.slowness.is_some()))
         {
@@ -346,11 +346,18 @@ pub(super) fn evaluate(
 
 /// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold
 /// the errors of that outage.
-fn has_just_recovered(fleet: &Fleet, healths: &[EndpointHealth], site: (ServiceIx, RegionIx), now: Mono) -> bool {
-    let mut own = fleet.endpoints.iter().zip(healths).filter(|(e, _)| (e.service, e.region) == site).peekable();
+fn has_just_recovered(
+    fleet: &Fleet,
+    healths: &[EndpointHealth],
+    counts: &[EndpointVotes],
+    site: (ServiceIx, RegionIx),
+    now: Mono,
+) -> bool {
+    let all = fleet.endpoints.iter().zip(healths.iter().zip(counts));
+    let mut own = all.filter(|(e, _)| (e.service, e.region) == site).peekable();
     own.peek().is_some()
-        && own.all(|(_, h)| match h.health {
-            Health::Down => h.healthy_since.is_some(),
+        && own.all(|(_, (h, votes))| match h.health {
+            Health::Down => h.healthy_since.is_some() || votes.outside_region == VoteOutcome::Healthy,
             Health::Healthy => h.recoveries > 0 && now < h.since + TrafficStats::WINDOW,
             Health::Degraded | Health::Unknown => false,
         })
