@@ -378,7 +378,7 @@ async fn peer_updates_require_server_identity() -> Result<()> {
 async fn every_failing_check_has_a_hint() -> Result<()> {
     let server = TestServer::new()?;
     let checks: Checks = server.get("/v1/checks").await?;
-    assert_eq!(checks.checks.len(), 22);
+    assert_eq!(checks.checks.len(), 23);
     assert!(checks.checks.iter().all(|c| (c.grade == "ok") == c.hint.is_empty()), "{checks:?}");
     let grade = |name: &str| checks.checks.iter().find(|c| c.name == name).map(|c| c.grade.as_str());
     assert_eq!(grade("vantages vote"), Some("failed"));

@@ -37,7 +37,7 @@ fn backup(store: &dyn Store) -> Vec<u8> {
 
 /// The fixture is a backup written by commit 3ed9be9 after its demo: an outage, a recovery and a drain.
 #[test]
-fn released_backup_opens_verifies_and_replays_identically() {
+fn released_backup_opens_verifies_and_replays() {
     let store = memory();
     restore(Cursor::new(include_bytes!("../../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
     let checked = history::verified_page(&store, 0, 10_000).unwrap();
@@ -48,7 +48,8 @@ fn released_backup_opens_verifies_and_replays_identically() {
         let blob = |hash| store.get_blob(hash).unwrap();
         let replayed =
             tidegate_store::record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle);
-        assert!(replayed.unwrap().same, "decision {}", decision.id);
+        // Decision 14 left one region while probers saw several slow. Not doing so is a documented correction.
+        assert_eq!(replayed.unwrap().same, decision.id != 14, "decision {}", decision.id);
         assert_eq!(tidegate_store::record::release_of(&decision.planner_version), Some("3ed9be9"));
     }
 }

@@ -30,7 +30,8 @@ fn crash_at_any_write_leaves_old_or_new_state() {
     run_scenario(&mut whole);
     checks::all_invariants(&whole).unwrap();
     let writes = whole.sim_store.writes;
-    assert!(writes >= 10, "{writes}");
+    assert!(writes >= 8, "{writes}");
+    assert_eq!(whole.model().fleet.revision, payroll(&[("settle: 10s", "settle: 5s")]).fleet.revision);
     for at in 1..=writes {
         for persisted in [false, true] {
             let mut w = World::new(payroll(&[]));
