@@ -38,6 +38,14 @@ pub(super) async fn narrowing_empties_the_cluster(fleet: &Fleet, clusters: [&Clu
     let workload = fleet.workload(WIDE);
     workload.deploy(clusters[A]).await?;
     let narrowed = workload.deploy(clusters[B]).await?;
+    // The cluster that is ready first may get everything. Spreading that is an economic move, which waits while other
+    // scenarios shed load in the same regions. A restore does not wait.
+    if workload.until("both have pods", |view| view.has(A, PODS) && view.has(B, PODS)).await?.shares[B] == 0 {
+        workload.drain().await?;
+        workload.until("b serves", |view| view.shares[A] == 0).await?;
+        fleet.tidegate(&format!("restore one --service {} --reason test", WIDE.name)).await?;
+        workload.until("a serves again", |view| view.shares[A] > 0).await?;
+    }
     workload.until("both serve", |view| view.shares[B] > 0 && view.has(A, PODS) && view.has(B, PODS)).await?;
     fleet.until_acknowledged().await?;
     let load = workload.load();
