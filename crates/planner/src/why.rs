@@ -31,10 +31,8 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         }
         Reason::Unfit { subject, health } => format!("{} is {}", fleet.subject_name(*subject), health.as_str()),
         Reason::Unreachable { failing, near, healthy, elsewhere } => {
-            format!(
-                "not reached from here: {}",
-                path_message((*failing, *near), "near these clients", (*healthy, *elsewhere))
-            )
+            let evidence = path_message((*failing, *near), "near these clients", (*healthy, *elsewhere));
+            format!("not reached from here: {evidence}")
         }
         Reason::RequestErrors { affected, edges, rate } => {
             format!("{affected} of {edges} edges see {rate} of their requests fail there")

@@ -76,7 +76,7 @@ fn shared_stalls_during_a_drain_and_restore_move_nothing() {
                 (next_burst, severity) = (burst_ends + 1 + s.below(6), if seed < 3 { 30 + s.below(70) } else { 0 });
             }
             let errors: Vec<u64> = (0..10).map(|_| s.below(110).saturating_sub(40)).collect();
-            // Only a first burst that reaches every region can be told from a gray failure without the probers.
+            // Only a first burst that reaches every region differs from a gray failure without the probers.
             let errors = if seed == 3 && second == 0 { vec![40; 10] } else { errors };
             s.second(if second < burst_ends { severity } else { 0 }, |group, region| {
                 if second <= burst_ends && group == "edge-de" { errors[region.at()] } else { 0 }

@@ -512,7 +512,7 @@ fn followed_failure_ends_when_the_origin_is_healthy() {
     let own = everywhere(&w, 0, 120, 0);
     run(&mut w, 5_000, &own);
     assert!(w.state.followed_failures.is_empty());
-    // That is believed once the errors that all regions shared are fifteen seconds old.
+    // That counts once the errors that all regions shared are fifteen seconds old.
     run(&mut w, 10_000, &own);
     assert_eq!(w.health(AZURE), Health::Degraded);
     while w.clock < from + 90_000 {

@@ -460,18 +460,13 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
     use w::event::Kind;
     match kind {
         EventKind::DrainRequested { id, location, service, until, break_glass } => {
-            Kind::DrainRequested(w::DrainRequested {
-                break_glass: *break_glass,
-                id: *id,
-                location: Some(location_to_wire(location, service.as_ref())),
-                until: until.map(|t| t.0),
-            })
+            let (location, until) = (Some(location_to_wire(location, service.as_ref())), until.map(|t| t.0));
+            Kind::DrainRequested(w::DrainRequested { id: *id, location, until, break_glass: *break_glass })
         }
-        EventKind::Restored { location, service, lifted } => Kind::Restored(w::Restored {
-            location: location.to_string(),
-            service: service.as_ref().map(ToString::to_string),
-            lifted: lifted.clone(),
-        }),
+        EventKind::Restored { location, service, lifted } => {
+            let (location, service) = (location.to_string(), service.as_ref().map(ToString::to_string));
+            Kind::Restored(w::Restored { location, service, lifted: lifted.clone() })
+        }
         EventKind::DrainExpired { id, location, service } => {
             Kind::DrainExpired(w::DrainEnded { id: *id, location: Some(location_to_wire(location, service.as_ref())) })
         }
@@ -491,20 +486,16 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
             version: version.clone(),
             generation: *generation,
         }),
-        EventKind::Nacked { node, resource_type, version, message } => Kind::Nacked(w::Nacked {
-            node: node.clone(),
-            resource_type: resource_type.clone(),
-            version: version.clone(),
-            message: message.clone(),
-        }),
+        EventKind::Nacked { node, resource_type, version, message } => {
+            let (node, resource_type) = (node.clone(), resource_type.clone());
+            Kind::Nacked(w::Nacked { node, resource_type, version: version.clone(), message: message.clone() })
+        }
         EventKind::AlarmRaised { alarm } => Kind::AlarmRaised(alarm.clone()),
         EventKind::AlarmCleared { alarm } => Kind::AlarmCleared(alarm.clone()),
-        EventKind::FindingChanged { about, finding, active, evidence } => Kind::FindingChanged(w::FindingChanged {
-            about: about.clone(),
-            finding: finding.clone(),
-            active: *active,
-            evidence: evidence.clone(),
-        }),
+        EventKind::FindingChanged { about, finding, active, evidence } => {
+            let (about, finding, evidence) = (about.clone(), finding.clone(), evidence.clone());
+            Kind::FindingChanged(w::FindingChanged { about, finding, active: *active, evidence })
+        }
         EventKind::VerdictChanged { subject, from, to, evidence } => {
             let (from, to) = (from.to_wire(), to.to_wire());
             Kind::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })

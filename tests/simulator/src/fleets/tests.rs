@@ -1,3 +1,5 @@
+//! Tests of the fleet generator.
+
 use super::*;
 use std::collections::BTreeSet;
 

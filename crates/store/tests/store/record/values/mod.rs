@@ -363,10 +363,6 @@ impl Draw {
             returning: self.list(Draw::region),
             forced: self.list(|d| d.some(Draw::mono)),
             displaced: self.list(Draw::displaced),
-            lowered: Vec::new(),
-            reversals: Vec::new(),
-            slowdowns: Vec::new(),
-            ended_paths: Vec::new(),
             cut_off: self.list(|d| CutOffProber {
                 vantage: VantageIx(d.u16()),
                 since: d.mono(),
@@ -405,7 +401,7 @@ impl Draw {
             low_visibility: self.list(|d| LowVisibility { provider: ProviderIx(d.u16()), until: d.some(Draw::mono) }),
             diversions: self.list(Draw::diversion),
             followed_failures: self.list(Draw::followed),
-            pools: Vec::new(),
+            ..PlannerState::default()
         }
     }
     fn traffic(&mut self) -> TrafficStats {
