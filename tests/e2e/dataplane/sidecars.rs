@@ -73,7 +73,7 @@ async fn sidecars_call_each_other_with_mtls_and_filters_pass_the_canary() -> Res
     proxies.apply(
         EXTRA,
         ("# none", &super::expand(&super::with_files(&documents, &ca), &proxies.testbed.at, "")),
-        &["--at-once"],
+        &["--at-once", "--skip-probes"],
     )?;
     let _server = proxies.testbed.start_envoy("ledger-1", &["--sidecar", "ledger"])?;
     let (_client, admin) = proxies.testbed.start_envoy("checkout-1", &["--sidecar", "checkout"])?;
