@@ -135,7 +135,7 @@ pub enum PathFrom {
 pub struct PathFailure {
     pub from: PathFrom,
     pub to: RegionIx,
-    /// The service that is unreachable there. `None` stands for every service.
+    /// The service that is unreachable there. `None` means every service.
     pub service: Option<ServiceIx>,
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
