@@ -29,10 +29,17 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
     let name = Name::new(&args.database)
         .map_err(|e| Failure::usage(format!("invalid database name: {e}"), "`tidegate replicas` lists them"))?;
     let reason = args.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
+    let accepts_loss = matches!(command, DatabaseOrder::Promote { break_glass: Some(_), .. });
     let request = DatabaseRequest { command, reason, dry_run: args.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
     let Some(epoch) = answer.epoch.filter(|_| !args.dry_run) else {
-        return show(out, &answer, |answer| out!("{}\nnothing was changed", lines(&answer.steps)));
+        // Unlike other dry runs, this one exits with 0, which scripts rely on.
+        return show(out, &answer, |answer| {
+            if answer.epoch.is_some() {
+                out!("this would happen:");
+            }
+            out!("{}\nnothing was changed", lines(&answer.steps));
+        });
     };
     eprintln!("{}", lines(&answer.steps));
     let outcome = wait_for_outcome(client, name.as_str(), epoch);
@@ -50,8 +57,13 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         }
         Some(_) | None => return Ok(0),
     };
-    Err(Failure::new(why, format!("run `tidegate explain database {name}` for the cause"))
-        .with_code(Code::PromotionRefused.exit()))
+    let next = if accepts_loss && !database.serves {
+        "--loss-bound applies only to a database that is already BLOCKED: to accept the loss, run this command again"
+            .to_owned()
+    } else {
+        format!("run `tidegate explain database {name}` for the cause")
+    };
+    Err(Failure::new(why, next).with_code(Code::PromotionRefused.exit()))
 }
 
 /// Waits until the database is serving or blocked in `epoch` or later. Retries across a change of leader.

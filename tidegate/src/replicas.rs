@@ -3,7 +3,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::ui::{age, out, print_each, show, state, table, when};
+use crate::ui::{age, out, print_each, print_marked, show, state, table, when};
 use tidegate_api::render::plain_label;
 use tidegate_api::{BlockerLine, DatabaseLine, Databases};
 
@@ -79,6 +79,9 @@ pub(crate) fn print(database: &DatabaseLine) {
     out!("{}  {phase} · epoch {} · primary {primary}", database.name, database.epoch);
     if let Some(error) = &database.error {
         out!("showing the last known state: {error}");
+    }
+    if database.blockers.is_empty() {
+        print_marked("outage", &database.outage);
     }
     let rows = database.members.iter().map(|member| {
         vec![

@@ -41,6 +41,9 @@ pub struct DatabaseLine {
     /// Whether a primary holds its lease and has enough standbys to acknowledge writes.
     #[serde(default)]
     pub serves: bool,
+    /// Why writes are not being acknowledged; absent if they are, or if the record is not loaded yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
     /// Number of standbys that must have a write before it is acknowledged; 0 for asynchronous replication.
     #[serde(default)]
     pub writes_wait_for: u8,

@@ -6,7 +6,7 @@ use crate::client::read_secret;
 use crate::config::{bundle, load};
 use crate::failure::{DENIED, Failure, UNSAFE};
 use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionCheckError, promote};
-use crate::ui::{out, show, when};
+use crate::ui::{print_each, show, when};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -96,7 +96,7 @@ pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, F
     let (primary, standby) = (cluster(global, args, &args.primary)?, cluster(global, args, &args.standby)?);
     let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
     let output = PromotionOutput { api_version: tidegate_api::VERSION, dry_run: args.dry_run, promotion };
-    show(global.output, &output, print_promotion)
+    show(global.output, &output, |output| print_each("", describe(output)))
 }
 
 /// The regions that both the class's permitted set and the policy allow.
@@ -155,19 +155,41 @@ fn failure(error: &PromoteError) -> Failure {
     Failure::new(error.to_string(), next).with_code(code)
 }
 
-fn print_promotion(output: &PromotionOutput) {
+fn describe(output: &PromotionOutput) -> Vec<String> {
     let Promotion { leader, fence_proof, bound_bytes, safe_until_ms } = &output.promotion;
-    let Some(fence) = fence_proof else { return out!("{leader} is already promoted; nothing was changed") };
-    out!("{leader} {}", if output.dry_run { "would be promoted; nothing was changed" } else { "is accepting writes" });
-    match fence {
-        Fence::Demoted => out!("fence: demotion, confirmed by every member of the old cluster"),
+    let Some(fence) = fence_proof else { return vec![format!("{leader} is already promoted; nothing was changed")] };
+    let fence = match fence {
+        Fence::Demoted if output.dry_run => "demotion, which every member of the old cluster would have to confirm",
+        Fence::Demoted => "demotion, confirmed by every member of the old cluster",
         Fence::Attested => {
-            out!("fence: NOT PROVEN, attested by --fenced only; an unreachable member that restarts may accept writes")
+            "NOT PROVEN, attested by --fenced only; an unreachable member that restarts may accept writes"
         }
-    }
-    match (bound_bytes, safe_until_ms) {
-        (Some(bytes), _) => out!("loss: {bytes} bytes"),
-        (None, Some(at)) => out!("loss: whatever was committed after {}", when(*at)),
-        (None, None) => out!("loss: unknown"),
+    };
+    let loss = match (bound_bytes, safe_until_ms) {
+        (Some(bytes), _) => format!("{bytes} bytes"),
+        (None, Some(at)) => format!("whatever was committed after {}", when(*at)),
+        (None, None) => "unknown".to_owned(),
+    };
+    let (outcome, would) = if output.dry_run {
+        ("would be promoted; nothing was changed", " would be")
+    } else {
+        ("is accepting writes", "")
+    };
+    vec![format!("{leader} {outcome}"), format!("fence{would}: {fence}"), format!("loss{would}: {loss}")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dry_run_claims_no_demotion() {
+        let (leader, fence_proof) = ("b".to_owned(), Some(Fence::Demoted));
+        let promotion = Promotion { leader, fence_proof, bound_bytes: Some(0), safe_until_ms: None };
+        let mut output = PromotionOutput { api_version: tidegate_api::VERSION, dry_run: true, promotion };
+        let preview = describe(&output);
+        assert!(preview.iter().all(|line| line.contains("would") && !line.contains("confirmed")), "{preview:?}");
+        output.dry_run = false;
+        assert_eq!(describe(&output)[1], "fence: demotion, confirmed by every member of the old cluster");
     }
 }

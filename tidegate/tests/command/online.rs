@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use tidegate_api::{
-    ApiError, Audit, BlockerLine, CheckLine, Checks, Code, DatabaseLine, Databases, DecisionDetail, DecisionLine,
-    DrainAnswer, DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken, LocationLine,
-    RegionShare, Replay, ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
+    ApiError, Audit, BlockerLine, CheckLine, Checks, Code, DatabaseAnswer, DatabaseLine, Databases, DecisionDetail,
+    DecisionLine, DrainAnswer, DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken,
+    LocationLine, RegionShare, Replay, ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
 };
 
 fn refusal(code: Code) -> Reply {
@@ -472,6 +472,38 @@ fn blocked_database_shows_blockers_and_remedies() {
     }
     let none = run_at(&server, "replicas other");
     assert_exit(&none, 2, "managed databases: payroll, ledger");
+}
+
+#[test]
+fn steady_database_shows_its_outage() {
+    let mut found = databases();
+    found.databases[1].phase = "steady".to_owned();
+    found.databases[1].outage = Some("writes are waiting".to_owned());
+    let (server, _) = start(move |_, _| json(&found));
+    for line in ["replicas", "explain database ledger"] {
+        let out = run_at(&server, line);
+        assert!(stdout(&out).contains("x outage writes are waiting"), "{line}: {out:?}");
+    }
+}
+
+/// Starts a server on which a promotion fences the primary and ends blocked.
+fn promotion_server() -> String {
+    let steps = vec!["epoch 4: pg-a is fenced".to_owned()];
+    let answer = DatabaseAnswer { api_version: VERSION.to_owned(), epoch: Some(4), to: None, steps };
+    start(move |_, request| if request.starts_with("POST") { json(&answer) } else { json(&databases()) }).0
+}
+
+#[test]
+fn database_dry_run_is_conditional_and_exits_with_0() {
+    let out = run_at(&promotion_server(), "promote payroll --dry-run");
+    assert_eq!((code(&out), stdout(&out)), (0, "this would happen:\nepoch 4: pg-a is fenced\nnothing was changed\n"));
+}
+
+#[test]
+fn break_glass_that_ends_blocked_names_the_next_step() {
+    let (server, line) = (promotion_server(), "promote payroll --reason x");
+    assert_exit(&run_at(&server, line), 6, "tidegate explain database payroll");
+    assert_exit(&run_at(&server, &format!("{line} --break-glass --loss-bound 30s")), 6, "run this command again");
 }
 
 #[test]

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 const CHECKPOINTS: usize = 10;
 /// Timeout for the coordinator to accept and answer a command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
+const BOUND_IGNORED: &str = "--loss-bound is not applied, because the database is not BLOCKED yet";
 
 type BoxedApiError = Box<ApiError>;
 
@@ -60,7 +61,8 @@ impl DatabaseHandle {
         let why = match tokio::time::timeout(REPLY_TIMEOUT, response).await.ok().flatten() {
             Some(Ok(record)) => return Ok(Some(record)),
             Some(Err(FailoverRequestError::Declined(why))) => {
-                return refusal(&self.database, &why).map_or(Ok(None), Err);
+                let ignores_bound = ignores_loss_bound(intent, &self.snapshot.borrow());
+                return refusal(&self.database, &why, ignores_bound).map_or(Ok(None), Err);
             }
             Some(Err(FailoverRequestError::Store(error))) => error.to_string(),
             None => "the failover coordinator did not respond".to_owned(),
@@ -126,8 +128,14 @@ fn no_such_member(database: &Database, target: &str) -> BoxedApiError {
     Box::new(ApiError::new(Code::NotFound, why, format!("its members are {}", known.join(", "))))
 }
 
+/// Whether `intent` has a loss bound that the coordinator ignores: a loss can be measured only after fencing.
+fn ignores_loss_bound(intent: OperatorRequest, snapshot: &DatabaseSnapshot) -> bool {
+    let is_blocked = snapshot.record.as_ref().is_some_and(|record| matches!(record.phase, FailoverPhase::Blocked(_)));
+    matches!(intent, OperatorRequest::Promote { loss: Some(_), .. }) && !is_blocked
+}
+
 /// Converts a rejection to an API error; `None` if the request is already satisfied.
-fn refusal(database: &Database, why: &RequestDeclinedError) -> Option<BoxedApiError> {
+fn refusal(database: &Database, why: &RequestDeclinedError, ignores_bound: bool) -> Option<BoxedApiError> {
     let refused = |why: &str, remedy: &str| ApiError::new(Code::PromotionRefused, with_names(database, &why), remedy);
     Some(Box::new(match why {
         RequestDeclinedError::AlreadyPrimary => return None,
@@ -170,7 +178,13 @@ fn refusal(database: &Database, why: &RequestDeclinedError) -> Option<BoxedApiEr
                 format!("{who}{} (runbook {})", line.why, line.runbook)
             };
             let details = render::blockers(database, why).into_iter().map(detail).collect();
-            let remedy = format!("to unblock: {}", render::remedies(database, why).join("; "));
+            let overridable = |against: &[CandidateRejection]| against.iter().any(CandidateRejection::is_overridable);
+            let remedy = match why {
+                FailoverBlocker::NoCandidate(all) if ignores_bound && all.iter().any(|(_, r)| overridable(r)) => {
+                    format!("{BOUND_IGNORED}: omit --to to fence the primary and promote any eligible member")
+                }
+                _ => format!("to unblock: {}", render::remedies(database, why).join("; ")),
+            };
             ApiError::new(code, "nothing was changed", remedy).with_details(details)
         }
     }))
@@ -187,7 +201,7 @@ fn answer(database: &Database, intent: OperatorRequest, record: Option<&Database
     let to = chosen.map(|choice| choice.to).or(record.switchover_target).map(|id| name(database, id));
     let old = record.primary.map_or_else(|| "the previous primary".to_owned(), |id| name(database, id));
     let new = to.as_deref().unwrap_or("the most up-to-date member");
-    let steps = match (chosen, intent) {
+    let mut steps = match (chosen, intent) {
         (Some(choice), _) => vec![render::promotion(database, choice).message()],
         (None, OperatorRequest::Switchover(_)) => vec![
             format!("epoch {epoch}: {old} closes its writers' sessions, sends the rest of its log, and stops"),
@@ -198,5 +212,29 @@ fn answer(database: &Database, intent: OperatorRequest, record: Option<&Database
             format!("once fencing is proven, {new} is promoted if its lag is within the limit"),
         ],
     };
+    if let (None, OperatorRequest::Promote { loss: Some(_), .. }) = (chosen, intent) {
+        steps.push(format!("{BOUND_IGNORED}: if it becomes BLOCKED, run this command again to accept the loss"));
+    }
     api::DatabaseAnswer { api_version, epoch: Some(epoch.0), to, steps }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::databases::routes::tests::{B, database, record};
+
+    #[test]
+    fn break_glass_reports_an_ignored_loss_bound_unless_blocked() {
+        let intent = OperatorRequest::Promote { candidates: None, loss: Some(LossBound::UpTo(Millis(30_000))) };
+        let steps = answer(&database(), intent, Some(&record(FailoverPhase::Fencing))).steps;
+        assert!(steps.iter().any(|step| step.starts_with(BOUND_IGNORED)), "{steps:?}");
+
+        let blocker = FailoverBlocker::NoCandidate(vec![(B, vec![CandidateRejection::LagUnknown])]);
+        let declined = RequestDeclinedError::Blocked(blocker.clone());
+        for (phase, ignored) in [(FailoverPhase::Steady, true), (FailoverPhase::Blocked(blocker), false)] {
+            let snapshot = DatabaseSnapshot { record: Some(record(phase)), ..DatabaseSnapshot::default() };
+            let error = refusal(&database(), &declined, ignores_loss_bound(intent, &snapshot));
+            assert_eq!(format!("{error:?}").contains(BOUND_IGNORED), ignored, "{error:?}");
+        }
+    }
 }

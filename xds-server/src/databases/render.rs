@@ -45,6 +45,7 @@ pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::Dat
         remedies: blocker.map(|why| remedies(database, why)).unwrap_or_default(),
         members: database.members.iter().map(|member| replica(member, snapshot)).collect(),
         serves,
+        outage: risks::outage(database, snapshot),
         writes_wait_for: record.map_or(database.quorum, |record| record.sync.quorum.min(database.quorum)),
         outlook: if serves { refusals(database, &snapshot.outlook) } else { Vec::new() },
         routes: Vec::new(),

@@ -3,7 +3,7 @@
 use crate::databases::phase;
 use crate::databases::render::{name, with_names};
 use tidegate_config::Database;
-use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId};
+use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId, MemberSet};
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{PostgresState, RecordSummary};
 
@@ -17,21 +17,27 @@ fn primary(snapshot: &DatabaseSnapshot) -> Option<MemberId> {
     RecordSummary::of(record, record.stamp.incarnation)?.primary
 }
 
-/// Whether writes are being acknowledged, as far as the coordinator knows.
-pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
+/// The synchronous standbys whose PostgreSQL is not known to be stopped.
+pub(crate) fn running(snapshot: &DatabaseSnapshot) -> MemberSet {
     let stopped = |id: &MemberId| match snapshot.members.get(id) {
         Some((_, Some(answer))) => answer.postgres == PostgresState::Stopped,
         Some((_, None)) | None => false,
     };
+    snapshot.record.iter().flat_map(|record| record.sync.standbys.iter()).filter(|id| !stopped(id)).collect()
+}
+
+/// The synchronous standbys that can acknowledge a write.
+pub(crate) fn replicating(snapshot: &DatabaseSnapshot) -> MemberSet {
     // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
-    let lags = |id: &MemberId| {
-        let rejections =
-            snapshot.outlook.iter().filter(|(member, _)| member == id).flat_map(|(_, rejections)| rejections);
-        rejections.into_iter().any(|refusal| matches!(refusal, CandidateRejection::Lagging { .. }))
-    };
-    let enough = snapshot.record.as_ref().is_some_and(|record| {
-        record.sync.standbys.iter().filter(|id| !stopped(id) && !lags(id)).count() >= usize::from(record.sync.quorum)
-    });
+    let is_lag = |rejection: &CandidateRejection| matches!(rejection, CandidateRejection::Lagging { .. });
+    let lagging = snapshot.outlook.iter().filter(|(_, rejections)| rejections.iter().any(is_lag));
+    running(snapshot).difference(lagging.map(|(id, _)| *id).collect())
+}
+
+/// Whether writes are being acknowledged, as far as the coordinator knows.
+pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
+    let enough =
+        snapshot.record.as_ref().is_some_and(|record| replicating(snapshot).len() >= u32::from(record.sync.quorum));
     enough && primary(snapshot).is_some_and(|id| !is_down(snapshot, id))
 }
 

@@ -3,7 +3,8 @@
 use crate::databases::inputs::coordinator_input;
 use crate::databases::render::line;
 use crate::databases::risks::{outage, risks};
-use crate::databases::routes::tests::{load, record};
+use crate::databases::routes::tests::{self as three_clouds, B, C, load, record};
+use crate::databases::what_if::what_if;
 use anyhow::{Context, Result};
 use tidegate_config::Database;
 use tidegate_domain::*;
@@ -76,6 +77,44 @@ fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     let risks = risks(&database(), &snapshot).join("; ");
     assert!(risks.starts_with("no standby could be promoted; synchronous replication is not in force"), "{risks}");
     Ok(())
+}
+
+/// A steady database with a quorum of 1, in which PostgreSQL is stopped on the given standbys.
+fn steady_snapshot(stopped: &[MemberId]) -> DatabaseSnapshot {
+    let record = record(FailoverPhase::Steady);
+    let (seen, postgres) = (record.stamp, PostgresState::Stopped);
+    let answer = AgentStatus { sent_at: Mono(0), received_at: Mono(0), seen, promised: false, leased: false, postgres };
+    let rejections = |id| if stopped.contains(&id) { vec![CandidateRejection::NoPosition] } else { Vec::new() };
+    DatabaseSnapshot {
+        record: Some(record),
+        members: stopped.iter().map(|id| (*id, (Health::Healthy, Some(answer)))).collect(),
+        outlook: vec![(B, rejections(B)), (C, rejections(C))],
+        ..DatabaseSnapshot::default()
+    }
+}
+
+#[test]
+fn loss_is_not_covered_by_a_stopped_or_lagging_standby() {
+    let lag = CandidateRejection::Lagging { lag: Millis(60_000), limit: Millis(10_000), bytes: 1 };
+    let lagging = DatabaseSnapshot { outlook: vec![(B, Vec::new()), (C, vec![lag])], ..steady_snapshot(&[]) };
+    let stopped = steady_snapshot(&[C]);
+    for (snapshot, lost, covered, expected) in [
+        (&lagging, "gcp", true, "keeps its primary pg-0"),
+        (&lagging, "azure", false, "keeps its primary pg-0, but writes would wait"),
+        (&stopped, "azure", false, "keeps its primary pg-0, but writes would wait"),
+        (&lagging, "aws", false, "pg-1 would be promoted, but writes would wait"),
+        (&stopped, "aws", false, "would be BLOCKED"),
+    ] {
+        let outcome = what_if(&three_clouds::database(), snapshot, &[lost.to_owned()]);
+        assert!(outcome.is_ok() == covered && format!("{outcome:?}").contains(expected), "{lost}: {outcome:?}");
+    }
+}
+
+#[test]
+fn status_reports_an_outage_when_all_synchronous_standbys_are_stopped() {
+    assert_eq!(line(&database(), &steady_snapshot(&[C])).outage, None);
+    let status = line(&database(), &steady_snapshot(&[B, C]));
+    assert!(status.outage.is_some_and(|outage| outage.starts_with("writes to database payroll are waiting")));
 }
 
 #[test]

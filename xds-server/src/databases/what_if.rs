@@ -4,7 +4,7 @@
 //! It lists all possible successors, because the choice depends on log positions read after fencing.
 
 use crate::databases::render::{name, with_names};
-use crate::databases::risks::serves;
+use crate::databases::risks::{replicating, running, serves};
 use anyhow::{anyhow, bail};
 use tidegate_config::Database;
 use tidegate_domain::MemberSet;
@@ -25,8 +25,9 @@ pub(crate) fn what_if(
         bail!("is already not accepting writes");
     };
     let (who, quorum, left) =
-        (name(database, primary), u32::from(record.sync.quorum), record.sync.standbys.difference(lost).len());
-    let waits = format!("writes would wait: fewer than the required {quorum} synchronous standbys remain");
+        (name(database, primary), u32::from(record.sync.quorum), replicating(snapshot).difference(lost).len());
+    let waits =
+        format!("writes would wait: fewer than the required {quorum} synchronous standbys would be replicating");
     if !lost.contains(primary) {
         let keeps = format!("keeps its primary {who}");
         return if left < quorum { Err(anyhow!("{keeps}, but {waits}")) } else { Ok(keeps) };
@@ -39,7 +40,8 @@ pub(crate) fn what_if(
         let why = standbys().flat_map(|(id, all)| all.iter().map(move |why| format!("; {id} {why}")));
         bail!("{loses}, and no standby could be promoted{}", with_names(database, &why.collect::<String>()));
     }
-    if quorum > 0 && left < record.sync.read_quorum() {
+    // A lagging standby still reports its log position, so it counts towards the read quorum.
+    if quorum > 0 && running(snapshot).difference(lost).len() < record.sync.read_quorum() {
         bail!("{loses} and would be BLOCKED: an acknowledged write may exist only on lost members");
     }
     if snapshot.paused {
