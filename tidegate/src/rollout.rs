@@ -199,7 +199,13 @@ pub(crate) async fn rollback(
 ) -> Result<u8, Failure> {
     let found: Rollouts = client.get("/v1/config/rollouts").await?;
     let canary = found.rollouts.iter().find(|r| r.ended_ms.is_none());
-    if let (Some(canary), None, false) = (canary, revision, options.dry_run) {
+    if let (Some(canary), None) = (canary, revision) {
+        if options.dry_run {
+            let RolloutLine { id, to, edge, .. } = canary;
+            let messages = vec![format!("would withdraw rollout {id}, the canary of revision {to} on {edge}")];
+            let done = Done { api_version: tidegate_api::VERSION.to_owned(), changed: false, messages };
+            return show(out, &done, |done| out!("{}\nnothing was changed", lines(&done.messages))).and(Ok(PENDING));
+        }
         let request = WithdrawRequest { id: Some(canary.id), reason: options.reason.clone() };
         let done: Done = client.post("/v1/config/withdraw", &request).await?;
         return show(out, &done, crate::actions::print_done);

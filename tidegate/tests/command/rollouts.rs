@@ -163,7 +163,7 @@ fn rollback_uses_previous_or_named_revision() {
 }
 
 #[test]
-fn rollback_withdraws_running_canary() {
+fn rollback_previews_and_withdraws_running_canary() {
     let (server, requests) = start(|_, request| match request {
         "GET /v1/config/rollouts" => {
             let mut all = history();
@@ -172,7 +172,9 @@ fn rollback_withdraws_running_canary() {
         }
         _ => json(&Done { api_version: VERSION.to_owned(), changed: true, messages: vec!["taken back".to_owned()] }),
     });
+    let dry = run_at(&server, "config rollback --reason x --dry-run");
+    assert!(code(&dry) == 3 && stdout(&dry).starts_with("would withdraw rollout 11,"), "{dry:?}");
     let out = run(&["config", "rollback", "--reason", "not now", "--server", &server]);
     assert_eq!(code(&out), 0, "{out:?}");
-    assert_eq!(requests.all(), ["GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
+    assert_eq!(requests.all(), ["GET /v1/config/rollouts", "GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
 }
