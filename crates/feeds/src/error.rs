@@ -51,7 +51,8 @@ impl FeedErrorKind {
     }
 }
 
-/// A feed or history error. It never quotes a key, or a response, which might echo one.
+/// A feed or history error. It never quotes a key, or a response, which might echo one. The exception is
+/// Prometheus's reason for rejecting a health query, from which the key is removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {fix}")]
 pub struct FeedError {

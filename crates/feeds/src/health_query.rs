@@ -1,12 +1,14 @@
 //! Asks Prometheus which regions are failing.
 
 use crate::error::{FeedError, FeedErrorKind};
-use crate::http::{ProviderAccess, RateLimitedClient, join_url};
-use crate::providers::prometheus::result;
+use crate::http::{ProviderAccess, ProviderResponse, RateLimitedClient, join_url};
+use crate::providers::prometheus::{result, result_type};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::{Method, Url};
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::Duration;
+use tidegate_process::terminal::escape;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_MAX: usize = 4 << 20;
@@ -34,6 +36,12 @@ struct Series {
     metric: FailingSeries,
 }
 
+/// The body of Prometheus's response to a query that it cannot parse or run.
+#[derive(Deserialize)]
+struct Rejection {
+    error: String,
+}
+
 impl HealthQuery {
     /// `key_file` holds a bearer token or `user:password`, and is read for each request.
     pub fn new(prometheus: &Url, query: &str, key_file: Option<PathBuf>) -> Result<Self, FeedError> {
@@ -44,14 +52,85 @@ impl HealthQuery {
 
     /// Runs the query, at most once a second. Returns the series, sorted.
     pub async fn poll(&self) -> Result<Vec<FailingSeries>, FeedError> {
+        self.query().await.map_err(with_flag_hint)
+    }
+
+    async fn query(&self) -> Result<Vec<FailingSeries>, FeedError> {
         let request = self.client.prometheus(Method::GET, self.url.clone()).await?;
-        let response = self.client.send(request).await?.ensure_success()?;
-        let series = result::<Vec<Series>>(&response).map_err(|_| {
-            FeedErrorKind::Malformed.error("the result is not a list of series", "return an instant vector")
-        })?;
-        let mut failing: Vec<FailingSeries> = series.into_iter().map(|series| series.metric).collect();
-        failing.sort();
-        failing.dedup();
-        Ok(failing)
+        let key = self.client.key()?;
+        parse(self.client.send(request).await?, &key)
+    }
+}
+
+fn parse(response: ProviderResponse, key: &str) -> Result<Vec<FailingSeries>, FeedError> {
+    if matches!(response.status.as_u16(), 400 | 422)
+        && let Ok(Rejection { error }) = response.json()
+    {
+        let what = format!("Prometheus rejected the query ({})", printable(error, key));
+        return Err(FeedErrorKind::Refused.error(what, "correct --health-query"));
+    }
+    let response = response.ensure_success()?;
+    if result_type(&response)? != "vector" {
+        let fix = "make --health-query return an instant vector, such as rate(errors[1m]) > 1";
+        return Err(FeedErrorKind::Malformed.error("the query returns a range, a scalar or a string", fix));
+    }
+    let mut failing: Vec<_> = result::<Vec<Series>>(&response)?.into_iter().map(|series| series.metric).collect();
+    failing.sort();
+    failing.dedup();
+    Ok(failing)
+}
+
+/// Shortens and escapes `text`, and removes the key in case a gateway has echoed it.
+fn printable(text: String, key: &str) -> String {
+    let (basic, password) = (BASE64_STANDARD.encode(key), key.split_once(':').map_or(key, |(_, password)| password));
+    let secrets = [basic.as_str(), key, password].into_iter().filter(|secret| !secret.is_empty());
+    escape(&format!("{:.300}", secrets.fold(text, |text, secret| text.replace(secret, "[key]"))))
+}
+
+/// Replaces the HTTP client's hints that name feed settings, which a health query does not have.
+fn with_flag_hint(error: FeedError) -> FeedError {
+    let fix = if error.cause == FeedErrorKind::Slow {
+        format!("if it persists, check the network path, or make --health-query finish within {TIMEOUT:?}")
+    } else if error.cause == FeedErrorKind::Throttled {
+        "if it persists, allow one query a second from each server".to_owned()
+    } else {
+        error.fix.replace("`keyFile`", "--health-query-key")
+    };
+    FeedError { fix, ..error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::{Millis, Wall};
+
+    fn outcome(status: u16, body: &str) -> Result<Vec<FailingSeries>, String> {
+        let (status, body) = (status.try_into().unwrap(), body.as_bytes().to_vec());
+        let response = ProviderResponse { status, date: None, age: Millis(0), received_at: Wall(0), body };
+        parse(response, "anna:s3cret").map_err(|error| with_flag_hint(error).to_string())
+    }
+
+    #[test]
+    fn only_an_instant_vector_is_accepted() {
+        let body = r#"{"data":{"resultType":"vector","result":[{"metric":{"region":"a/b"}}]}}"#;
+        assert_eq!(outcome(200, body), Ok(vec![FailingSeries { region: "a/b".to_owned(), service: None }]));
+        assert!(outcome(200, &body.replace("vector", "matrix")).unwrap_err().contains("instant vector"));
+    }
+
+    #[test]
+    fn rejection_is_quoted_escaped_and_without_the_key() {
+        let body = r#"{"status":"error","error":"parse error\n\u001b s3cret YW5uYTpzM2NyZXQ="}"#;
+        for status in [400, 422] {
+            let error = outcome(status, body).unwrap_err();
+            assert!(error.contains(r"(parse error\n\u001b [key] [key])"), "{error}");
+        }
+        assert!(!outcome(500, body).unwrap_err().contains("parse error"));
+    }
+
+    #[test]
+    fn hints_name_no_feed_setting() {
+        assert!(outcome(401, "").unwrap_err().contains("the key in --health-query-key"));
+        assert!(outcome(429, "").unwrap_err().ends_with("from each server"));
+        assert!(with_flag_hint(FeedErrorKind::Slow.error("slow", "raise `timeout`")).fix.ends_with("within 2s"));
     }
 }

@@ -48,11 +48,15 @@ pub(crate) fn result<'a, T: Deserialize<'a>>(response: &'a ProviderResponse) -> 
     Ok(response.json::<Envelope<T>>()?.data.result)
 }
 
+pub(crate) fn result_type(response: &ProviderResponse) -> Result<String, FeedError> {
+    Ok(response.json::<Envelope<IgnoredAny>>()?.data.result_type)
+}
+
 pub(super) async fn instant(client: &mut ProviderClient, subject: &FeedSubject, measure: Measure) -> PollResult {
     let url = join_url(&subject.url, "api/v1/query", &[("query", &subject.provider_key), NO_PARTIAL_RESPONSE]);
     let request = client.http().prometheus(Method::GET, url).await?;
     let response = client.send(request).await?.ensure_success()?;
-    let samples = match response.json::<Envelope<IgnoredAny>>()?.data.result_type.as_str() {
+    let samples = match result_type(&response)?.as_str() {
         "scalar" => vec![result::<Sample>(&response)?],
         "vector" => result::<Vec<Series>>(&response)?.into_iter().map(|series| series.value).collect(),
         _ => {
