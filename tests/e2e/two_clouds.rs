@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use tidegate_api::Checks;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
-use tidegate_e2e::{Process, Testbed, until_value};
+use tidegate_e2e::{Load, Process, Testbed, until_value};
 
 async fn two_clouds() -> Result<Testbed> {
     let mut testbed = Testbed::edited(false, None, |dir, _| {
@@ -43,6 +43,22 @@ async fn both_proxies_leave_a_cloud_that_dies_or_hangs() -> Result<()> {
         }
         testbed.verify_records()?;
     }
+    Ok(())
+}
+
+/// Without `edge-proxy`, Envoy's load reports are the only evidence that can confirm the remaining prober.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn envoy_alone_leaves_a_cloud_that_refuses_connections() -> Result<()> {
+    let mut testbed = two_clouds().await?;
+    let Some(_envoy) = testbed.envoy().await? else { return Ok(()) };
+    let load = Load::start(testbed.at.listener)?;
+    testbed.probers[0].sigkill()?;
+    testbed.one.clear();
+    testbed.await_share("one/a", |share| share == 0).await?;
+    testbed.await_acks(1).await?;
+    let verdict = testbed.verdict("provider", "one").await?;
+    ensure!(verdict != "down", "a verdict moved the traffic, not the load reports");
+    load.end().await?;
     Ok(())
 }
 
