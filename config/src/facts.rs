@@ -11,6 +11,7 @@ use tidegate_domain::{
     Jurisdiction, Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region, RegionIx, Route,
     SafetyRules, Service, UserPath, Vantage,
 };
+use tidegate_process::timestamp::format_millis;
 
 /// One object's keys and values, in sorted order.
 pub(crate) type Keys = BTreeMap<String, String>;
@@ -246,7 +247,7 @@ fn rules(rules: &SafetyRules) -> Keys {
         freeze,
     } = rules;
     let window = |FreezeWindow { from, until, reason }: &FreezeWindow| {
-        format!("{} to {} ms since 1970 ({reason})", from.0, until.0)
+        format!("{} to {} ({reason})", format_millis(from.0), format_millis(until.0))
     };
     keys([
         ("minRegionsOn", min_serving_regions.to_string()),

@@ -448,7 +448,8 @@ pub(crate) struct RulesSpec {
     /// Window in which down verdicts are evaluated together to detect a mass failure. Defaults to 60s.
     #[serde(alias = "doubtWindow")]
     pub(crate) mass_failure_window: Option<At<DurationText>>,
-    /// How long health may be unknown before an alarm is raised. Defaults to 60s.
+    /// How long health may be unknown before an alarm is raised. Defaults to 60s. A region that a client group has
+    /// left because of a path failure raises none.
     pub(crate) unknown_alarm: Option<At<DurationText>>,
     /// How long an endpoint must pass its checks before it is healthy again. Defaults to 4.5s.
     pub(crate) up_after: Option<At<DurationText>>,

@@ -590,3 +590,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn endpoint_at_its_own_listener_warns() {
+    let edit = (SERVICE, "127.0.34.12, port: 8080", "127.0.34.12, port: 10000");
+    load(edited(&[edit]));
+    assert_one_diagnostic(&[edit], "127.0.34.12:10000 is the service's own listener");
+}
+
+#[test]
+fn invalid_provider_share_has_only_its_error() {
+    assert_one_diagnostic(&[(SERVICE, "providerShareMax: 60 %", "providerShareMax: 0.6")], "cannot parse `0.6`");
+}
+
+#[test]
+fn diff_shows_freezes_as_dates() {
+    let freeze = "  freeze: [{ from: 2026-12-24T00:00:00Z, until: 2026-12-27T00:00:00.250Z, reason: x }]\n  #";
+    let got = diff_lines(&[("policy.yaml", "  # freeze:", freeze)]);
+    assert!(got.iter().any(|line| line.contains("2026-12-24T00:00:00Z to 2026-12-27T00:00:00.250Z (x)")), "{got:#?}");
+}

@@ -5,8 +5,9 @@ use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use tidegate_domain::{
-    Backends, Class, ClassIx, ClassMatch, ClientGroup, Fleet, Listener, ProviderIx, Service, ServiceIx,
+    Backends, Class, ClassIx, ClassMatch, ClientGroup, Endpoint, Fleet, Listener, ProviderIx, Service, ServiceIx,
 };
 
 /// Minimum number of references, so that two remain after losing one.
@@ -148,7 +149,8 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
             error(position, ".permitted", what, hint, sink);
             continue;
         }
-        if providers.len() * usize::from(settings.provider_share_max.get()) < 10_000 {
+        // A share of 0 stands for an invalid one, which has its own error.
+        if (1..10_000).contains(&(providers.len() * usize::from(settings.provider_share_max.get()))) {
             let (share, count) = (settings.provider_share_max, providers.len());
             let what = format!("{share} at each of {count} providers adds up to less than 100 %");
             let hint = "raise the share, or serve the class from one more provider";
@@ -184,7 +186,20 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
             let what = format!("{}:{} is already used by endpoint `{}`", endpoint.host, endpoint.port, other.name);
             error(position, ".host", what, "remove one of them", sink);
         }
+        let listener = fleet.services.get(endpoint.service.at()).map(|service| &service.listener);
+        if listener.is_some_and(|listener| !endpoint.is_discovered() && listens_at(listener, endpoint)) {
+            let (host, port) = (&endpoint.host, endpoint.port);
+            let what = format!("{host}:{port} is the service's own listener, so a proxy would forward to itself");
+            warn(position, ".port", what, "write the backend's address and port", sink);
+        }
     }
+}
+
+/// Whether a proxy that connects to the endpoint would reach its own listener.
+fn listens_at(listener: &Listener, endpoint: &Endpoint) -> bool {
+    let is_local = endpoint.host == "localhost" || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_wildcard = matches!(listener.address.as_str(), "0.0.0.0" | "::");
+    listener.port == endpoint.port && (listener.address == endpoint.host || (is_wildcard && is_local))
 }
 
 fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {

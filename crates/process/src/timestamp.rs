@@ -25,6 +25,16 @@ pub fn parse_millis(text: &str) -> Option<i64> {
     i64::try_from(parse(text)?.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
+/// Formats Unix milliseconds as `2026-12-24T00:00:00Z`, with a fraction only if there is one.
+#[must_use]
+pub fn format_millis(ms: i64) -> String {
+    let Ok(at) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000) else {
+        return format!("{ms} ms since 1970");
+    };
+    let fraction = if at.millisecond() == 0 { String::new() } else { format!(".{:03}", at.millisecond()) };
+    format!("{}T{:02}:{:02}:{:02}{fraction}Z", at.date(), at.hour(), at.minute(), at.second())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
