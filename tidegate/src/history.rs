@@ -156,6 +156,7 @@ fn audit_archive(path: &Path) -> Result<Audit, Failure> {
                 audit.entries_checked += segment.entries.len() as u64;
                 audit.actions.extend(segment.entries.iter().filter_map(operator_action));
             }
+            Err(error @ ArchiveError::Io { .. }) => return Err(archive_failure(&error)),
             Err(error) => audit.chain_error = audit.chain_error.or(Some(error.to_string())),
         }
     }

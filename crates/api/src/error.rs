@@ -93,6 +93,8 @@ catalogue! {
     ReplayDiffers = "3003", 409, 1, "the decision does not replay to the same bytes";
     /// The hash chain of the journal is broken.
     ChainBroken = "3004", 409, 1, "the journal's hash chain is broken";
+    /// The archive directory or one of its files cannot be opened.
+    ArchiveUnreadable = "3005", 409, 1, "the archive cannot be read";
     /// An unexpected internal error.
     Internal = "9001", 500, 1, "the server failed";
 }

@@ -145,7 +145,9 @@ pub(super) async fn read<T: Send + 'static>(
     ) {
         Some(error) => {
             let remedy = "try another server, or see `tidegate explain runbook archive`";
-            ApiError::new(Code::ChainBroken, error.to_string(), remedy).into()
+            let code =
+                if matches!(error, ArchiveError::Io { .. }) { Code::ArchiveUnreadable } else { Code::ChainBroken };
+            ApiError::new(code, error.to_string(), remedy).into()
         }
         None => store_unavailable(format!("{error:#}")),
     })

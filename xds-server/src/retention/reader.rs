@@ -49,6 +49,7 @@ impl Retention {
                 let page = segment.entries.iter().filter(|entry| entry.sequence > after);
                 (page.take(limit.clamp(1, SLICE_MAX)).cloned().collect(), None)
             }
+            Err(error @ ArchiveError::Io { .. }) => return Err(error.into()),
             Err(error) => (Vec::new(), Some(error.to_string())),
         };
         let next = Some(entries.last().map_or(span.last.link.sequence, |entry| entry.sequence));

@@ -75,3 +75,14 @@ async fn failing_archive_shows_in_metrics_and_checks() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn unreadable_archive_is_not_a_broken_chain() -> Result<()> {
+    let (server, dir) = server()?;
+    run_in_a_year(&server.app);
+    fs::remove_dir_all(&dir)?;
+    fs::write(&dir, "a file in the directory's place")?;
+    let (_, text) = server.text("/v1/audit").await?;
+    assert!(text.contains("TG-3005") && !text.contains("chain"), "{text}");
+    Ok(())
+}
