@@ -195,7 +195,7 @@ pub(crate) enum Verb {
     Pki(PkiVerb),
     /// Run health checks on the running system.
     Check {
-        /// Retry until all checks pass, for at most this long, such as `60s`.
+        /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         wait: Option<u64>,
     },
