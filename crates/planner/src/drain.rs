@@ -13,8 +13,8 @@ use crate::cycle::plan_weights;
 use crate::health;
 use crate::pods::Assume;
 use tidegate_domain::{
-    AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Millis, Mono, Move, MoveKind,
-    Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
+    AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Health, Millis, Mono, Move,
+    MoveKind, Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
 };
 
 /// One step of a drain.
@@ -51,6 +51,12 @@ pub enum DrainError {
          more probers report"
     )]
     HealthUnknown { class: String, group: String },
+    /// The other regions have no Down verdict, but probers see each of them failing.
+    #[error(
+        "{class} for {group} would have no working region left: probers see {regions} failing; retry when another \
+         region has recovered"
+    )]
+    OthersFailing { class: String, group: String, regions: String },
     #[error(
         "{class} must keep {required} serving regions and would keep {left}; restore another region or lower \
          `minRegionsOn`"
@@ -208,6 +214,9 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
         let class = fleet.class_name(cx.class_of(split));
         if left == 0 || (cx.mode[split] == SplitMode::AllDown && !drain.break_glass) {
             let group = fleet.groups[cx.group_of(split).at()].name.to_string();
+            if let Some(regions) = failing_alternatives(cx, split) {
+                return Err(DrainError::OthersFailing { class, group, regions });
+            }
             return Err(match unknown {
                 0 => DrainError::NoRegionLeft { class, group },
                 _ => DrainError::HealthUnknown { class, group },
@@ -218,4 +227,26 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
         }
     }
     Ok(())
+}
+
+/// Names the regions that could take the split's traffic, if probers see every one of them failing.
+fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
+    let PlanQuery { fleet, state, view, health, now, .. } = cx.q;
+    let failing = crate::unconfirmed_failures(fleet, state, &view.reports, now);
+    let is_failing = |r: &RegionIx| {
+        let mut endpoints =
+            cx.backends.members(fleet).filter(|(_, e, backend)| e.region == *r && *backend == cx.backend_of(split));
+        cx.failed_path(split, *r).is_some()
+            || endpoints.all(|(i, ..)| failing.contains(&i.into()) || health.endpoints[i].health == Health::Down)
+    };
+    let is_alternative = |r: &RegionIx| {
+        let location = cx.location(split, *r);
+        cx.is_candidate(split, *r)
+            && cx.may(split, *r, MoveKind::Voluntary)
+            && location.drain.is_none()
+            && (location.status != LocationStatus::Down || cx.is_cut(split, *r))
+    };
+    let others: Vec<RegionIx> = cx.all_regions().filter(is_alternative).collect();
+    let names: Vec<String> = others.iter().map(|r| fleet.regions[r.at()].name.to_string()).collect();
+    (!others.is_empty() && others.iter().all(is_failing)).then(|| names.join(", "))
 }

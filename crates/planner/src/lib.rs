@@ -36,6 +36,7 @@ mod remap;
 mod reversals;
 mod safety;
 mod slowdown;
+mod unconfirmed;
 mod unsettled;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};
@@ -44,6 +45,7 @@ pub use contingency::{Contingency, contingencies, gaps, simulate_cycle, single_l
 pub use cycle::cycle;
 pub use drain::{DrainError, DrainPreview, DrainStep, drain_check};
 pub use remap::{remap_cost_state, remap_state};
+pub use unconfirmed::unconfirmed_failures;
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

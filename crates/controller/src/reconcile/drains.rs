@@ -79,6 +79,8 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
     let preview = match check(drain) {
         Ok(preview) if drain.break_glass || !is_dead || preview.steps.is_empty() => preview,
         Err(refusal) if drain.break_glass => return Err(unsafe_drain(&refusal, "")),
+        // Break-glass would only send the traffic to regions that fail.
+        Err(refusal @ DrainError::OthersFailing { .. }) if !is_dead => return Err(unsafe_drain(&refusal, "")),
         ordinary => {
             drain.break_glass = true;
             let forced = check(drain).map_err(|refusal| unsafe_drain(&refusal, ""))?;

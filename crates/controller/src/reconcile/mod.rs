@@ -12,4 +12,5 @@ pub(crate) mod recovery;
 pub(crate) mod reload;
 pub(crate) mod requests;
 pub(crate) mod rollouts;
+mod stranded;
 pub(crate) mod transaction;

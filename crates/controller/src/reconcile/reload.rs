@@ -65,11 +65,12 @@ pub(crate) fn request_reload(
         .into_iter()
         .filter(|(name, changed)| *changed && *name != edge.profile);
     changed.extend(other_sidecars.map(|(what, _)| ChangedItem { what, exercised_by: None }));
+    let stranded = super::stranded::warnings(cx, live, &fleet, &mask, now);
     let gaps = tidegate_planner::gaps(&fleet, &mask);
     if !gaps.is_empty() && !accept_gap {
         let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
         let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
-        return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, remedy) });
+        return Err(Denial { details: [stranded, gaps].concat(), ..Denial::new(DenialKind::Gap, why, remedy) });
     }
     let lifted = crate::policy::lifted_denials((&live.fleet, &live.mask), (&fleet, &mask));
     let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
@@ -78,7 +79,7 @@ pub(crate) fn request_reload(
     let config_change = ConfigSwitch { live: ActiveConfig { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
-    answer.messages.extend(widens);
+    answer.messages.extend(widens.into_iter().chain(stranded));
     if !validated.row.edge.is_empty() {
         answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
         answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));

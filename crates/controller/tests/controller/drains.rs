@@ -221,3 +221,31 @@ fn loss_has_a_gap_while_safety_automation_is_paused() {
     let gaps = w.model().what_if(&["aws".to_owned()], w.now()).unwrap().gaps;
     assert!(gaps.iter().any(|gap| gap.contains("safety automation is paused")), "{gaps:?}");
 }
+
+#[test]
+fn refused_drain_names_the_failing_region_and_offers_no_break_glass() {
+    let mut w = World::settled(two_clouds());
+    w.silent.insert(2);
+    w.kill("one");
+    w.run(6_000);
+    let refusal = format!("{:?}", w.command(drain("two")).unwrap_err());
+    assert!(refusal.contains("probers see one/a failing") && !refusal.contains("break-glass"), "{refusal}");
+}
+
+#[test]
+fn narrowing_to_a_dead_region_warns_that_requests_will_fail() {
+    let narrowed = payroll(&[("permitted: [DE, NL]", "permitted: [DE]")]);
+    let warning = "requests of payroll/eu will fail at once: it may only use aws/eu-central-1,";
+    let mut w = World::settled(payroll(&[]));
+    let preview = |w: &mut World, accept_gap| {
+        let options = ReloadCommand { from: w.fleet().revision, accept_gap, dry_run: true, ..Default::default() };
+        format!("{:?}", w.command(reload_with(&narrowed, options)))
+    };
+    assert!(!preview(&mut w, true).contains("will fail at once"));
+    w.kill("aws");
+    w.run(5_000);
+    for accept_gap in [false, true] {
+        let answer = preview(&mut w, accept_gap);
+        assert!(answer.contains(warning), "{answer}");
+    }
+}
