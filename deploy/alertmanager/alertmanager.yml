@@ -20,6 +20,10 @@ inhibit_rules:
   - source_matchers: [alertname="TidegateProviderDown"]
     target_matchers: [alertname="TidegateRegionDown"]
     equal: [provider]
+  # An unreachable region inhibits the alerts for the paths to it.
+  - source_matchers: [alertname="TidegateRegionUnreachable"]
+    target_matchers: [alertname="TidegatePathFailing"]
+    equal: [region]
 
 receivers:
   - name: on-call

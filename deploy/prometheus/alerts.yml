@@ -223,6 +223,19 @@ groups:
           summary: "{{ $labels.region }} is down"
           description: Its traffic has already moved, as far as the other permitted regions have capacity for it.
           runbook: docs/runbooks/region-down.md
+      - alert: TidegateRegionUnreachable
+        # The loss of a region in a fleet that has no quorum for a verdict, such as two clouds.
+        expr: >-
+          max by (instance, region) (tidegate_path_failing) == 1
+          and on (instance, region) tidegate_endpoints{health="unknown"} > 0
+          unless on (instance, region) tidegate_endpoints{health=~"healthy|degraded"} > 0
+          unless on (instance, region) tidegate_region_down == 1
+        for: 10s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.region }} is unreachable, and no prober sees it healthy"
+          description: The region is probably down, but too few probers are left for a verdict. Traffic has moved, as far as other permitted regions can take it.
+          runbook: docs/runbooks/path-failure.md
       - alert: TidegatePlaceFailing
         expr: >-
           tidegate_endpoints{health="down"} > 0
@@ -258,6 +271,7 @@ groups:
           runbook: docs/runbooks/no-place.md
       - alert: TidegateDoubt
         expr: tidegate_alarms{kind="doubt"} > 0
+        for: 10s
         labels: { severity: page }
         annotations:
           summary: "The probers disagree about more than half of {{ $value }} services"
@@ -354,7 +368,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.region }} is unreachable from {{ $labels.from }}"
-          description: Other probers reach it. If the source is a client group, its traffic has left the region.
+          description: If the source is a client group, its traffic has left the region.
           runbook: docs/runbooks/path-failure.md
       - alert: TidegateProblemFollowed
         expr: tidegate_alarms{kind="problem_followed"} > 0

@@ -169,6 +169,9 @@ tests:
         alertname: TidegatePathFailing
         exp_alerts: []
       - eval_time: 5m
+        alertname: TidegateRegionUnreachable
+        exp_alerts: []
+      - eval_time: 5m
         alertname: TidegatePlaceFailing
         exp_alerts: []
       - eval_time: 5m
@@ -899,6 +902,23 @@ tests:
               summary: 's1 has lost contact with 4 probers in healthy regions'
               description: 'A network partition separates this server from the probers, or the probers were stopped. They do not vote, and no traffic moves.'
               runbook: 'docs/runbooks/gossip-cut.md'
+  - name: TidegateRegionUnreachable fires where no endpoint is healthy
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_path_failing{instance="s1",from="edge",region="one/a"}', values: '1x80' }
+      - { series: 'tidegate_path_failing{instance="s1",from="edge",region="two/a"}', values: '1x80' }
+      - { series: 'tidegate_endpoints{instance="s1",service="web",region="one/a",health="unknown"}', values: '2x80' }
+      - { series: 'tidegate_endpoints{instance="s1",service="web",region="two/a",health="unknown"}', values: '1x80' }
+      - { series: 'tidegate_endpoints{instance="s1",service="web",region="two/a",health="healthy"}', values: '1x80' }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TidegateRegionUnreachable
+        exp_alerts:
+          - exp_labels: { instance: "s1", region: "one/a", severity: "page" }
+            exp_annotations:
+              summary: 'one/a is unreachable, and no prober sees it healthy'
+              description: 'The region is probably down, but too few probers are left for a verdict. Traffic has moved, as far as other permitted regions can take it.'
+              runbook: 'docs/runbooks/path-failure.md'
   - name: TidegatePathFailing fires
     interval: 5s
     input_series:
@@ -910,7 +930,7 @@ tests:
           - exp_labels: { instance: "s1", from: "edge-de", region: "aws/eu-central-1", severity: "ticket" }
             exp_annotations:
               summary: 'aws/eu-central-1 is unreachable from edge-de'
-              description: 'Other probers reach it. If the source is a client group, its traffic has left the region.'
+              description: 'If the source is a client group, its traffic has left the region.'
               runbook: 'docs/runbooks/path-failure.md'
   - name: TidegatePlaceFailing fires where the region lives, and TidegatePlaceGray
     interval: 5s

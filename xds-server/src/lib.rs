@@ -17,6 +17,7 @@ mod health_query;
 mod http;
 mod metrics;
 mod observations;
+mod outages;
 mod preflight;
 mod retention;
 mod run;

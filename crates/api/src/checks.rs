@@ -21,7 +21,8 @@ pub struct CheckInputs {
     pub planned: bool,
     /// Number of connected edges that reject a resource.
     pub edges_rejecting: usize,
-    /// Number of regions and providers that are down. Services that are down in a region are listed in the status.
+    /// Number of regions and providers that are down, and of regions and services in a region that are unreachable
+    /// without a verdict. Services that are down in a region are listed in the status.
     pub locations_down: usize,
     /// Difference between the configuration directory and the active configuration.
     pub directory: Option<String>,
@@ -37,6 +38,8 @@ pub struct CheckInputs {
     pub cost: Vec<CheckLine>,
     /// The losses of a provider or region that would not be detected, or would stop the control plane.
     pub unhandled_losses: Vec<String>,
+    /// The further losses that would not be detected while some probers cannot vote.
+    pub unwatched_losses: Vec<String>,
     /// The fleet says where its servers and store run.
     pub control_plane_declared: bool,
 }
@@ -105,8 +108,10 @@ pub const UNDECLARED_CONTROL_PLANE: (&str, &str) = (
 /// Checks that the loss of any one provider or region would be noticed and acted on.
 fn failover(inputs: &CheckInputs) -> CheckLine {
     let (name, (undeclared, declare)) = ("every single loss would be detected", UNDECLARED_CONTROL_PLANE);
-    match inputs.unhandled_losses.first() {
-        Some(first) => line(name, "failed", first.clone(), "`tidegate config check DIR` lists every loss"),
+    let configured = inputs.unhandled_losses.first().map(|loss| (loss, "`tidegate config check DIR` lists every loss"));
+    let live = inputs.unwatched_losses.first().map(|loss| (loss, "run `tidegate members`, then repair those probers"));
+    match configured.or(live) {
+        Some((loss, hint)) => line(name, "failed", loss.clone(), hint),
         None if inputs.control_plane_declared => line(name, "ok", "yes".to_owned(), ""),
         None => line(name, "warning", undeclared.to_owned(), declare),
     }
@@ -169,7 +174,7 @@ fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
         ),
         line(
             "vantages vote",
-            graded(few, "failed"),
+            if few { "failed" } else { graded(!inputs.unwatched_losses.is_empty(), "warning") },
             format!("{} of {}", status.vantages_eligible, status.vantages_configured),
             "run `tidegate members` to see why each vantage is ineligible",
         ),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Alarm, Fleet, Health, Millis, ProblemKind, ServiceIx, Subject};
+use tidegate_domain::{Alarm, Fleet, Health, Millis, PathFrom, ProblemKind, ServiceIx, Subject};
 
 /// A server with no cycle for this long is silent. Matches the rule `TidegateServerSilent`.
 const SILENT: Millis = Millis(15_000);
@@ -23,7 +23,7 @@ pub(crate) fn active_alerts(model: &Model, databases: &[String], now: Now) -> BT
         all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
     };
     let fleet = &model.fleet;
-    for (rule, labels, message) in down_locations(model) {
+    for (rule, labels, message) in down_locations(model).into_iter().chain(failing_paths(model)) {
         add(rule, labels, message);
     }
     for line in &model.alarms {
@@ -76,6 +76,26 @@ fn down_locations(model: &Model) -> Vec<Line> {
         }
     });
     lines.collect()
+}
+
+/// Alerts for failing paths. A region that no prober reaches gets a second one, which pages.
+fn failing_paths(model: &Model) -> Vec<Line> {
+    let (fleet, lost) = (&model.fleet, crate::outages::unreachable_regions(model));
+    let mut lines = Vec::new();
+    for same in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
+        let from = match same[0].from {
+            PathFrom::Group(g) => &fleet.groups[g.at()].name,
+            PathFrom::Provider(p) => &fleet.providers[p.at()].name,
+        };
+        let region = ("region", fleet.regions[same[0].to.at()].name.to_string());
+        let message = format!("{} is unreachable from {from}", region.1);
+        if lost.contains(&same[0].to) {
+            let message = format!("{} is unreachable, and no prober sees it healthy", region.1);
+            lines.push(("TidegateRegionUnreachable", vec![region.clone()], message));
+        }
+        lines.push(("TidegatePathFailing", vec![("from", from.to_string()), region], message));
+    }
+    lines
 }
 
 /// The alert rule and labels for an alarm.

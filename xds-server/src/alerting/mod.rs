@@ -11,4 +11,6 @@ mod rules;
 mod tests;
 mod tracker;
 
+#[cfg(test)]
+pub(crate) use active::active_alerts;
 pub(crate) use delivery::{AlertmanagerFlags, Paging};

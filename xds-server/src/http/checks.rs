@@ -3,7 +3,7 @@
 use super::auth::Caller;
 use super::{JsonResult, Shared, render};
 use crate::app::App;
-use crate::start;
+use crate::{clock, outages, start};
 use axum::Json;
 use tidegate_api as api;
 use tidegate_controller::Model;
@@ -13,14 +13,18 @@ use tidegate_planner::health::unhandled_losses;
 #[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let model = app.model()?;
+    let unwatched_losses = outages::unwatched_losses(&model, clock::mono());
     let status = render::status(&app, &model).await;
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
+    let down = model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count();
+    let regions = outages::unreachable_regions(&model);
+    let services = outages::unreachable_services(&model).into_iter().filter(|(r, _)| !regions.contains(r)).count();
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();
     let inputs = api::checks::CheckInputs {
         planned: model.plan.is_some(),
         edges_rejecting: nodes.iter().filter(|(_, n)| n.types.iter().any(|t| t.nacked.is_some())).count(),
-        locations_down: model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count(),
+        locations_down: down + regions.len() + services,
         directory,
         servers: render::servers(&app, &model),
         components: app.peers.components(),
@@ -28,6 +32,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         alertmanagers: app.paging.statuses(),
         cost: app.market.checks(&model).into_iter().chain(crate::health_query::check(&app)).collect(),
         unhandled_losses: unhandled_losses(&model.fleet).collect(),
+        unwatched_losses,
         control_plane_declared: model.fleet.control_plane.is_some(),
     };
     let mut checks = api::checks::checks(&status, &inputs);

@@ -1,13 +1,14 @@
 //! Converts the controller's snapshot to API responses.
 
 use crate::app::App;
-use crate::clock;
+use crate::{clock, outages};
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render;
 use tidegate_api::tokens::hex;
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
 use tidegate_domain::{Drain, Health, Subject};
+use tidegate_planner::health::unhandled_losses;
 
 pub(super) fn store(state: &StoreState) -> String {
     match state {
@@ -19,12 +20,18 @@ pub(super) fn store(state: &StoreState) -> String {
 }
 
 pub(super) async fn status(app: &App, model: &Arc<Model>) -> api::Status {
-    let unprotected = super::protection::unprotected(app, model).await;
+    // Judge the reports first, because they age while the losses are planned.
+    let unwatched = outages::unwatched_losses(model, clock::mono());
+    let is_watched = unwatched.is_empty();
+    let mut unprotected: Vec<String> = unhandled_losses(&model.fleet).chain(unwatched).collect();
+    unprotected.extend(super::protection::unprotected(app, model).await);
     let (fleet, now, wall) = (&model.fleet, clock::mono(), clock::wall());
-    let unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
+    let mut unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
+    unhealthy.extend(outages::failing_endpoints(model, now));
     let progress = app.peers.progress(model.generation);
     let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
     let down = model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
+    let down = down || !outages::unreachable_regions(model).is_empty();
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
@@ -33,7 +40,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>) -> api::Status {
     let leader_status = leader(app, model);
     let can_decide =
         model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
-    let summary = match (alarms.is_empty() && can_decide, down, unhealthy.is_empty()) {
+    let summary = match (alarms.is_empty() && can_decide, down, unhealthy.is_empty() && is_watched) {
         (false, _, _) => "alarm",
         (true, true, _) => "outage",
         (true, false, false) => "degraded",
