@@ -343,7 +343,7 @@ impl Prober {
     fn tick(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         for kind in [ProbeKind::Health, ProbeKind::UserPath] {
             for start in self.probe_set(kind).schedule.due(now) {
-                effects.push(self.start(start, kind));
+                effects.push(self.start(start, kind, now));
             }
         }
         if self.list_number > 0 && self.references_at <= now {
@@ -384,7 +384,7 @@ impl Prober {
         self.changed = true;
     }
 
-    fn start(&mut self, start: Start, kind: ProbeKind) -> Effect {
+    fn start(&mut self, start: Start, kind: ProbeKind, now: Mono) -> Effect {
         let (list, tuning, running) = (Arc::clone(&self.list), self.tuning, self.running);
         let target = &list.targets[start.target];
         let probes = self.probe_set(kind).slots[start.target].probes;
@@ -394,13 +394,13 @@ impl Prober {
             return Effect::Skipped(kind, SkipReason::Unresolved);
         };
         let slot = &mut self.probe_set(kind).slots[start.target];
-        if slot.running {
+        if slot.running.is_some() {
             return Effect::Skipped(kind, SkipReason::StillRunning);
         }
         if running >= RUNNING_MAX {
             return Effect::Skipped(kind, SkipReason::TooMany);
         }
-        slot.running = true;
+        slot.running = Some(now);
         slot.probes += 1;
         let timeout = slot.timeout(&tuning);
         self.running += 1;
@@ -428,8 +428,10 @@ impl Prober {
             self.running = self.running.saturating_sub(1);
             return false;
         }
-        let Some(slot) = self.probe_set(kind).slots.get_mut(target).filter(|slot| slot.running) else { return false };
-        slot.running = false;
+        let Some(slot) = self.probe_set(kind).slots.get_mut(target).filter(|slot| slot.running.is_some()) else {
+            return false;
+        };
+        slot.running = None;
         self.running = self.running.saturating_sub(1);
         true
     }
@@ -465,7 +467,7 @@ impl Prober {
             self.user_path.slots[target].tracker.forget();
         }
         if self.stalled || self.health.slots[target].is_late() == Some(true) {
-            let stalled = self.health.is_stalled();
+            let stalled = self.health.is_stalled(started + Millis(rtt_us / 1_000), &tuning);
             self.changed |= std::mem::replace(&mut self.stalled, stalled) != stalled;
         }
         let changed = Some(self.state(target)).filter(|now| *now != before);

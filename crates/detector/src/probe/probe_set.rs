@@ -33,7 +33,8 @@ pub(crate) struct ProbeSlot {
     /// `None` if the target gets no probes of this kind.
     check: Option<HealthCheck>,
     pub(crate) tracker: TargetTracker,
-    pub(crate) running: bool,
+    /// When the probe in flight started.
+    pub(crate) running: Option<Mono>,
     pub(crate) probes: usize,
     /// Cause of the latest failure.
     pub(crate) cause: Option<ProbeFailure>,
@@ -87,7 +88,7 @@ impl ProbeSet {
             let before = by_name.get(target.endpoint.as_str()).copied();
             let before = before.filter(|i| is_same(kind, &old.targets[*i], target) && check == self.slots[*i].check);
             let tracker = before.map_or_else(TargetTracker::default, |i| self.slots[i].tracker);
-            ProbeSlot { check, tracker, running: false, probes: 0, cause: before.and_then(|i| self.slots[i].cause) }
+            ProbeSlot { check, tracker, running: None, probes: 0, cause: before.and_then(|i| self.slots[i].cause) }
         };
         let slots: Vec<ProbeSlot> = new.targets.iter().map(slot).collect();
         let intervals: Vec<Option<Millis>> = slots.iter().map(|s| s.check.as_ref().map(|c| c.interval)).collect();
@@ -100,7 +101,10 @@ impl ProbeSet {
     }
 
     /// Whether three quarters of the targets that were answering, and more than one, are late at the same time.
-    pub(crate) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&mut self, now: Mono, tuning: &Tuning) -> bool {
+        for slot in &mut self.slots {
+            slot.running.into_iter().for_each(|started| slot.tracker.record_wait(now.since(started), tuning));
+        }
         let answering = self.slots.iter().filter_map(ProbeSlot::is_late);
         let (late, all) = answering.fold((0, 0), |(late, all), is_late| (late + usize::from(is_late), all + 1));
         late > 1 && late * 4 >= all * 3

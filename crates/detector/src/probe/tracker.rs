@@ -41,16 +41,19 @@ impl Default for Tuning {
 
 /// Answers needed before the baseline is trusted.
 const BASELINE_AFTER: u32 = 8;
+/// A failing target with this many consecutive failures had an outage, not intermittent errors.
+const OUTAGE_STREAK: u8 = 6;
 
 /// Tracks one target's state and latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct TargetTracker {
     state: TargetState,
     failed: u8,
+    /// Consecutive probes that were slow or timed out.
     slow: u8,
     healthy: u8,
-    /// The latest probe timed out.
-    timed_out: bool,
+    /// The latest probe timed out or is delayed.
+    late: bool,
     /// Consecutive probes that could not be sent.
     skipped: u8,
     history: History,
@@ -71,11 +74,23 @@ impl TargetTracker {
         self.state == TargetState::Failing || self.history.is_intermittent()
     }
 
-    /// Whether the latest probe timed out or was slow. `None` for a target without a result, and for one that has failed
+    /// Whether the latest probe timed out or was delayed. `None` for a target without a result, and for one that has failed
     /// for longer than it takes to be reported as failing.
     pub(crate) fn is_late(&self, check: &HealthCheck) -> Option<bool> {
         let is_recent = self.state != TargetState::Unseen && self.failed <= check.unhealthy_after;
-        is_recent.then_some(self.timed_out || self.slow > 0)
+        is_recent.then_some(self.late)
+    }
+
+    /// A delay that most targets share is significant long before any one of them is slow.
+    fn is_delayed(&self, took_us: u64, tuning: &Tuning) -> bool {
+        let allowance = if self.samples < BASELINE_AFTER { tuning.margin.0 } else { tuning.slow_floor.0 / 2 };
+        took_us > self.baseline_us + allowance * 1_000
+    }
+
+    /// Notes that the probe in flight has taken this long so far. Targets have different timeouts, so a stall must show
+    /// before they expire.
+    pub(crate) fn record_wait(&mut self, waited: Millis, tuning: &Tuning) {
+        self.late |= self.is_delayed(waited.0.saturating_mul(1_000), tuning);
     }
 
     /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
@@ -119,15 +134,24 @@ impl TargetTracker {
     /// takes a full streak, even at startup. For an intermittent target, a streak that its error rate explains does not
     /// mark it failing, and the first answer after a short streak clears that state.
     pub(crate) fn record(&mut self, outcome: Outcome, check: &HealthCheck, tuning: &Tuning) -> bool {
+        self.late = match outcome {
+            Outcome::Answered { rtt_us } => self.is_delayed(rtt_us, tuning),
+            Outcome::Failed => false,
+            Outcome::Silent => true,
+        };
         let slow = match outcome {
             Outcome::Answered { rtt_us } => self.measure(rtt_us, tuning),
             Outcome::Failed | Outcome::Silent => false,
         };
         let extend = |streak: u8, holds: bool| if holds { streak.saturating_add(1) } else { 0 };
+        // An outage says nothing about the error rate after it, and must not delay detecting the next one.
+        if outcome.is_good() && self.state == TargetState::Failing && self.failed >= OUTAGE_STREAK {
+            self.history = History::default();
+        }
         self.failed = extend(self.failed, !outcome.is_good());
-        self.slow = extend(self.slow, slow);
+        self.slow = extend(self.slow, slow || outcome == Outcome::Silent);
         self.healthy = extend(self.healthy, outcome.is_good() && !slow);
-        (self.skipped, self.timed_out) = (0, outcome == Outcome::Silent);
+        self.skipped = 0;
         self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
         let before = self.state;
         let first = before == TargetState::Unseen;
@@ -136,10 +160,11 @@ impl TargetTracker {
             TargetState::Failing => outcome.is_good() && self.healthy < healthy_after && self.history.answers_mostly(),
             _ => self.history.is_intermittent(),
         };
+        let is_slow = self.slow >= unhealthy_after && (outcome.is_good() || before != TargetState::Failing);
         if u32::from(self.failed) >= self.history.required_streak(unhealthy_after) {
             self.state = TargetState::Failing;
             self.history.mark_failing();
-        } else if self.slow >= unhealthy_after || intermittent {
+        } else if is_slow || intermittent {
             self.state = TargetState::Slow;
         } else if self.healthy >= healthy_after || (first && self.healthy > 0) {
             self.state = TargetState::Ok;
@@ -161,7 +186,7 @@ impl TargetTracker {
     /// Clears streaks and history but keeps latency estimates. A slow or failing target becomes unseen; returns true in
     /// that case.
     pub(crate) fn forget(&mut self) -> bool {
-        (self.failed, self.slow, self.healthy) = (0, 0, 0);
+        (self.failed, self.slow, self.healthy, self.late) = (0, 0, 0, false);
         self.history = History::default();
         let was_unhealthy = matches!(self.state, TargetState::Failing | TargetState::Slow);
         if was_unhealthy {

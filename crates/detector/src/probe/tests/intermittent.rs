@@ -187,3 +187,17 @@ fn per_target_state_is_bounded() {
     let mut target = Target::new(255);
     assert_eq!(target.failures_until_failing(), 255, "a streak longer than the history");
 }
+
+#[test]
+fn earlier_outages_do_not_delay_detecting_the_next() {
+    let mut target = Target::new(2);
+    target.all("xxxxxxxxxx......xxxxxxxxxx......");
+    assert_eq!(target.failures_until_failing(), 2);
+}
+
+#[test]
+fn timeouts_that_are_too_few_for_a_lossy_target_make_it_slow() {
+    let mut target = Target::new(2);
+    target.all("-..-..-..-...");
+    assert_eq!(target.all("--"), [Ok, Slow]);
+}

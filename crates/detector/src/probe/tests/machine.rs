@@ -479,3 +479,20 @@ proptest! {
         }
     }
 }
+
+/// Half of the targets are new, so they have no baseline and a longer timeout.
+#[test]
+fn stall_shows_on_every_target_before_any_fails() {
+    let targets = |count| (0..count).map(|i| target(&format!("e{i}"), 500)).collect();
+    let mut world = World::with(list(1, targets(4)));
+    world.run(5_000);
+    world.feed(Event::List(list(2, targets(8))));
+    world.run(1_000);
+    world.take(Some);
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 60_000)));
+    world.run(4_000);
+    let reports = world.take_reports();
+    let first =
+        |state, count| reports.iter().position(|(_, r)| r.states.iter().filter(|s| **s == state).count() >= count);
+    assert!(first(Slow, 6).unwrap() < first(Failing, 1).unwrap());
+}
