@@ -135,7 +135,8 @@ fn endpoints<'a>(
 
 fn region_load(load: LocalityLoad) -> RegionLoad {
     let (timed, took) = times(&load.metrics);
-    RegionLoad { region: load.region, issued: load.issued, errors: load.errors, open: load.in_progress, timed, took }
+    let LocalityLoad { region, issued, errors, in_progress: open, successful, .. } = load;
+    RegionLoad { region, issued, errors, open, timed, took, successful: Some(successful) }
 }
 
 impl LoadObserver for LoadForwarder {

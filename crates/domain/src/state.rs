@@ -103,17 +103,25 @@ pub struct Reversal {
     pub at: Mono,
 }
 
-/// A service that responds slowly in several failure domains. If it does in all of them, no region is to blame.
+/// A service that is slow or has errors. If that is so in all its failure domains, no region is to blame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SharedSlowdown {
     pub service: ServiceIx,
     pub since: Mono,
-    /// No region is blamed before this time. Equal to `since` once it has passed.
+    /// No region is blamed before this time. 0 once it has passed.
     pub until: Mono,
+    /// Probe timeouts are put down to the slowdown before this time. Only probers' reports extend it.
+    pub probed_until: Mono,
 }
 impl SharedSlowdown {
-    /// How long a slowdown in some domains is given to appear in the others.
+    /// How long a slowdown in one domain is given to appear in the others.
     pub const ONSET: Millis = Millis(2_000);
+
+    /// An onset that has passed without the slowdown spreading.
+    #[must_use]
+    pub fn over(service: ServiceIx) -> Self {
+        Self { service, since: Mono(0), until: Mono(0), probed_until: Mono(0) }
+    }
 
     /// Whether it was seen in every domain.
     #[must_use]

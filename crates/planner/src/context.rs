@@ -459,7 +459,7 @@ impl<'a> PlanningContext<'a> {
     }
 
     /// The latest time until which a split recovering from all-down keeps its earlier weights, or `None` if it is not
-    /// recovering.
+    /// recovering or no further endpoint is on its way back.
     ///
     /// A split counts as recovering if the active plan has weight on a region that is Down now and was Down in the
     /// previous evaluation. A pause or a mass-failure hold can also leave such weight. In those cases the live regions
@@ -473,7 +473,11 @@ impl<'a> PlanningContext<'a> {
             let location = self.location(split, r);
             location.status == LocationStatus::Down && location.was_down
         };
-        if self.is_held(self.service_of(split)) || !weighted.any(still_down) {
+        let is_recovering = |r: &RegionIx| self.location(split, *r).recovering > 0;
+        if self.is_held(self.service_of(split))
+            || !weighted.any(still_down)
+            || !self.ranked(split).iter().any(is_recovering)
+        {
             return None;
         }
         let usable = |r: &&RegionIx| self.is_candidate(split, **r) && self.location(split, **r).drain.is_none();

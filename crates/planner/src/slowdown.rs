@@ -4,10 +4,10 @@
 //! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
 //! some: a starved host can answer its few probes in time while real requests time out.
 
-use crate::health::{PRESUMED_HEALTHY, not_eligible};
+use crate::health::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Endpoint, EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,
+    EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,
     ServiceIx, SharedSlowdown, TargetState, TrafficStats, VantageReport,
 };
 
@@ -20,7 +20,7 @@ pub(crate) const PARTIAL_MAX: Millis = Millis(120_000);
 const SLOW_ONE_IN: u64 = 10;
 /// An endpoint whose probes time out for longer than this is failing, even if all others are too.
 const STALL_MAX: Millis = Millis(10_000);
-/// Timeouts count again this long after other endpoints came out of a stall. Not all do at the same moment.
+/// Timeouts count again this long after the probers last saw a stall everywhere. Not all endpoints recover together.
 const TIMEOUT_AFTERMATH: Millis = Millis(2_000);
 
 /// The region and the report of a prober that may vote.
@@ -37,21 +37,35 @@ pub(crate) struct Probed {
 /// The result of [`evaluate`].
 pub(crate) struct Slowdowns {
     pub(crate) services: Vec<SharedSlowdown>,
-    /// The services for which probers see it everywhere now.
-    pub(crate) probed: BTreeSet<ServiceIx>,
     /// The indexes of the endpoints whose only failures are timeouts that a slowdown explains.
     pub(crate) stalled: Vec<usize>,
     /// When either list could next change.
     pub(crate) wake: Option<Mono>,
 }
 
+/// The extent of the symptoms that one source sees.
+#[derive(Default)]
+pub(crate) struct Extents {
+    /// [`Extent::Local`] for those that are missing.
+    pub(crate) services: BTreeMap<ServiceIx, Extent>,
+    /// With all services pooled, if most of them have symptoms. A stall of hosts or networks reaches every service, but a
+    /// small one has too few endpoints and requests to show it everywhere.
+    pub(crate) fleet: Extent,
+}
+
+impl Extents {
+    fn of(&self, service: ServiceIx) -> Extent {
+        self.services.get(&service).copied().unwrap_or_default().max(self.fleet)
+    }
+}
+
 /// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
-/// the edges see.
+/// the edges see. `accused` has the services with a sign that could soon make a region or endpoint Degraded.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured): (impl Fn(usize) -> Option<Probed>, Vec<(ServiceIx, Extent)>),
+    (probed, measured, accused): (impl Fn(usize) -> Option<Probed>, Extents, BTreeSet<ServiceIx>),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -59,69 +73,49 @@ pub(crate) fn evaluate(
     let probers: Vec<Prober<'_>> = eligible.filter_map(|(report, vantage)| Some((vantage.region, report?))).collect();
     let excused = |e: usize| excused_until(before.endpoints.get(e), now).filter(|_| only_times_out(&probers, e));
     let is_suspect = |e: usize| probed(e).filter(|p| p.responds || excused(e).is_some()).map(|p| p.is_suspect);
-    let earlier: BTreeMap<ServiceIx, SharedSlowdown> = before.slowdowns.iter().map(|s| (s.service, *s)).collect();
-    let mut found = earlier.clone();
-    found.retain(|_, s| s.until > now);
     let has_signs = |(_, report): &Prober<'_>| {
         report.causes.iter().any(|(_, cause)| cause.is_timeout())
             || report.targets.iter().fold(false, |any, state| any | (*state == TargetState::Slow))
     };
-    let candidates = if probers.iter().any(has_signs) { candidates(fleet, &is_suspect) } else { BTreeMap::new() };
-    let extents: Vec<_> = candidates.iter().map(|(service, own)| (*service, extent(fleet, own, &probers))).collect();
-    let everywhere: BTreeSet<_> =
-        extents.iter().filter(|(_, e)| matches!(e, Extent::Everywhere)).map(|e| e.0).collect();
-    for (service, extent) in measured.into_iter().chain(extents) {
-        let new = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET };
-        let goes_on = found.get(&service).is_some_and(|s| s.is_confirmed() && now < s.since + PARTIAL_MAX);
-        match if goes_on && matches!(extent, Extent::Partial) { Extent::Everywhere } else { extent } {
-            Extent::Local => {}
-            // Keep an expired onset while it is partial, so that it delays verdicts only once.
-            Extent::Partial => {
-                let expired = earlier
-                    .get(&service)
-                    .filter(|s| !s.is_confirmed())
-                    .map(|s| SharedSlowdown { until: s.since, ..*s });
-                found.entry(service).or_insert(expired.unwrap_or(new));
-            }
-            Extent::Everywhere => {
-                let since = found.get(&service).filter(|s| s.until > now).map_or(now, |s| s.since);
-                found.insert(service, SharedSlowdown { service, since, until: now + AFTERMATH });
-            }
-        }
-    }
-    share_onset(fleet, &mut found, now);
-    let (mut stalled, mut wake) = (Vec::new(), found.values().map(|s| s.until).filter(|until| *until > now).min());
-    // By service: until when timeouts are excused. Errors that only edges see everywhere may be the retries of a real
-    // outage, so this needs the probers: they see the slowdown now, or saw other endpoints come out of it just before.
-    let mut excuses: BTreeMap<ServiceIx, Mono> = everywhere.iter().map(|s| (*s, now + TIMEOUT_AFTERMATH)).collect();
-    let in_slowdown = |(_, e): &(usize, &Endpoint)| found.get(&e.service).is_some_and(SharedSlowdown::is_confirmed);
-    let affected = || fleet.endpoints.iter().enumerate().take_while(|_| !found.is_empty()).filter(in_slowdown);
-    for (i, e) in affected() {
-        let returned = match before.endpoints.get(i) {
-            Some(was) if was.health == Health::Healthy => was.since,
-            Some(was) if was.healthy_since == Some(PRESUMED_HEALTHY) && probed(i).is_some_and(|p| p.responds) => now,
-            _ => continue,
-        };
-        let until = excuses.entry(e.service).or_default();
-        *until = (*until).max(returned + TIMEOUT_AFTERMATH);
-    }
-    for (i, e) in affected().filter(|(i, _)| probed(*i).is_some()) {
-        if let Some((own, shared)) = excused(i).zip(excuses.get(&e.service).filter(|until| **until > now)) {
+    let seen =
+        if probers.iter().any(has_signs) { probed_extents(fleet, &probers, &is_suspect) } else { Extents::default() };
+    let next = |service: ServiceIx| {
+        let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
+        let (earlier, extents) = (earlier.map(|at| before.slowdowns[at]), (seen.of(service), measured.of(service)));
+        advance(service, earlier, extents, accused.contains(&service), now)
+    };
+    let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
+    let ends = services.iter().flat_map(|s| [s.until, s.probed_until]);
+    let (mut stalled, mut wake) = (Vec::new(), ends.filter(|end| *end > now).min());
+    // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no timeouts.
+    let stalling: BTreeSet<ServiceIx> = services.iter().filter(|s| s.probed_until > now).map(|s| s.service).collect();
+    for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !stalling.is_empty()) {
+        if let Some(until) = (stalling.contains(&e.service) && probed(i).is_some()).then(|| excused(i)).flatten() {
             stalled.push(i);
-            wake = wake.into_iter().chain([own, *shared]).min();
+            wake = wake.into_iter().chain([until]).min();
         }
     }
-    Slowdowns { services: found.into_values().collect(), probed: everywhere, stalled, wake }
+    Slowdowns { services, stalled, wake }
 }
 
-/// Starts the onset for every service when one becomes slow everywhere. A stall of hosts or networks reaches them all,
-/// but not at the same moment.
-fn share_onset(fleet: &Fleet, found: &mut BTreeMap<ServiceIx, SharedSlowdown>, now: Mono) {
-    let beginning = found.values().filter(|s| s.is_confirmed() && now < s.since + SharedSlowdown::ONSET);
-    let Some(since) = beginning.map(|s| s.since).min() else { return };
-    for service in (0..fleet.services.len()).map(ServiceIx::from) {
-        found.entry(service).or_insert(SharedSlowdown { service, since, until: since + SharedSlowdown::ONSET });
+/// The service's slowdown, if any, given the `earlier` one and the extent that probers and edges see now.
+fn advance(
+    service: ServiceIx,
+    earlier: Option<SharedSlowdown>,
+    (probed, measured): (Extent, Extent),
+    is_accused: bool,
+    now: Mono,
+) -> Option<SharedSlowdown> {
+    let active = earlier.filter(|s| s.until > now);
+    let onset = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET, probed_until: Mono(0) };
+    let goes_on = active.is_some_and(|s| s.is_confirmed() && now < s.since + PARTIAL_MAX);
+    if probed.max(measured) >= if goes_on { Extent::Partial } else { Extent::Everywhere } {
+        let earlier = active.unwrap_or(onset);
+        let probed_until = if probed == Extent::Stalled { now + TIMEOUT_AFTERMATH } else { earlier.probed_until };
+        return Some(SharedSlowdown { until: now + AFTERMATH, probed_until, ..earlier });
     }
+    // Keep an expired onset while the signs last, so that it delays verdicts only once.
+    active.or(is_accused.then(|| earlier.map_or(onset, |_| SharedSlowdown::over(service))))
 }
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is
@@ -163,48 +157,65 @@ fn times_out(report: &VantageReport, endpoint: usize) -> bool {
     report.cause(endpoint).is_some_and(ProbeFailure::is_timeout)
 }
 
-/// The endpoints of the services that have suspect ones in two providers, or in their only one. This keeps the check
-/// cheap.
-fn candidates(fleet: &Fleet, is_suspect: &impl Fn(usize) -> Option<bool>) -> BTreeMap<ServiceIx, Vec<usize>> {
+/// What the probers see. To keep it cheap, only endpoints with suspects in two providers, or in their only one, are
+/// compared.
+fn probed_extents(fleet: &Fleet, probers: &[Prober<'_>], is_suspect: &impl Fn(usize) -> Option<bool>) -> Extents {
     let width = fleet.providers.len().max(1);
-    let mut cells: Vec<Option<bool>> = vec![None; fleet.services.len() * width];
-    for (i, e) in fleet.endpoints.iter().enumerate() {
-        let cell = &mut cells[e.service.at() * width + fleet.provider_of(e.region).at()];
-        *cell = is_suspect(i).max(*cell);
+    let suspects: Vec<Option<bool>> = (0..fleet.endpoints.len()).map(is_suspect).collect();
+    let (mut by_service, mut pooled) = (vec![None; fleet.services.len() * width], vec![None; width]);
+    for (e, suspect) in fleet.endpoints.iter().zip(&suspects) {
+        let provider = fleet.provider_of(e.region).at();
+        for cell in [&mut by_service[e.service.at() * width + provider], &mut pooled[provider]] {
+            *cell = (*suspect).max(*cell);
+        }
     }
     let is_candidate = |own: &[Option<bool>]| {
         let providers = || own.iter().flatten();
         providers().filter(|suspect| **suspect).count() >= providers().count().clamp(1, 2)
     };
-    let suspect: Vec<bool> = cells.chunks(width).map(is_candidate).collect();
-    let mut found: BTreeMap<ServiceIx, Vec<usize>> = BTreeMap::new();
-    if suspect.contains(&true) {
-        for (i, e) in fleet.endpoints.iter().enumerate().filter(|(_, e)| suspect[e.service.at()]) {
-            found.entry(e.service).or_default().extend(is_suspect(i).map(|_| i));
-        }
+    let counted = || (0..suspects.len()).filter(|i| suspects[*i].is_some());
+    let is_compared: Vec<bool> = by_service.chunks(width).map(is_candidate).collect();
+    let mut candidates: BTreeMap<ServiceIx, Vec<usize>> = BTreeMap::new();
+    for i in counted().filter(|i| is_compared[fleet.endpoints[*i].service.at()]) {
+        candidates.entry(fleet.endpoints[i].service).or_default().push(i);
     }
-    found
+    let symptoms = by_service.chunks(width).filter_map(|own| own.iter().flatten().copied().max());
+    let is_pooled = is_candidate(&pooled) && are_most(symptoms);
+    Extents {
+        services: candidates.iter().map(|(service, own)| (*service, extent(fleet, own, probers))).collect(),
+        fleet: if is_pooled { extent(fleet, &counted().collect::<Vec<_>>(), probers) } else { Extent::Local },
+    }
+}
+
+/// Whether more than half of the values are true.
+pub(crate) fn are_most(values: impl Iterator<Item = bool>) -> bool {
+    values.map(|value| if value { 1_i64 } else { -1 }).sum::<i64>() > 0
 }
 
 /// How many failure domains have slow responses or timeouts.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Extent {
     /// At most one.
+    #[default]
     Local,
     Partial,
     /// All that respond, and they are several.
     Everywhere,
+    /// Everywhere, and half of the probes of every region are affected. Only probers see this.
+    Stalled,
 }
 
 /// The domains are the providers, or the regions of a service that responds in only one provider.
 ///
-/// INVARIANT: the probers of one domain alone never make a slowdown shared, since the problem could be their own
+/// INVARIANT: the probers of one domain alone never show that another is affected, since the problem could be their own
 /// (test `slow_provider_is_left_although_its_probers_see_everything_slow`).
 fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent {
     let providers: BTreeSet<_> = endpoints.iter().map(|e| fleet.provider_of(fleet.endpoints[*e].region)).collect();
     let domain = |region: RegionIx| if providers.len() > 1 { fleet.provider_of(region).at() } else { region.at() };
     // By the endpoints' domain and the probers': slow responses, and all responses.
     let mut counts: BTreeMap<usize, BTreeMap<usize, (u64, u64)>> = BTreeMap::new();
+    // By region: slow responses, less the others.
+    let mut balance: BTreeMap<RegionIx, i64> = BTreeMap::new();
     for e in endpoints {
         for (region, report) in probers {
             let slow = match report.targets.get(*e) {
@@ -213,22 +224,26 @@ fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent 
                 Some(TargetState::Ok | TargetState::UserPath) => 0,
                 Some(TargetState::Failing | TargetState::Unseen) | None => continue,
             };
+            *balance.entry(fleet.endpoints[*e].region).or_default() += if slow > 0 { 1 } else { -1 };
             let by_prober = counts.entry(domain(fleet.endpoints[*e].region)).or_default();
             let count = by_prober.entry(domain(*region)).or_default();
             *count = (count.0 + slow, count.1 + 1);
         }
     }
-    let is_affected = |by_prober: &BTreeMap<usize, (u64, u64)>| {
+    let is_affected = |(domain, by_prober): (&usize, &BTreeMap<usize, (u64, u64)>)| {
+        let is_slow = |(slow, all): (u64, u64)| slow > 0 && slow * SLOW_ONE_IN >= all;
         let worst = by_prober.values().max().copied().unwrap_or_default();
         let (slow, all) = by_prober.values().fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
-        slow > worst.0 && (slow - worst.0) * SLOW_ONE_IN >= all - worst.1
+        is_slow((slow - worst.0, all - worst.1)) || by_prober.get(domain).copied().is_some_and(is_slow)
     };
     if counts.values().filter(|by_prober| by_prober.values().any(|(slow, _)| *slow > 0)).count() < 2 {
         Extent::Local
-    } else if counts.values().all(is_affected) {
-        Extent::Everywhere
-    } else {
+    } else if !counts.iter().all(is_affected) {
         Extent::Partial
+    } else if balance.values().all(|balance| *balance >= 0) {
+        Extent::Stalled
+    } else {
+        Extent::Everywhere
     }
 }
 

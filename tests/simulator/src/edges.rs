@@ -173,7 +173,7 @@ impl World {
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
             let Some(plan) = self.used_by(i) else { continue };
-            if faults::stall_delay(&self.faults, self.now, &mut self.rng) >= SECOND {
+            if faults::is_frozen(&self.faults) {
                 edge.missed += 1;
                 continue;
             }

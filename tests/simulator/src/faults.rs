@@ -2,7 +2,7 @@
 //! against.
 
 use crate::scenario::{FailureMode, Fault, FaultKind, Scenario};
-use crate::units::{MILLI, Nanos, Share, Span};
+use crate::units::{MILLI, Nanos, SECOND, Share, Span};
 use crate::world::server_regions;
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
@@ -353,6 +353,11 @@ pub(crate) fn times_out(delay: Nanos) -> bool {
 pub(crate) fn stall_delay(faults: &[PlannedFault], now: Nanos, rng: &mut StdRng) -> Nanos {
     let stalls = faults.iter().filter(|f| f.active && f.fault.what == FaultKind::Stall);
     stalls.map(|f| rng.random_range(0..=f.fault.delay.0).min(f.ends.saturating_sub(now))).max().unwrap_or(0)
+}
+
+/// Whether a stall is so severe that proxies send no reports until it ends.
+pub(crate) fn is_frozen(faults: &[PlannedFault]) -> bool {
+    faults.iter().any(|f| f.active && f.fault.what == FaultKind::Stall && f.fault.delay.0 >= SECOND)
 }
 
 /// The state of the hosts in a region, regardless of the network.

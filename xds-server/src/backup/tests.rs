@@ -48,8 +48,7 @@ fn released_backup_opens_verifies_and_replays() {
         let blob = |hash| store.get_blob(hash).unwrap();
         let replayed =
             tidegate_store::record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle);
-        // Decision 14 left one region while probers saw several slow. Not doing so is a documented correction.
-        assert_eq!(replayed.unwrap().same, decision.id != 14, "decision {}", decision.id);
+        assert!(replayed.unwrap().same, "decision {}", decision.id);
         assert_eq!(tidegate_store::record::release_of(&decision.planner_version), Some("3ed9be9"));
     }
 }

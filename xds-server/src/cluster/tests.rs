@@ -62,7 +62,15 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
 
 /// A one-second load report for `classes` classes, each in `region_count` regions with two endpoints.
 fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadEvent {
-    let load = RegionLoad { region: String::new(), issued: 25, errors: 1, open: 2, timed: 24, took: Millis(480) };
+    let load = RegionLoad {
+        region: String::new(),
+        issued: 25,
+        errors: 1,
+        open: 2,
+        timed: 24,
+        took: Millis(480),
+        successful: None,
+    };
     let region_load = |p: u32| RegionLoad { region: format!("aws/region-{p}"), ..load };
     let class = |c: u32| ClassLoad {
         class: format!("payroll/class-{c}"),
@@ -208,6 +216,23 @@ fn clocks_are_compared_by_half_the_round_trip() {
     let response = updates.respond(&others.next_request("server-2"), 6, at(4_000));
     others.apply_response("server-2", response, 7, (at(4_000), at(4_000))).unwrap();
     assert_eq!(others.lines(at(4_000).mono)[0].diverged_ms, 3_880);
+}
+
+#[test]
+fn successful_requests_reach_the_other_server() {
+    let mut sent = report("edge-1", 1, (1, 2));
+    let LoadEvent::Reported { classes, .. } = &mut sent else { unreachable!() };
+    classes[0].regions.iter_mut().zip(20..).for_each(|(region, count)| region.successful = Some(count));
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
+    updates.load(sent.clone(), at(0).mono);
+    let response = updates.respond(&others.next_request("server-2"), 6, at(0));
+    let update = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap();
+    let (LoadEvent::Reported { classes: sent, .. }, Some((_, LoadEvent::Reported { classes, .. }))) =
+        (sent, loads(&update.inputs, 0).pop())
+    else {
+        unreachable!()
+    };
+    assert_eq!(classes, sent);
 }
 
 #[test]

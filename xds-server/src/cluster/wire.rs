@@ -131,9 +131,14 @@ pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revis
 
 fn class(names: &mut NameTable, source: &ClassLoad) -> PeerClassLoad {
     let ClassLoad { class, interval, dropped, regions } = source;
-    let mut message =
-        PeerClassLoad { class: names.intern(class), interval_ms: interval.0, dropped: *dropped, regions: Vec::new() };
-    for RegionLoad { region, issued, errors, open, timed, took } in regions {
+    let mut message = PeerClassLoad {
+        class: names.intern(class),
+        interval_ms: interval.0,
+        dropped: *dropped,
+        ..PeerClassLoad::default()
+    };
+    for RegionLoad { region, issued, errors, open, timed, took, successful } in regions {
+        message.successful.extend(successful);
         message.regions.extend([u64::from(names.intern(region)), *issued, *errors, *open, *timed, took.0]);
     }
     message
@@ -170,11 +175,12 @@ fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyho
         Ok(LoadEventKind::Reported) => {}
         Err(_) => bail!("unknown load event type {}", source.kind),
     }
-    let region = |&[region, issued, errors, open, timed, took]: &[u64; 6]| {
-        Ok(RegionLoad { region: name(names, region)?, issued, errors, open, timed, took: Millis(took) })
-    };
     let class = |c: &PeerClassLoad| {
-        let regions = rows(&c.regions)?.iter().map(region).collect::<anyhow::Result<_>>()?;
+        let region = |(at, &[region, issued, errors, open, timed, took]): (usize, &[u64; 6])| {
+            let (region, successful) = (name(names, region)?, c.successful.get(at).copied());
+            Ok(RegionLoad { region, issued, errors, open, timed, took: Millis(took), successful })
+        };
+        let regions = rows(&c.regions)?.iter().enumerate().map(region).collect::<anyhow::Result<_>>()?;
         let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };

@@ -50,20 +50,26 @@ pub(crate) struct Slowness {
     pub(crate) baseline: Millis,
 }
 
+pub(crate) fn add(a: LatencySum, b: LatencySum) -> LatencySum {
+    (a.0.saturating_add(b.0), a.1.saturating_add(b.1))
+}
+
 /// Mean latency in microseconds, or `None` with too few samples.
-fn mean_us((requests, millis): LatencySum) -> Option<u64> {
+pub(crate) fn mean_us((requests, millis): LatencySum) -> Option<u64> {
     let mean = u128::from(millis) * 1_000 / u128::from(requests.max(1));
     (requests >= TrafficStats::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
 }
 
 /// Returns the slowness if these samples are slow compared with the baseline `baseline_us`.
 pub(crate) fn slow(baseline_us: Option<u64>, sum: LatencySum) -> Option<Slowness> {
-    let (baseline_us, (requests, took)) = (baseline_us?, sum);
-    if !TrafficStats::is_slow(mean_us(sum)?, baseline_us) {
-        return None;
+    TrafficStats::is_slow(mean_us(sum)?, baseline_us?).then_some(Slowness::of(baseline_us?, sum))
+}
+
+impl Slowness {
+    pub(crate) fn of(baseline_us: u64, (requests, took): LatencySum) -> Self {
+        let baseline = u128::from(baseline_us) * u128::from(requests) / 1_000;
+        Self { requests, took: Millis(took), baseline: Millis(u64::try_from(baseline).unwrap_or(u64::MAX)) }
     }
-    let baseline = u128::from(baseline_us) * u128::from(requests) / 1_000;
-    Some(Slowness { requests, took: Millis(took), baseline: Millis(u64::try_from(baseline).unwrap_or(u64::MAX)) })
 }
 
 /// Baselines by site and client group, indexed by the current fleet.

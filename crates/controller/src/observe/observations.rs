@@ -63,7 +63,7 @@ impl Observers {
         classes: &[ClassLoad],
         at: Mono,
     ) -> bool {
-        self.signals.record(&self.names, edge, group, classes, at)
+        self.signals.record((fleet, &self.names), edge, group, classes, at)
             && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
     }
 

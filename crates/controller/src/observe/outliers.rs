@@ -3,6 +3,7 @@
 //! Only outliers get their own rows in the planner's view, which keeps the view small. The planner decides whether to
 //! eject them.
 
+use crate::observe::baseline::{self, LatencySum};
 use crate::observe::sample::{RequestCounts, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{EndpointIx, EndpointTraffic, TrafficStats};
@@ -27,6 +28,7 @@ pub(crate) struct EndpointTotals {
     /// Number of edges with enough latency samples, and how many of those see high latency.
     timed: u32,
     slow: u32,
+    latency: LatencySum,
 }
 
 impl EndpointTotals {
@@ -35,6 +37,7 @@ impl EndpointTotals {
         self.errors = self.errors.saturating_add(row.errors);
         self.timed = self.timed.saturating_add(u32::from(timed));
         self.slow = self.slow.saturating_add(u32::from(slow));
+        self.latency = baseline::add(self.latency, row.timed);
     }
     fn counts(&self) -> (u64, u64) {
         (self.issued, self.errors)
@@ -57,7 +60,10 @@ pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Opt
     let sent = pools.values().filter(|p| p.issued > 0).count();
     let most = (sent / 2).min(EndpointTraffic::PER_REGION_MAX);
     let is_slow = |p: &EndpointTotals| u64::from(p.slow) * 2 > u64::from(p.timed);
-    let slow = pools.iter().filter(|(_, p)| is_slow(p)).map(|(e, _)| *e);
+    // One of several equally delayed endpoints is always the first to cross the threshold.
+    let rest = pools.values().filter(|p| !is_slow(p)).map(|p| p.latency).fold((0, 0), baseline::add);
+    let stands_out = |p: &EndpointTotals| baseline::mean_us(p.latency).map(|us| us / 2) >= baseline::mean_us(rest);
+    let slow = pools.iter().filter(|(_, p)| is_slow(p) && stands_out(p)).map(|(e, _)| *e);
     let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
     (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
 }
@@ -108,7 +114,8 @@ mod tests {
             (&[], &[]),
         ];
         for (counts, found) in cases {
-            let totals = counts.iter().map(|&(issued, errors)| EndpointTotals { issued, errors, timed: 0, slow: 0 });
+            let totals =
+                counts.iter().map(|&(issued, errors)| EndpointTotals { issued, errors, ..EndpointTotals::default() });
             let pools = (0..).map(EndpointIx).zip(totals).collect();
             let worse: Vec<u32> = find_outliers(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
             assert_eq!(worse, found, "{counts:?}");
@@ -116,9 +123,22 @@ mod tests {
     }
 
     #[test]
+    fn slow_endpoint_must_take_twice_as_long_as_the_others() {
+        let pool = |slow, ms: u64| EndpointTotals { issued: 50, errors: 0, timed: 3, slow, latency: (50, 50 * ms) };
+        let found = |others| find_outliers(&[(EndpointIx(0), pool(3, 84)), (EndpointIx(1), pool(0, others))].into());
+        assert_eq!((found(42), found(43)), (Some(vec![EndpointIx(0)]), None));
+    }
+
+    #[test]
     fn outliers_are_capped_and_include_slow_endpoints() {
         let outliers = |all: u32, bad: u32, slow: u32| {
-            let pool = |e| EndpointTotals { issued: 50, errors: if e < bad { 40 } else { 0 }, timed: 3, slow };
+            let pool = |e| EndpointTotals {
+                issued: 50,
+                errors: if e < bad { 40 } else { 0 },
+                timed: 3,
+                slow,
+                latency: (0, 0),
+            };
             let pools = (0..all)
                 .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
             find_outliers(&pools.collect()).map_or(0, |found| found.len())

@@ -1,6 +1,6 @@
 //! Request counts of one service in one region, as an edge reports them.
 
-use crate::observe::baseline::LatencySum;
+use crate::observe::baseline::{self, LatencySum};
 use tidegate_domain::{Millis, RegionIx, ServiceIx};
 
 /// One service in one region.
@@ -26,7 +26,7 @@ impl RequestCounts {
     pub(crate) fn add(&mut self, other: Self) {
         self.issued = self.issued.saturating_add(other.issued);
         self.errors = self.errors.saturating_add(other.errors);
-        self.timed = (self.timed.0.saturating_add(other.timed.0), self.timed.1.saturating_add(other.timed.1));
+        self.timed = baseline::add(self.timed, other.timed);
     }
     pub(crate) fn without(self, other: Self) -> Self {
         Self {

@@ -28,11 +28,13 @@ struct Counts {
     issued: u64,
     errors: u64,
     open: u64,
+    /// An upper bound on the successes.
+    successful: u64,
 }
 
 impl Outcome {
-    fn next(self, Counts { issued, errors, open }: Counts, now: Mono) -> Self {
-        let succeeded = issued.saturating_add(self.open).saturating_sub(open).saturating_sub(errors);
+    fn next(self, Counts { issued, errors, open, successful }: Counts, now: Mono) -> Self {
+        let succeeded = issued.saturating_add(self.open).saturating_sub(open).saturating_sub(errors).min(successful);
         let attempts = issued.max(succeeded.saturating_add(errors));
         let succeeding = succeeded > attempts / 2;
         let failed_at = match attempts {
@@ -66,7 +68,7 @@ impl Signals {
     /// Records a load report. Returns whether the edge began to fail somewhere.
     pub(crate) fn record(
         &mut self,
-        names: &NameIndex,
+        (fleet, names): (&Fleet, &NameIndex),
         edge: &str,
         group: &str,
         classes: &[ClassLoad],
@@ -81,6 +83,9 @@ impl Signals {
             sum.issued = sum.issued.saturating_add(load.issued);
             sum.errors = sum.errors.saturating_add(load.errors);
             sum.open = sum.open.saturating_add(load.open);
+            // Envoy counts no successes for TCP sessions.
+            let successful = load.successful.filter(|_| !fleet.services[site.1.at()].listener.settings.tcp);
+            sum.successful = sum.successful.saturating_add(successful.unwrap_or(u64::MAX));
         }
         let previous = |site: &Site| before.get(site).copied().unwrap_or_default();
         let sites = counts.into_iter().map(|(site, counts)| (site, previous(&site).next(counts, now)));
@@ -147,10 +152,16 @@ mod tests {
     /// The signal after reports of (issued, errors, open), one second apart.
     fn failing_after(reports: &[(u64, u64, u64)]) -> Option<bool> {
         let step = |outcome: Outcome, (second, &(issued, errors, open)): (u64, &(u64, u64, u64))| {
-            outcome.next(Counts { issued, errors, open }, Mono(0) + Millis(second * 1_000))
+            outcome.next(Counts { issued, errors, open, successful: u64::MAX }, Mono(0) + Millis(second * 1_000))
         };
         let outcome = (1..).zip(reports).fold(Outcome::default(), step);
         (outcome.succeeding || outcome.is_failing()).then_some(outcome.is_failing())
+    }
+
+    #[test]
+    fn requests_that_their_clients_abandon_are_not_successes() {
+        let hanging = Counts { issued: 100, errors: 0, open: 100, successful: 0 };
+        assert!(Outcome::default().next(hanging, Mono(0)).next(hanging, Mono(1)).is_failing());
     }
 
     #[test]

@@ -147,6 +147,31 @@ struct GroupTraffic {
     /// Baseline latency in microseconds. `None` until looked up.
     baseline_us: Option<Option<u64>>,
     traffic: Option<TrafficStats>,
+    latency: LatencySum,
+}
+
+impl GroupTraffic {
+    /// How much longer than usual requests take, in microseconds.
+    fn delay_us(&self) -> Option<u64> {
+        Some(baseline::mean_us(self.latency)?.saturating_sub(self.baseline_us??))
+    }
+}
+
+/// Marks a service's regions as slow if they have at least half the delay of one that is. Of several equally delayed
+/// regions, one is always the first to cross the threshold, and the others must not look healthy beside it.
+fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
+    let is_slow = |own: &GroupTraffic| own.traffic.is_some_and(|t| t.slow * 2 > t.edges);
+    let Some(worst) = regions.iter().filter(|(_, own)| is_slow(own)).filter_map(|(_, own)| own.delay_us()).max() else {
+        return;
+    };
+    for (_, own) in regions.iter_mut().filter(|(_, own)| !is_slow(own) && own.delay_us() > Some(worst / 2)) {
+        if let (Some(row), Some(Some(baseline_us))) = (&mut own.traffic, own.baseline_us) {
+            let slowness = baseline::Slowness::of(baseline_us, own.latency);
+            row.slow = row.edges - row.degraded - row.failing;
+            (row.slow_requests, row.slow_duration, row.slow_baseline) =
+                (slowness.requests, slowness.took, slowness.baseline);
+        }
+    }
 }
 
 /// Recent reports by edge, indexed by the current fleet and cleared when it changes.
@@ -252,8 +277,7 @@ impl TrafficWindow {
         for edge in self.edges.values() {
             let healthy = edge.sites(now).into_iter().filter(|(site, _)| !bad.contains(site));
             sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut LatencySum, totals| {
-                let (requests, took) = totals.sum.timed;
-                *sum = (sum.0.saturating_add(requests), sum.1.saturating_add(took));
+                *sum = baseline::add(*sum, totals.sum.timed);
             });
         }
         let keyed = |(group, sums): (GroupIx, Vec<(Site, LatencySum)>)| {
@@ -299,8 +323,10 @@ impl TrafficWindow {
                 let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
                 let traffic = edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now);
                 accumulate(&mut group_traffic.traffic, traffic);
+                group_traffic.latency = baseline::add(group_traffic.latency, totals.sum.timed);
             });
         }
+        groups.values_mut().flat_map(|rows| rows.chunk_by_mut(|a, b| a.0.0 == b.0.0)).for_each(share_slowness);
         let keyed = |(group, rows): (GroupIx, Vec<(Site, GroupTraffic)>)| {
             rows.into_iter().filter_map(move |(site, group_traffic)| Some(((site, group), group_traffic.traffic?)))
         };

@@ -125,6 +125,9 @@ pub struct RegionLoad {
     pub timed: u64,
     /// Total time to response headers of the timed responses.
     pub took: Millis,
+    /// Requests that succeeded. One that its client abandons neither fails nor succeeds. `None` if a server of an older
+    /// release relayed the report.
+    pub successful: Option<u64>,
 }
 
 /// A configuration ready to apply: validated by `config`, with its policy compiled by `policy`.

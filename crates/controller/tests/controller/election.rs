@@ -260,7 +260,7 @@ impl ServerCluster {
             let issued = fleet.demand(s.class, s.group).0 * u64::from(w.share.get()) / 20_000_000;
             let errors = if Some(fleet.provider_of(w.region)) == failing { issued } else { 0 };
             let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
-            RegionLoad { region, issued, errors, open: 0, timed, took: Millis(20 * timed) }
+            RegionLoad { region, issued, errors, timed, took: Millis(20 * timed), ..RegionLoad::default() }
         };
         let regions = |s: &ClassSplit| s.weights.iter().map(|w| region_load(s, w)).collect();
         let class = |s: &ClassSplit| class_load(fleet.class_name(s.class), regions(s));

@@ -25,14 +25,20 @@ pub(super) fn check(
 ) -> Result<DrainPreview, DrainError> {
     let (fleet, endpoint) = (with.fleet, &with.fleet.endpoints[endpoint.at()]);
     let (before, after) = (PlanningContext::build(without), PlanningContext::build(with));
-    let serves = |cx: &PlanningContext, split: usize| {
+    // An endpoint that every prober sees failing is only Unknown in a fleet without a quorum.
+    let fitness = |cx: &PlanningContext, split: usize| {
         let location = cx.location_of(cx.backend_of(split), endpoint.region);
-        cx.service_of(split) == endpoint.service
+        let is_used = cx.service_of(split) == endpoint.service
             && cx.is_candidate(split, endpoint.region)
-            && location.drain.is_none()
-            && location.status != LocationStatus::Down
+            && location.drain.is_none();
+        match location.status {
+            _ if !is_used => 0,
+            LocationStatus::Down => 0,
+            LocationStatus::Unknown => 1,
+            _ => 2,
+        }
     };
-    if before.sequence.iter().any(|split| serves(&before, *split) && !serves(&after, *split)) {
+    if before.sequence.iter().any(|split| fitness(&after, *split) < fitness(&before, *split)) {
         let (service, region) =
             (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
         return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });

@@ -86,15 +86,24 @@ fn check_loss(fleet: &Fleet, serving: &[RegionIx], loss: Subject) -> Result<Stri
         ));
     }
     control_plane_survives(fleet, loss)?;
-    Ok(quorum(fleet, serving, loss, &lost).unwrap_or_else(|why| {
-        let fewest = lost.iter().map(|r| surviving_probers(fleet, loss, *r).len()).min();
-        let when = if fewest == Some(1) {
-            "when the prober and the group's own requests fail there"
-        } else {
+    quorum(fleet, serving, loss, &lost).or_else(|why| {
+        let alone: Vec<_> = lost.iter().filter(|r| surviving_probers(fleet, loss, **r).len() == 1).collect();
+        let mut services = fleet.endpoints.iter().filter(|e| alone.contains(&&e.region)).map(|e| e.service);
+        if let Some(tcp) = services.find(|s| fleet.services[s.at()].listener.settings.tcp) {
+            return Err(format!(
+                "one vantage would be left to probe the TCP service {}, and Envoy reports no failed connections to \
+                 confirm it; add a vantage outside {}",
+                fleet.services[tcp.at()].name,
+                fleet.subject_name(loss)
+            ));
+        }
+        let when = if alone.is_empty() {
             "when two probers cannot reach it"
+        } else {
+            "when the prober and the group's own requests fail there"
         };
-        format!("no verdict, because {why}; each client group leaves it {when}")
-    }))
+        Ok(format!("no verdict, because {why}; each client group leaves it {when}"))
+    })
 }
 
 fn control_plane_survives(fleet: &Fleet, loss: Subject) -> Result<(), String> {

@@ -226,7 +226,8 @@ pub fn evaluate_with_rule(
     let (followed, follow_wake) = followed::evaluate(&sums, before, now);
     let (passive_failures, passive_wake) =
         traffic::evaluate(fleet, (&sums, &view.traffic), &counts, before, (&followed, now));
-    let (outliers, outlier_wake) = outliers::evaluate(fleet, (&sums, &single), &counts, before, now);
+    let (outliers, outlier_wake) =
+        outliers::evaluate(fleet, (&sums, &single), (&counts, &passive_failures), before, now);
     let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
     let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
     let (counts, edges, visibility) = (counts.as_slice(), edge_signals.as_slice(), &visibility);
@@ -384,16 +385,17 @@ impl HealthPass<'_> {
         let endpoint = self.evidence(i);
         // A passive failure concerns one service, so only probe votes can take a region down, even while endpoints that
         // the edges ejected are recovering. A single outlier says nothing about its region.
+        let by_votes = match endpoint.count.outside_region {
+            VoteOutcome::Healthy => Health::Healthy,
+            VoteOutcome::Slow => Health::Degraded,
+            VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed => Health::Unknown,
+            VoteOutcome::Down { .. } => Health::Down,
+        };
         let own = match endpoint.step.health {
-            Health::Down | Health::Degraded if endpoint.edges.is_outlier => match endpoint.count.outside_region {
-                VoteOutcome::Healthy => Health::Healthy,
-                VoteOutcome::Slow => Health::Degraded,
-                VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed => Health::Unknown,
-                VoteOutcome::Down { .. } => Health::Down,
-            },
-            Health::Down if endpoint.edges.status.is_some() && !endpoint.count.outside_region.is_down() => {
-                Health::Degraded
-            }
+            Health::Down | Health::Degraded if endpoint.edges.is_outlier => by_votes,
+            Health::Down if endpoint.edges.status.is_some() && by_votes != Health::Down => Health::Degraded,
+            // Only current votes take a region down.
+            Health::Down if !self.region_was_down(self.region_of(i)) => by_votes,
             other => other,
         };
         let provider_was_down = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));

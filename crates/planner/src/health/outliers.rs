@@ -33,7 +33,7 @@ impl Siblings {
 pub(super) fn evaluate(
     fleet: &Fleet,
     (regions, endpoint_stats): (&RegionStats, &EndpointStats),
-    counts: &[EndpointVotes],
+    (counts, failures): (&[EndpointVotes], &[PassiveFailure]),
     before: &PlannerState,
     now: Mono,
 ) -> (Vec<Outlier>, Option<Mono>) {
@@ -42,8 +42,7 @@ pub(super) fn evaluate(
     }
     // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
     let is_dead = |e: EndpointIx| counts.get(e.at()).is_none_or(|c| c.outside_region.is_strong());
-    let is_explained = |f: &PassiveFailure| regions.get(&(f.service, f.region)).is_some_and(|sum| sum.explains(f));
-    let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint) && !is_explained(&o.failure));
+    let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
     // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();
@@ -52,7 +51,9 @@ pub(super) fn evaluate(
         let (Some(config), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
         let site = (config.service, config.region);
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
-        if !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
+        // Where all endpoints have errors, chance makes one look worse now and then.
+        let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
+        if is_shared || !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), site, sum, now) {

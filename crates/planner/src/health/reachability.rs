@@ -61,7 +61,7 @@ fn suspect_sites(
     assessment: &HealthAssessment,
 ) -> BTreeMap<Site, Vec<RegionView>> {
     let endpoints = || pass.fleet.endpoints.iter().enumerate().filter(|(i, _)| !pass.counts[*i].idle);
-    let is_alive = |i: usize| assessment.endpoints[i].health != Health::Down;
+    let is_alive = |i: usize| assessment.endpoints[i].health != Health::Down && !pass.view.is_withdrawn(i.into());
     let is_doubted = |i: usize| !pass.counts[i].all_healthy || pass.counts[i].outside_region != VoteOutcome::Healthy;
     let doubted = pass.dirty().filter(|i| is_doubted(*i) && is_alive(*i)).map(|i| &pass.fleet.endpoints[i]);
     let known = pass.before.paths.iter().filter_map(|p| Some((p.to, p.service?)));
@@ -70,7 +70,7 @@ fn suspect_sites(
     if suspects.is_empty() {
         return sites;
     }
-    // Endpoints that are Down are already out of the routes, so only the others count.
+    // Endpoints that are Down or drained are already out of the routes, so only the others count.
     for (i, e) in endpoints().filter(|(i, e)| is_alive(*i) && suspects.contains(&(e.region, e.service))) {
         let members = &panels[e.region.at()].members;
         let views = sites.entry((e.region, e.service)).or_insert_with(|| vec![RegionView::default(); members.len()]);
@@ -143,6 +143,8 @@ struct Witnesses {
     /// Those outside the region's provider, if they are no quorum. The last reports of probers that died with the
     /// provider stay fresh for some seconds, and must not outvote them.
     foreign: Tally,
+    /// How many see it failing, wherever they are.
+    failing: u16,
     has_quorum: bool,
 }
 
@@ -158,6 +160,7 @@ impl Witnesses {
         Self {
             near: choices.into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
             foreign: if has_quorum { Tally::default() } else { Tally::of(first(panel.foreign)) },
+            failing: choices[2].failing,
             has_quorum,
         }
     }
@@ -167,7 +170,7 @@ impl Witnesses {
     fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
         match evidence {
             Evidence::Confirms => self.near.fails() || self.foreign.fails(),
-            Evidence::None => !self.has_quorum && !low_visibility && self.near.fails() && self.near.failing >= NEAR_MIN,
+            Evidence::None => !self.has_quorum && !low_visibility && self.near.fails() && self.failing >= NEAR_MIN,
             Evidence::Contradicts => false,
         }
     }

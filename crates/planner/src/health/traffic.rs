@@ -3,7 +3,7 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown::{self, Extent, Probed, Slowdowns};
+use crate::slowdown::{self, Extents, Probed, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier,
@@ -24,8 +24,8 @@ const RELAPSES_MAX: u8 = 5;
 
 /// A shared slowdown causes timeouts, but a region with this error rate has a problem of its own.
 const OUTAGE_RATE: Bps = Bps::clamped(9_000);
-/// How much earlier than probers the edges may see a shared slowdown.
-const EDGES_LEAD: Millis = Millis(3_000);
+/// The error rate that starts the wait for a shared slowdown. It is low so that the wait overlaps with detection.
+const FIRST_SIGNS_RATE: Bps = Bps::clamped(100);
 
 /// Statistics from all edges by service and region, excluding endpoints that have their own rows.
 pub(super) type RegionStats = BTreeMap<(ServiceIx, RegionIx), EdgeStats>;
@@ -49,10 +49,8 @@ pub(super) struct EdgeStats {
     errors_contradicted: bool,
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
-    /// The slowdown that this region shares, or may turn out to share, with all others.
-    slowdown: Option<SharedSlowdown>,
-    /// Probers see that slowdown everywhere, so it is no problem that followed the traffic.
-    slowdown_is_probed: bool,
+    /// The region shares a slowdown with all others, or may turn out to.
+    is_excused: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
@@ -145,6 +143,10 @@ impl EdgeStats {
     pub(super) fn is_slow(&self) -> bool {
         is_majority(self.slow, self.edges)
     }
+    /// Whether it is slow, or has errors that may grow into a problem.
+    fn has_first_signs(&self) -> bool {
+        self.is_slow() || (self.errors > 1 && self.rate() >= FIRST_SIGNS_RATE)
+    }
     /// Whether it is healthy enough to take over traffic, by error rate and, if `check_latency`, also by latency.
     pub(super) fn is_healthy(&self, check_latency: bool) -> bool {
         self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !(check_latency && self.is_slow())
@@ -157,7 +159,7 @@ impl EdgeStats {
         let shows_errors = |affected: u32, rate: Bps| {
             enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
-        if self.edges < EDGES_MIN || (self.slowdown.is_some() && self.rate() < OUTAGE_RATE) {
+        if self.edges < EDGES_MIN || (self.is_excused && self.rate() < OUTAGE_RATE) {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
             Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
@@ -168,11 +170,6 @@ impl EdgeStats {
         } else {
             None
         }
-    }
-    /// Whether the failure was only the first sign of a shared slowdown.
-    pub(super) fn explains(&self, failure: &PassiveFailure) -> bool {
-        failure.rate < OUTAGE_RATE
-            && self.slowdown.is_some_and(|s| self.slowdown_is_probed && failure.since + EDGES_LEAD > s.since)
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
@@ -251,8 +248,12 @@ pub(super) fn discard_shared(
         let responds = matches!(counts[i].outside_region, VoteOutcome::Healthy | VoteOutcome::Slow);
         (!counts[i].idle).then_some(Probed { responds, is_suspect: !counts[i].all_healthy })
     };
-    let Slowdowns { services: slowdowns, probed, stalled, wake } =
-        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums)), now);
+    let voted_slow = fleet.endpoints.iter().zip(&*counts).filter(|(_, c)| c.outside_region == VoteOutcome::Slow);
+    let sites = sums.iter().filter(|(_, sum)| sum.has_first_signs()).map(|((service, _), _)| *service);
+    let outliers = endpoint_stats.keys().filter_map(|e| Some(fleet.endpoints.get(e.at())?.service));
+    let accused = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
+    let Slowdowns { services: slowdowns, stalled, wake } =
+        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), accused), now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
@@ -262,15 +263,14 @@ pub(super) fn discard_shared(
         Some(slowdowns[at]).filter(|s| s.until > now)
     };
     for ((service, _), sum) in sums {
-        let is_probed = probed.contains(service);
         // Lasting errors of a few percent elsewhere must not hide a region that fails most requests.
-        let applies = |s: &SharedSlowdown| {
-            is_probed || now < s.since + slowdown::PARTIAL_MAX || sum.rate() < TrafficStats::FAILING_RATE
+        let applies = |s: SharedSlowdown| {
+            s.probed_until > now || now < s.since + slowdown::PARTIAL_MAX || sum.rate() < TrafficStats::FAILING_RATE
         };
-        (sum.slowdown, sum.slowdown_is_probed) = (active(*service).filter(applies), is_probed);
+        sum.is_excused = active(*service).is_some_and(applies);
     }
     for (endpoint, sum) in endpoint_stats {
-        sum.slowdown = fleet.endpoints.get(endpoint.at()).and_then(|e| active(e.service));
+        sum.is_excused = fleet.endpoints.get(endpoint.at()).is_some_and(|e| active(e.service).is_some());
     }
     for (_, count) in fleet.endpoints.iter().zip(counts).filter(|(e, _)| active(e.service).is_some()) {
         for outcome in [&mut count.outside_region, &mut count.outside_provider] {
@@ -282,19 +282,30 @@ pub(super) fn discard_shared(
     (slowdowns, wake)
 }
 
-/// The extent of each service's errors and slowness at the edges. Slowness does not count beside a failing region,
-/// whose retries may be its cause.
-fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> Vec<(ServiceIx, Extent)> {
-    let sums: Vec<_> = sums.iter().collect();
-    let extent = |own: &[(&(ServiceIx, RegionIx), &EdgeStats)]| {
+/// The extent of errors and slowness at the edges. Slowness does not count beside a failing region, whose retries may be
+/// its cause.
+fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> Extents {
+    let has_errors = |sum: &EdgeStats| sum.errors >= ERRORS_MIN && !sum.is_healthy(false);
+    let (mut extents, mut symptoms) = (Extents::default(), Vec::new());
+    let mut pooled: BTreeMap<RegionIx, (EdgeStats, bool)> = BTreeMap::new();
+    for own in sums.iter().collect::<Vec<_>>().chunk_by(|a, b| a.0.0 == b.0.0) {
         let check_latency = own.iter().all(|(_, sum)| sum.rate() < TrafficStats::FAILING_RATE);
-        let is_affected = |sum: &EdgeStats| {
-            (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.problem().is_some())
-        };
+        let is_affected = |sum: &EdgeStats| has_errors(sum) || (check_latency && sum.is_slow());
         let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
-        (own[0].0.0, slowdown::measured(fleet, &regions))
-    };
-    sums.chunk_by(|a, b| a.0.0 == b.0.0).map(extent).collect()
+        extents.services.insert(own[0].0.0, slowdown::measured(fleet, &regions));
+        symptoms.push(own.iter().any(|(_, sum)| sum.errors > 0 || sum.slow > 0));
+        for ((_, region), sum) in own {
+            let (all, any_affected) = pooled.entry(*region).or_default();
+            (all.edges, all.issued, all.errors) =
+                (sum.edges, all.issued.saturating_add(sum.issued), all.errors.saturating_add(sum.errors));
+            *any_affected |= is_affected(sum);
+        }
+    }
+    if slowdown::are_most(symptoms.into_iter()) {
+        let regions: Vec<_> = pooled.iter().map(|(region, (all, any))| (*region, *any || has_errors(all))).collect();
+        extents.fleet = slowdown::measured(fleet, &regions);
+    }
+    extents
 }
 
 /// Returns the current passive failures, and the next time at which they could change without new input.
@@ -316,7 +327,6 @@ pub(super) fn evaluate(
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
     let through = |site: &(ServiceIx, RegionIx)| sums.get(site).is_some_and(EdgeStats::gets_through);
     found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
-    found.retain(|site, failure| !sums.get(site).is_some_and(|sum| sum.explains(failure)));
     for ((service, region), sum) in sums {
         let key = (*service, *region);
         let Some(problem) = sum.problem() else { continue };

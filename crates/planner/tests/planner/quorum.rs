@@ -445,15 +445,16 @@ fn mass_failure_hold_ends_when_earlier_downs_leave_the_window() {
 }
 
 #[test]
-fn slow_is_degraded_at_once_and_healthy_later() {
+fn slow_is_degraded_after_two_seconds_and_healthy_later() {
     let mut run = Run::healthy(payroll());
     let slow =
         |fleet: &Fleet, now| view_of(fleet, now, |_, e| if e.at() < 2 { TargetState::Slow } else { TargetState::Ok });
-    let result = run.evaluate_during(1_000, 1_000, slow);
+    assert_eq!(run.evaluate_during(1_000, 2_500, slow).endpoints[0].health, Health::Healthy);
+    let result = run.evaluate_during(3_000, 3_000, slow);
     assert_eq!((result.endpoints[0].health, result.regions[0].0), (Health::Degraded, Health::Degraded));
-    let result = run.evaluate_during(1_500, 5_500, all_healthy);
+    let result = run.evaluate_during(3_500, 7_500, all_healthy);
     assert_eq!(result.endpoints[0].health, Health::Degraded);
-    let result = run.evaluate_during(6_000, 6_000, all_healthy);
+    let result = run.evaluate_during(8_000, 8_000, all_healthy);
     assert_eq!((result.endpoints[0].health, result.regions[0].0), (Health::Healthy, Health::Healthy));
 }
 

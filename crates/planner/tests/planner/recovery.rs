@@ -50,27 +50,30 @@ fn the_end_of_an_all_down_sheds_nothing() {
 
 #[test]
 fn the_hold_after_an_all_down_is_bounded() {
-    let mut w = World::settled(shipped());
-    w.run_failing(6_000, |_| true);
-    // Only one region recovers, and it cannot hold everything.
-    let back = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
-    let dead = |e: usize| !back.contains(&EndpointIx::from(e));
-    let began = w.clock;
-    let mut alive = None;
-    while shed(&w).is_empty() && w.clock < began + 30_000 {
-        assert_eq!(w.tick_failing(100, dead), []);
-        let healthy = w.state.endpoints[back[0].at()].health == Health::Healthy;
-        alive = alive.or(healthy.then_some(w.clock));
-        if shed(&w).is_empty() {
-            assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 4000, "the earlier weights stay");
-            let alarm = Alarm::AllDown { class: class(&w.fleet, "payroll/eu") };
-            assert!(w.clock < 8_000 || w.report().alarms.contains(&alarm), "{:?}", w.report().alarms);
+    for (other_flaps, factor) in [(true, 2), (false, 0)] {
+        let mut w = World::settled(shipped());
+        w.run_failing(6_000, |_| true);
+        // Only one region recovers, and it cannot hold everything. Another may keep starting to.
+        let [back, other] =
+            ["azure/westeurope", "gcp/europe-west4"].map(|r| endpoints_in(&w.fleet, region(&w.fleet, r)));
+        let began = w.clock;
+        let mut alive = None;
+        while shed(&w).is_empty() && w.clock < began + 30_000 {
+            let turn = usize::from((w.clock / 2_000).is_multiple_of(2));
+            let responds = |e| back.contains(&e) || (other_flaps && e == other[turn]);
+            assert_eq!(w.tick_failing(100, |e| !responds(e.into())), []);
+            let healthy = w.state.endpoints[back[0].at()].health == Health::Healthy;
+            alive = alive.or(healthy.then_some(w.clock));
+            if shed(&w).is_empty() {
+                assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 4000, "the earlier weights stay");
+                let alarm = Alarm::AllDown { class: class(&w.fleet, "payroll/eu") };
+                assert!(w.clock < 8_000 || w.report().alarms.contains(&alarm), "{:?}", w.report().alarms);
+            }
         }
+        let held = w.clock - alive.unwrap();
+        assert!(held.abs_diff(w.fleet.rules.up_after.0 * factor) <= 500, "held for {held} ms");
+        assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 10_000);
     }
-    let held = w.clock - alive.unwrap();
-    let bound = w.fleet.rules.up_after.0 * 2;
-    assert!((bound - 500..=bound + 500).contains(&held), "held for {held} ms");
-    assert_eq!(w.share("payroll/eu", "edge-de", "azure/westeurope"), 10_000);
 }
 
 #[test]

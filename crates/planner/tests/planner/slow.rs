@@ -169,13 +169,13 @@ fn slowdown_that_all_providers_share_degrades_no_region() {
 }
 
 #[test]
-fn failure_that_edges_see_just_before_a_shared_slowdown_is_withdrawn() {
-    for (lead, withdrawn) in [(1_000, true), (5_000, false)] {
-        let mut w = World::steady(payroll());
+fn first_signs_at_the_edges_wait_for_a_shared_slowdown() {
+    for (lead, blamed) in [(1_000, false), (2_500, true)] {
+        let mut w = World::steady(payroll()).with_onsets();
         w.traffic = traffic(&w.fleet, &[row(AWS, 3), row(AZURE, 0)]);
-        w.tick(500);
-        w.tick_seeing(lead, |_, _| TargetState::Slow);
-        assert_eq!(w.state.passive_failures.is_empty(), withdrawn, "{lead} ms earlier");
+        w.run(lead);
+        w.tick_seeing(500, |_, _| TargetState::Slow);
+        assert_eq!(w.state.passive_failures.len(), usize::from(blamed), "{lead} ms earlier");
     }
 }
 
@@ -194,9 +194,9 @@ fn slow_provider_is_left_although_its_probers_see_everything_slow() {
 
 /// AWS is slow for every prober and GCP for one. Azure follows a second later, or never.
 #[test]
-fn slowdown_in_several_providers_gets_two_seconds_to_spread() {
+fn slowdown_gets_two_seconds_to_spread() {
     for spreads in [true, false] {
-        let mut w = World::steady(payroll());
+        let mut w = World::steady(payroll()).with_onsets();
         let fleet = w.fleet.clone();
         for step in 0..12 {
             w.tick_seeing(500, |v, e| {
@@ -221,6 +221,6 @@ fn slowdown_that_stays_in_two_of_three_providers_is_blamed_on_them_in_the_end() 
             5_000,
             |_, e| if fleet.provider_of(e.region) == azure { TargetState::Ok } else { TargetState::Slow },
         );
-        assert_eq!(w.health(AWS) == Health::Degraded, seconds >= 135, "after {seconds} s");
+        assert_eq!(w.health(AWS) == Health::Degraded, seconds >= 130, "after {seconds} s");
     }
 }

@@ -282,24 +282,29 @@ fn errors_in_every_cloud_do_not_excuse_one_that_hangs() {
     w.run(5_000);
     let first = region(&w.fleet, "aws/a");
     w.tick_seeing(500, |v, e| if v.0 > 3 && e.region == first { TargetState::Failing } else { TargetState::Ok });
-    assert_eq!((w.health("aws/a"), w.state.slowdowns.len()), (Health::Unknown, 1));
+    assert_eq!((w.health("aws/a"), w.state.slowdowns[0].is_confirmed()), (Health::Unknown, true));
     time_out(&mut w, 1_000, |e| e.region == first);
     assert_eq!(w.share("web/all", "edge", "aws/a"), 0);
 }
 
+/// `api` runs in one region, so it cannot show a stall by itself.
 #[test]
-fn slowdown_of_one_service_gets_two_seconds_to_reach_the_others() {
-    let mut w = World::steady(fleet(THREE_CLOUDS, 2, true));
-    let (first, api) = (region(&w.fleet, "aws/a"), ServiceIx(1));
-    let watched = w.fleet.endpoints.iter().position(|e| e.region == first && e.service == api).unwrap();
-    for step in 0..8 {
-        w.tick_seeing(
-            500,
-            |_, e| if e.service != api || e.region == first { TargetState::Slow } else { TargetState::Ok },
-        );
-        assert_eq!(w.state.endpoints[watched].health == Health::Degraded, step >= 4, "step {step}");
-        assert_eq!(w.repeat_cycle().state.slowdowns, w.state.slowdowns);
-    }
+fn stall_of_most_services_excuses_a_service_in_one_region() {
+    let mut fleet = fleet(TWO_CLOUDS, 2, true);
+    let first = region(&fleet, "aws/a");
+    fleet.endpoints.retain(|e| e.service == ServiceIx(0) || e.region == first);
+    let mut w = World::steady(fleet).with_onsets();
+    let plan = w.plan().clone();
+    time_out(&mut w, 5_000, |_| true);
+    assert_eq!(w.plan(), &plan);
+}
+
+#[test]
+fn timeouts_of_one_endpoint_do_not_excuse_a_cloud_that_hangs() {
+    let mut w = World::steady(fleet(TWO_CLOUDS, 2, true)).with_onsets();
+    let (first, last) = (region(&w.fleet, "aws/a"), w.fleet.endpoints.last().unwrap().name.clone());
+    time_out(&mut w, 1_500, |e| e.region == first || e.name == last);
+    assert_eq!(w.share("web/all", "edge", "aws/a"), 0);
 }
 
 #[test]
@@ -344,4 +349,37 @@ fn loss_is_unhandled_without_a_surviving_vantage_server_or_store_majority() {
     assert!(placed(&[1], &[]).unwrap().starts_with("losing azure: no server would be left"));
     assert!(placed(&[0, 2], &[0, 2, 2]).unwrap().starts_with("losing gcp: only 1 of 3 store members"));
     assert_eq!(placed(&[0, 2], &[0, 1, 2]), None);
+}
+
+/// With one cloud lost, an endpoint that the remaining prober sees failing gets no verdict.
+#[test]
+fn failing_endpoint_without_a_verdict_is_no_substitute_for_a_drained_one() {
+    let mut w = World::settled(fleet(TWO_CLOUDS, 1, false));
+    lose(&mut w, "aws/a");
+    let site = (region(&w.fleet, "gcp/a"), ServiceIx(0));
+    let failing = w.fleet.endpoints.iter().position(|e| (e.region, e.service) == site).unwrap();
+    let signals = vec![signal(&w.fleet, "gcp/a", true, true)];
+    let fail = |input: &mut CycleInput| {
+        input.view.reports.iter_mut().flatten().for_each(|report| report.targets[failing] = TargetState::Failing);
+        input.view.signals.clone_from(&signals);
+    };
+    w.tick_with(5_000, fail);
+    assert_eq!(w.report().alarms, []);
+    let (input, _) = w.last.clone().unwrap();
+    let drain = w.drain(1, Scope::Endpoint((failing + 1).into()));
+    let refused = tidegate_planner::drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
+    assert!(refused.unwrap_err().to_string().contains("no other endpoint of web in gcp/a"));
+    // The drain may have come first.
+    w.tick_with(500, fail);
+    assert!(matches!(w.report().alarms[..], [Alarm::AllDown { .. }]), "{:?}", w.report().alarms);
+}
+
+#[test]
+fn tcp_service_needs_two_surviving_probers() {
+    for (probers, handled) in [(1, false), (2, true)] {
+        let mut fleet = fleet(TWO_CLOUDS, probers, false);
+        fleet.services[1].listener.settings.tcp = true;
+        let problem = health::unhandled_losses(&fleet).next();
+        assert_eq!(problem.map(|why| why.contains("the TCP service api")), (!handled).then_some(true));
+    }
 }

@@ -579,8 +579,6 @@ fn recovered_region_receives_traffic_in_the_same_cycle() {
             before = (share(&w, left), share(&w, receiver));
             let traffic: Vec<TrafficStats> =
                 view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &locations[*r], *e)).collect();
-            // The view has already had its time to spread to the other providers.
-            w.state.slowdowns = vec![SharedSlowdown { service: ServiceIx(0), since: at(0), until: at(0) }];
             // Each view is evaluated twice, and the second time must change nothing.
             tick(&mut w, 20_000, &traffic);
         }

@@ -66,7 +66,8 @@ impl Run {
         self.view.reports.fill(None);
     }
     fn evaluate(&mut self, ms: u64) -> HealthAssessment {
-        let result = evaluate(&self.fleet, &self.mask, &self.view, &self.state, at(ms));
+        let state = crate::world::after_onsets(&self.fleet, self.state.clone());
+        let result = evaluate(&self.fleet, &self.mask, &self.view, &state, at(ms));
         self.state.endpoints.clone_from(&result.endpoints);
         self.state.regions.clone_from(&result.regions);
         self.state.providers.clone_from(&result.providers);

@@ -5,7 +5,7 @@ use crate::record::codec::RecordError;
 use crate::record::input::{InputError, read_input};
 use crate::record::journal::Decision;
 use crate::record::planned::encode_cycle_output;
-use tidegate_domain::{CycleInput, CycleOutput, PlannerState};
+use tidegate_domain::{CycleInput, CycleOutput, PlannerState, SharedSlowdown};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
@@ -50,6 +50,12 @@ fn clear_histories(state: &mut PlannerState) {
     (state.lowered, state.reversals, state.slowdowns, state.ended_paths) = Default::default();
 }
 
+/// Marks every service's wait for a shared slowdown as over. Older planners did not wait, so their records have none.
+fn skip_onsets(input: &mut CycleInput) {
+    let over = |service: usize| SharedSlowdown::over(service.into());
+    input.state.slowdowns = (0..input.fleet.services.len()).map(over).collect();
+}
+
 /// The release that contains this version of the planner, if it is an earlier one.
 #[must_use]
 pub fn release_of(planner_version: &str) -> Option<&'static str> {
@@ -64,7 +70,7 @@ pub fn replay(
     run: impl Fn(&CycleInput) -> CycleOutput,
 ) -> Result<ReplayOutcome, ReplayError> {
     let id = decision.id;
-    let input = read_input(decision.input, blobs).map_err(|error| match error {
+    let mut input = read_input(decision.input, blobs).map_err(|error| match error {
         InputError::Blob(error) => ReplayError::Input { id, error },
         InputError::Record(error) => ReplayError::Decode { id, error },
     })?;
@@ -73,6 +79,9 @@ pub fn replay(
     }
     if input.mask.bundle != decision.policy {
         return Err(ReplayError::Mismatch { id, what: "policy" });
+    }
+    if release_of(&decision.planner_version).is_some() {
+        skip_onsets(&mut input);
     }
     let mut output = run(&input);
     let expected_hash = decision.output_hash;

@@ -14,7 +14,7 @@ spec:
   stalls: { every: 60s, lasts: 50ms..500ms }
   faults:
     - { at: 60s, lasts: 60s, what: lies, of: aws/eu-central-1, share: 30 % }
-    - { at: 61s..64s, lasts: 8s, what: pause, of: driver }
+    - { at: 63s..66s, lasts: 8s, what: pause, of: driver }
     - { at: 280s, lasts: 2min, what: clock, of: any-server, drift: 20000 ppm, back: true }
     - { at: 298s, lasts: 15s, what: deaf, of: aws-1 }
     - { at: 300s, lasts: 45s, what: down, of: gcp, how: hang }

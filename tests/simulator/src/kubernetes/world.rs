@@ -277,7 +277,7 @@ impl World {
                 let lost = !listed && !here.any(|pool| self.answers(fleet, pool));
                 let (issued, region) =
                     (self.sent(fleet, split, region) / 1_000, fleet.regions[region.at()].name.to_string());
-                RegionLoad { region, issued, errors: if lost { issued } else { 0 }, open: 0, timed: 0, took: Millis(0) }
+                RegionLoad { region, issued, errors: if lost { issued } else { 0 }, ..RegionLoad::default() }
             };
             let regions: Vec<RegionLoad> = split.receivers().map(location).collect();
             let demand = fleet.demand(split.class, split.group).0 * self.demand_percent / 100_000;

@@ -64,6 +64,13 @@ impl GroundTruth {
         regions.flat_map(move |region| self.site(fleet, class, region))
     }
 
+    /// Whether at least two regions have a live endpoint.
+    pub(super) fn has_regions_to_compare(&self, fleet: &Fleet) -> bool {
+        let mut live =
+            fleet.endpoints.iter().zip(&self.endpoints).filter(|(_, truth)| !truth.down).map(|(e, _)| e.region);
+        live.next().is_some_and(|first| live.any(|region| region != first))
+    }
+
     /// Whether no endpoint in the region can serve the class.
     pub(super) fn is_dead(&self, fleet: &Fleet, class: ClassIx, region: RegionIx) -> bool {
         self.site(fleet, class, region).all(|endpoint| endpoint.down)

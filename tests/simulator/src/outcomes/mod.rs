@@ -82,7 +82,8 @@ impl World {
         truth.update(&fleet, &self.faults, now);
         if let Some(settling) = settling {
             let is_stall = matches!(fault.fault.what, FaultKind::Stall | FaultKind::Pause);
-            settling.fault_changed(is_stall, now);
+            // Nothing can tell a stall of the only live region from its outage.
+            settling.fault_changed(is_stall && truth.has_regions_to_compare(&fleet), now);
         }
         if let Some(failover) = failover.as_mut().filter(|_| fault.active && fault.fault.what.is_outage()) {
             failover.outage_began(&fleet, truth, now);

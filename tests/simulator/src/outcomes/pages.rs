@@ -5,15 +5,21 @@
 use super::ground_truth::GroundTruth;
 use crate::edges::RequestHistory;
 use crate::run::moment;
-use crate::units::Nanos;
+use crate::units::{Nanos, SECOND};
+use std::collections::BTreeMap;
 use tidegate_controller::AlarmLine;
-use tidegate_domain::{Alarm, Fleet};
+use tidegate_domain::{Alarm, Fleet, ServiceIx};
+
+/// The `for` of the alert `TidegateDoubt`. The other alarms page at once.
+const DOUBT_PAGES_AFTER: Nanos = 10 * SECOND;
 
 #[derive(Debug)]
 pub(super) struct PageChecker {
     limit: u64,
     /// The first false page of each kind of alarm, since one cause pages for many classes.
     false_pages: Vec<(Alarm, String)>,
+    /// When each current mass-failure hold began.
+    held_since: BTreeMap<ServiceIx, Nanos>,
 }
 
 fn is_false(fleet: &Fleet, (truth, requests): (&GroundTruth, &RequestHistory), alarm: &Alarm, now: Nanos) -> bool {
@@ -28,7 +34,7 @@ fn is_false(fleet: &Fleet, (truth, requests): (&GroundTruth, &RequestHistory), a
 
 impl PageChecker {
     pub(super) fn new(limit: u64) -> Self {
-        Self { limit, false_pages: Vec::new() }
+        Self { limit, false_pages: Vec::new(), held_since: BTreeMap::new() }
     }
 
     pub(super) fn observe(
@@ -38,7 +44,18 @@ impl PageChecker {
         alarms: &[AlarmLine],
         now: Nanos,
     ) {
-        for AlarmLine { alarm, text, .. } in alarms.iter().filter(|line| is_false(fleet, truth, &line.alarm, now)) {
+        let held_before = std::mem::take(&mut self.held_since);
+        for AlarmLine { alarm, text, .. } in alarms {
+            if let Alarm::MassFailureHold { service } = alarm {
+                let since = held_before.get(service).copied().unwrap_or(now);
+                self.held_since.insert(*service, since);
+                if now < since + DOUBT_PAGES_AFTER {
+                    continue;
+                }
+            }
+            if !is_false(fleet, truth, alarm, now) {
+                continue;
+            }
             let kind = std::mem::discriminant(alarm);
             if self.false_pages.iter().all(|(known, _)| std::mem::discriminant(known) != kind) {
                 self.false_pages.push((alarm.clone(), format!("{}: false page: {text}", moment(now))));

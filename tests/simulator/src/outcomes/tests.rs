@@ -51,7 +51,12 @@ fn page_checker_accepts_only_alarms_about_real_failures() {
         let line = AlarmLine { alarm: alarm.clone(), text: "forged".to_owned(), since: Mono(0) };
         let outcomes = &mut world.monitor.outcomes;
         let truth = (&outcomes.truth, &world.monitor.requests);
-        outcomes.pages.as_mut().unwrap().observe(&world.fleet, truth, &[line], world.now);
+        let pages = outcomes.pages.as_mut().unwrap();
+        if alarm == &hold {
+            pages.observe(&world.fleet, truth, std::slice::from_ref(&line), world.now - 10 * SECOND);
+            assert_eq!(pages.unmet(), [""; 0], "a hold pages only after ten seconds");
+        }
+        pages.observe(&world.fleet, truth, &[line], world.now);
         assert_eq!(unmet(&world).contains("false page: forged"), is_false, "{fault}: {alarm:?} at {seconds} s");
     }
 }

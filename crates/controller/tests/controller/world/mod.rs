@@ -296,7 +296,7 @@ impl World {
         let errors = issued * self.error_rates.get(&w.region).copied().unwrap_or(0) / 1_000;
         let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
         let took = Millis(timed * self.latency_ms.get(&w.region).copied().unwrap_or(20));
-        RegionLoad { region, issued, errors, open: 0, timed, took }
+        RegionLoad { region, issued, errors, timed, took, ..RegionLoad::default() }
     }
 
     /// Returns the current report of prober `v`.

@@ -29,7 +29,17 @@ pub(crate) struct World {
     /// Milliseconds since the start.
     pub(crate) clock: u64,
     pub(crate) planner: Planner,
+    /// Whether a gray failure first waits for a shared slowdown. Otherwise every cycle starts after that wait.
+    pub(crate) onsets: bool,
     pub(crate) last: Option<(CycleInput, CycleOutput)>,
+}
+
+/// The state as if every service had already waited for a shared slowdown.
+pub(crate) fn after_onsets(fleet: &Fleet, mut state: PlannerState) -> PlannerState {
+    let known = |service| state.slowdowns.iter().find(|s| s.service == service).copied();
+    let services = (0..fleet.services.len()).map(ServiceIx::from);
+    state.slowdowns = services.map(|service| known(service).unwrap_or(SharedSlowdown::over(service))).collect();
+    state
 }
 
 impl World {
@@ -47,6 +57,7 @@ impl World {
             api_failing: Vec::new(),
             clock: 0,
             planner: cycle,
+            onsets: false,
             last: None,
         }
     }
@@ -66,6 +77,9 @@ impl World {
     pub(crate) fn with_short_dwell(mut fleet: Fleet) -> Self {
         fleet.rules.min_dwell = Millis(20_000);
         Self::settled(fleet)
+    }
+    pub(crate) fn with_onsets(self) -> Self {
+        Self { onsets: true, ..self }
     }
     pub(crate) fn wall(&self) -> Wall {
         Wall(1_700_000_000_000 + i64::try_from(self.clock).unwrap())
@@ -101,7 +115,8 @@ impl World {
         view.measured_demand = self.demand.clone();
         view.wall = self.wall();
         let (fleet, mask) = (Arc::new(self.fleet.clone()), Arc::new(self.mask.clone()));
-        CycleInput { fleet, mask, state: self.state.clone(), view, now }
+        let state = if self.onsets { self.state.clone() } else { after_onsets(&fleet, self.state.clone()) };
+        CycleInput { fleet, mask, state, view, now }
     }
     fn regions_of(&self, provider: ProviderIx) -> Vec<RegionIx> {
         (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.fleet.provider_of(*r) == provider).collect()
