@@ -100,17 +100,15 @@ impl RegionSignals {
         Self(by_region)
     }
 
-    /// The group's own requests to the site count first. A service without requests follows the health query, or the
-    /// group's requests to the other services that probers see failing there.
-    fn evidence(&self, signals: &[SiteSignal], group: GroupIx, (region, service): Site) -> Evidence {
-        let failing = |group: Option<GroupIx>| {
-            let at = signals.binary_search_by_key(&(region, service, group), |s| (s.region, s.service, s.group));
-            at.ok().map(|at| signals[at].failing)
-        };
-        match failing(Some(group)) {
-            Some(true) => Evidence::Confirms,
-            Some(false) => Evidence::Contradicts,
-            None if failing(None) == Some(true) || self.0[region.at()] == (true, false) => Evidence::Confirms,
+    /// The group's own requests to the site count first. Without any, it follows the health query, other groups' requests,
+    /// or its requests to the other services that probers see failing there.
+    fn evidence(&self, signals: &[SiteSignal], group: GroupIx, site: Site) -> Evidence {
+        let first = signals.partition_point(|s| (s.region, s.service) < site);
+        let mut here = signals[first..].iter().take_while(|s| (s.region, s.service) == site);
+        match here.clone().find(|s| s.group == Some(group)) {
+            Some(own) if own.failing => Evidence::Confirms,
+            Some(_) => Evidence::Contradicts,
+            None if here.any(|s| s.failing) || self.0[site.0.at()] == (true, false) => Evidence::Confirms,
             None => Evidence::None,
         }
     }

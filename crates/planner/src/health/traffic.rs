@@ -50,7 +50,7 @@ pub(super) struct EdgeStats {
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
     /// The region shares a slowdown with all others, or may turn out to.
-    is_excused: bool,
+    pub(super) is_excused: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
