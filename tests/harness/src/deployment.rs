@@ -200,7 +200,11 @@ impl TestDeployment {
         }
         if options.tls {
             let certificates = Certificates::generate(paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
-            fleet.services.iter_mut().for_each(|service| certificates.secure(service));
+            for service in &mut fleet.services {
+                certificates.secure(service);
+                // The default allows for handshakes over long distances. A comparison needs the same on both sides.
+                service.upstream.connect_timeout = options.baseline.then_some(envoy::BASELINE_CONNECT_TIMEOUT);
+            }
             topology.tls = Some(certificates);
         }
         let secrets = programs::secrets(&paths)?;

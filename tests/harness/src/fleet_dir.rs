@@ -312,6 +312,9 @@ pub(crate) fn set_connections(spec: &mut Value, service: &Service) {
         let own = tls.client_certificate.as_ref().map(key_pair);
         spec["upstream"] = json!({"tls": {"caFile": tls.ca_file, "hostname": tls.hostname, "clientCertificate": own}});
     }
+    if let Some(timeout) = service.upstream.connect_timeout {
+        spec["upstream"]["connectTimeout"] = json!(time(timeout));
+    }
 }
 
 pub(crate) fn key_pair(files: &KeyPairFiles) -> Value {
