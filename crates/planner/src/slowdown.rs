@@ -43,20 +43,14 @@ pub(crate) struct Slowdowns {
     pub(crate) wake: Option<Mono>,
 }
 
-/// The extent of the symptoms that one source sees.
+/// The extent of the symptoms that probers see.
 #[derive(Default)]
-pub(crate) struct Extents {
+struct Extents {
     /// [`Extent::Local`] for those that are missing.
-    pub(crate) services: BTreeMap<ServiceIx, Extent>,
-    /// With all services pooled, if most of them have symptoms. A stall of hosts or networks reaches every service, but a
-    /// small one has too few endpoints and requests to show it everywhere.
-    pub(crate) fleet: Extent,
-}
-
-impl Extents {
-    fn of(&self, service: ServiceIx) -> Extent {
-        self.services.get(&service).copied().unwrap_or_default().max(self.fleet)
-    }
+    services: BTreeMap<ServiceIx, Extent>,
+    /// With all services pooled, if most of them have symptoms in several providers or their only one. A stall of hosts or
+    /// networks reaches every service, but a small one has too few endpoints to show it everywhere.
+    fleet: Extent,
 }
 
 /// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
@@ -65,7 +59,7 @@ pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured, accused): (impl Fn(usize) -> Option<Probed>, Extents, BTreeSet<ServiceIx>),
+    (probed, measured, accused): (impl Fn(usize) -> Option<Probed>, BTreeMap<ServiceIx, Extent>, BTreeSet<ServiceIx>),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -81,8 +75,9 @@ pub(crate) fn evaluate(
         if probers.iter().any(has_signs) { probed_extents(fleet, &probers, &is_suspect) } else { Extents::default() };
     let next = |service: ServiceIx| {
         let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
-        let (earlier, extents) = (earlier.map(|at| before.slowdowns[at]), (seen.of(service), measured.of(service)));
-        advance(service, earlier, extents, accused.contains(&service), now)
+        let of = |extents: &BTreeMap<ServiceIx, Extent>| extents.get(&service).copied().unwrap_or_default();
+        let extents = (of(&seen.services).max(seen.fleet), of(&measured));
+        advance(service, earlier.map(|at| before.slowdowns[at]), extents, accused.contains(&service), now)
     };
     let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
     let ends = services.iter().flat_map(|s| [s.until, s.probed_until]);
@@ -157,17 +152,15 @@ fn times_out(report: &VantageReport, endpoint: usize) -> bool {
     report.cause(endpoint).is_some_and(ProbeFailure::is_timeout)
 }
 
-/// What the probers see. To keep it cheap, only endpoints with suspects in two providers, or in their only one, are
+/// What the probers see. To keep it cheap, only services with suspects in two providers, or in their only one, are
 /// compared.
 fn probed_extents(fleet: &Fleet, probers: &[Prober<'_>], is_suspect: &impl Fn(usize) -> Option<bool>) -> Extents {
     let width = fleet.providers.len().max(1);
     let suspects: Vec<Option<bool>> = (0..fleet.endpoints.len()).map(is_suspect).collect();
-    let (mut by_service, mut pooled) = (vec![None; fleet.services.len() * width], vec![None; width]);
+    let mut by_service = vec![None; fleet.services.len() * width];
     for (e, suspect) in fleet.endpoints.iter().zip(&suspects) {
-        let provider = fleet.provider_of(e.region).at();
-        for cell in [&mut by_service[e.service.at() * width + provider], &mut pooled[provider]] {
-            *cell = (*suspect).max(*cell);
-        }
+        let cell = &mut by_service[e.service.at() * width + fleet.provider_of(e.region).at()];
+        *cell = (*suspect).max(*cell);
     }
     let is_candidate = |own: &[Option<bool>]| {
         let providers = || own.iter().flatten();
@@ -179,17 +172,12 @@ fn probed_extents(fleet: &Fleet, probers: &[Prober<'_>], is_suspect: &impl Fn(us
     for i in counted().filter(|i| is_compared[fleet.endpoints[*i].service.at()]) {
         candidates.entry(fleet.endpoints[i].service).or_default().push(i);
     }
-    let symptoms = by_service.chunks(width).filter_map(|own| own.iter().flatten().copied().max());
-    let is_pooled = is_candidate(&pooled) && are_most(symptoms);
+    let responding = by_service.chunks(width).filter(|own| own.iter().any(Option::is_some)).count();
+    let is_pooled = candidates.len() * 2 > responding;
     Extents {
         services: candidates.iter().map(|(service, own)| (*service, extent(fleet, own, probers))).collect(),
         fleet: if is_pooled { extent(fleet, &counted().collect::<Vec<_>>(), probers) } else { Extent::Local },
     }
-}
-
-/// Whether more than half of the values are true.
-pub(crate) fn are_most(values: impl Iterator<Item = bool>) -> bool {
-    values.map(|value| if value { 1_i64 } else { -1 }).sum::<i64>() > 0
 }
 
 /// How many failure domains have slow responses or timeouts.

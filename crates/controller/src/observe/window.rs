@@ -157,14 +157,18 @@ impl GroupTraffic {
     }
 }
 
-/// Marks a service's regions as slow if they have at least half the delay of one that is. Of several equally delayed
-/// regions, one is always the first to cross the threshold, and the others must not look healthy beside it.
+/// Marks a service's regions as slow if they take twice as long as usual, with half the delay of one that is. Of several
+/// equally delayed regions, one is always the first to cross the threshold, and the others must not look healthy
+/// beside it.
 fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
     let is_slow = |own: &GroupTraffic| own.traffic.is_some_and(|t| t.slow * 2 > t.edges);
     let Some(worst) = regions.iter().filter(|(_, own)| is_slow(own)).filter_map(|(_, own)| own.delay_us()).max() else {
         return;
     };
-    for (_, own) in regions.iter_mut().filter(|(_, own)| !is_slow(own) && own.delay_us() > Some(worst / 2)) {
+    for (_, own) in regions
+        .iter_mut()
+        .filter(|(_, own)| !is_slow(own) && own.delay_us() > own.baseline_us.flatten().max(Some(worst / 2)))
+    {
         if let (Some(row), Some(Some(baseline_us))) = (&mut own.traffic, own.baseline_us) {
             let slowness = baseline::Slowness::of(baseline_us, own.latency);
             row.slow = row.edges - row.degraded - row.failing;

@@ -5,7 +5,7 @@ use crate::observe::demand::Demand;
 use crate::observe::fixtures::{at, class_load, fleet, region_load, reported};
 use crate::protocol::input::{EndpointLoad, EndpointLoads, RegionLoad};
 use std::time::{Duration, Instant};
-use tidegate_domain::{Name, RegionIx};
+use tidegate_domain::{Name, RegionIx, ServiceIx};
 
 const REGION: &str = "aws/eu-central-1";
 
@@ -280,4 +280,17 @@ fn bench_thousand_edges() {
         cycled = begun.elapsed();
     }
     println!("{edges} edges, {services} services: a second's reports {taken:?}, a cycle {cycled:?}");
+}
+
+#[test]
+fn region_with_a_similar_delay_is_slow_beside_a_slow_one() {
+    let site = |region, baseline_ms: u64, ms: u64| {
+        let (key, baseline_us) = ((GroupIx(0), ServiceIx(0), RegionIx(region)), Some(baseline_ms * 1_000));
+        let sum = RequestCounts::new(50, 0, 50, Millis(50 * ms));
+        let traffic = edge_traffic(key, &WindowTotals { sum, ..WindowTotals::default() }, baseline_us, 1, at(0));
+        ((key.1, key.2), GroupTraffic { baseline_us: Some(baseline_us), traffic, latency: sum.timed })
+    };
+    let mut regions = [site(0, 20, 80), site(1, 20, 51), site(2, 20, 50), site(3, 200, 260)];
+    share_slowness(&mut regions);
+    assert_eq!(regions.map(|(_, own)| own.traffic.unwrap().slow), [1, 1, 0, 0]);
 }

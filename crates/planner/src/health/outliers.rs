@@ -47,7 +47,7 @@ pub(super) fn evaluate(
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();
     let siblings = siblings(fleet, endpoint_stats, &found, counts);
-    for (endpoint, sum) in endpoint_stats.iter().filter(|(e, sum)| !is_dead(**e) && !sum.is_excused) {
+    for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
         let (Some(config), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
         let site = (config.service, config.region);
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());

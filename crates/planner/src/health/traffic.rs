@@ -3,7 +3,7 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown::{self, Extents, Probed, Slowdowns};
+use crate::slowdown::{self, Extent, Probed, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier,
@@ -50,7 +50,7 @@ pub(super) struct EdgeStats {
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
     /// The region shares a slowdown with all others, or may turn out to.
-    pub(super) is_excused: bool,
+    is_excused: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
@@ -159,7 +159,8 @@ impl EdgeStats {
         let shows_errors = |affected: u32, rate: Bps| {
             enough_errors && !self.errors_contradicted && is_majority(affected, self.edges) && self.rate() >= rate
         };
-        if self.edges < EDGES_MIN || (self.is_excused && self.rate() < OUTAGE_RATE) {
+        let is_outage = self.rate() >= OUTAGE_RATE && self.issued >= TrafficStats::SAMPLES_MIN;
+        if self.edges < EDGES_MIN || (self.is_excused && !is_outage) {
             None
         } else if shows_errors(self.failing, TrafficStats::FAILING_RATE) {
             Some(EdgeProblem { health: Health::Down, affected: self.failing, slowness: None })
@@ -282,30 +283,18 @@ pub(super) fn discard_shared(
     (slowdowns, wake)
 }
 
-/// The extent of errors and slowness at the edges. Slowness does not count beside a failing region, whose retries may be
-/// its cause.
-fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> Extents {
-    let has_errors = |sum: &EdgeStats| sum.errors >= ERRORS_MIN && !sum.is_healthy(false);
-    let (mut extents, mut symptoms) = (Extents::default(), Vec::new());
-    let mut pooled: BTreeMap<RegionIx, (EdgeStats, bool)> = BTreeMap::new();
-    for own in sums.iter().collect::<Vec<_>>().chunk_by(|a, b| a.0.0 == b.0.0) {
+/// The extent of each service's errors and slowness at the edges. Slowness does not count beside a failing region,
+/// whose retries may be its cause.
+fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> BTreeMap<ServiceIx, Extent> {
+    let sums: Vec<_> = sums.iter().collect();
+    let extent = |own: &[(&(ServiceIx, RegionIx), &EdgeStats)]| {
         let check_latency = own.iter().all(|(_, sum)| sum.rate() < TrafficStats::FAILING_RATE);
-        let is_affected = |sum: &EdgeStats| has_errors(sum) || (check_latency && sum.is_slow());
+        let is_affected =
+            |sum: &EdgeStats| (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.is_slow());
         let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
-        extents.services.insert(own[0].0.0, slowdown::measured(fleet, &regions));
-        symptoms.push(own.iter().any(|(_, sum)| sum.errors > 0 || sum.slow > 0));
-        for ((_, region), sum) in own {
-            let (all, any_affected) = pooled.entry(*region).or_default();
-            (all.edges, all.issued, all.errors) =
-                (sum.edges, all.issued.saturating_add(sum.issued), all.errors.saturating_add(sum.errors));
-            *any_affected |= is_affected(sum);
-        }
-    }
-    if slowdown::are_most(symptoms.into_iter()) {
-        let regions: Vec<_> = pooled.iter().map(|(region, (all, any))| (*region, *any || has_errors(all))).collect();
-        extents.fleet = slowdown::measured(fleet, &regions);
-    }
-    extents
+        (own[0].0.0, slowdown::measured(fleet, &regions))
+    };
+    sums.chunk_by(|a, b| a.0.0 == b.0.0).map(extent).collect()
 }
 
 /// Returns the current passive failures, and the next time at which they could change without new input.

@@ -383,3 +383,14 @@ fn tcp_service_needs_two_surviving_probers() {
         assert_eq!(problem.map(|why| why.contains("the TCP service api")), (!handled).then_some(true));
     }
 }
+
+#[test]
+fn slowness_of_one_service_does_not_hide_a_gray_failure_of_another() {
+    let mut w = World::steady(fleet(THREE_CLOUDS, 2, true)).with_onsets();
+    let first = region(&w.fleet, "aws/a");
+    let is_slow = |e: &Endpoint| e.service == ServiceIx(0) || e.region == first;
+    for _ in 0..60 {
+        w.tick_seeing(500, |_, e| if is_slow(e) { TargetState::Slow } else { TargetState::Ok });
+    }
+    assert_eq!([w.share("web/all", "edge", "aws/a"), w.share("api/all", "edge", "aws/a")], [10_000, 0]);
+}
