@@ -54,12 +54,12 @@ struct Extents {
 }
 
 /// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
-/// the edges see. `accused` has the services with a sign that could soon make a region or endpoint Degraded.
+/// the edges see. `suspected` has the services with a sign that could soon make a region or endpoint Degraded.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured, accused): (impl Fn(usize) -> Option<Probed>, BTreeMap<ServiceIx, Extent>, BTreeSet<ServiceIx>),
+    (probed, measured, suspected): (impl Fn(usize) -> Option<Probed>, BTreeMap<ServiceIx, Extent>, BTreeSet<ServiceIx>),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -77,7 +77,7 @@ pub(crate) fn evaluate(
         let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
         let of = |extents: &BTreeMap<ServiceIx, Extent>| extents.get(&service).copied().unwrap_or_default();
         let extents = (of(&seen.services).max(seen.fleet), of(&measured));
-        advance(service, earlier.map(|at| before.slowdowns[at]), extents, accused.contains(&service), now)
+        advance(service, earlier.map(|at| before.slowdowns[at]), extents, suspected.contains(&service), now)
     };
     let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
     let ends = services.iter().flat_map(|s| [s.until, s.probed_until]);
@@ -98,7 +98,7 @@ fn advance(
     service: ServiceIx,
     earlier: Option<SharedSlowdown>,
     (probed, measured): (Extent, Extent),
-    is_accused: bool,
+    is_suspected: bool,
     now: Mono,
 ) -> Option<SharedSlowdown> {
     let active = earlier.filter(|s| s.until > now);
@@ -110,7 +110,7 @@ fn advance(
         return Some(SharedSlowdown { until: now + AFTERMATH, probed_until, ..earlier });
     }
     // Keep an expired onset while the signs last, so that it delays verdicts only once.
-    active.or(is_accused.then(|| earlier.map_or(onset, |_| SharedSlowdown::over(service))))
+    active.or(is_suspected.then(|| earlier.map_or(onset, |_| SharedSlowdown::over(service))))
 }
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is

@@ -62,8 +62,8 @@ pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Opt
     let is_slow = |p: &EndpointTotals| u64::from(p.slow) * 2 > u64::from(p.timed);
     // One of several equally delayed endpoints is always the first to cross the threshold.
     let rest = pools.values().filter(|p| !is_slow(p)).map(|p| p.latency).fold((0, 0), baseline::add);
-    let stands_out = |p: &EndpointTotals| baseline::mean_us(p.latency).map(|us| us / 2) >= baseline::mean_us(rest);
-    let slow = pools.iter().filter(|(_, p)| is_slow(p) && stands_out(p)).map(|(e, _)| *e);
+    let is_outlier = |p: &EndpointTotals| baseline::mean_us(p.latency).map(|us| us / 2) >= baseline::mean_us(rest);
+    let slow = pools.iter().filter(|(_, p)| is_slow(p) && is_outlier(p)).map(|(e, _)| *e);
     let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
     (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
 }

@@ -252,9 +252,9 @@ pub(super) fn discard_shared(
     let voted_slow = fleet.endpoints.iter().zip(&*counts).filter(|(_, c)| c.outside_region == VoteOutcome::Slow);
     let sites = sums.iter().filter(|(_, sum)| sum.has_first_signs()).map(|((service, _), _)| *service);
     let outliers = endpoint_stats.keys().filter_map(|e| Some(fleet.endpoints.get(e.at())?.service));
-    let accused = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
+    let suspected = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
     let Slowdowns { services: slowdowns, stalled, wake } =
-        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), accused), now);
+        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), suspected), now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
