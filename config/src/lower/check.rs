@@ -149,7 +149,7 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
             error(position, ".permitted", what, hint, sink);
             continue;
         }
-        // A share of 0 stands for an invalid one, which has its own error.
+        // An invalid share is stored as 0, and has its own error.
         if (1..10_000).contains(&(providers.len() * usize::from(settings.provider_share_max.get()))) {
             let (share, count) = (settings.provider_share_max, providers.len());
             let what = format!("{share} at each of {count} providers adds up to less than 100 %");

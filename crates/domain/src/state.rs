@@ -110,17 +110,17 @@ pub struct SharedSlowdown {
     pub since: Mono,
     /// No region is blamed before this time. 0 once it has passed.
     pub until: Mono,
-    /// Probe timeouts are put down to the slowdown before this time. Only probers' reports extend it.
-    pub probed_until: Mono,
+    /// Before this time the service is stalled, and probe timeouts make no endpoint Down.
+    pub stalled_until: Mono,
 }
 impl SharedSlowdown {
     /// How long a slowdown in one domain is given to appear in the others.
     pub const ONSET: Millis = Millis(2_000);
 
-    /// An onset that has passed without the slowdown spreading.
+    /// The state after [`Self::ONSET`] has passed without the slowdown spreading.
     #[must_use]
-    pub fn over(service: ServiceIx) -> Self {
-        Self { service, since: Mono(0), until: Mono(0), probed_until: Mono(0) }
+    pub fn after_onset(service: ServiceIx) -> Self {
+        Self { service, since: Mono(0), until: Mono(0), stalled_until: Mono(0) }
     }
 
     /// Whether it was seen in every domain.

@@ -54,12 +54,16 @@ struct Extents {
 }
 
 /// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
-/// the edges see. `suspected` has the services with a sign that could soon make a region or endpoint Degraded.
+/// the edges see. `first_signs` has the services with a sign that could soon make a region or endpoint Degraded.
 pub(crate) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured, suspected): (impl Fn(usize) -> Option<Probed>, BTreeMap<ServiceIx, Extent>, BTreeSet<ServiceIx>),
+    (probed, measured, first_signs): (
+        impl Fn(usize) -> Option<Probed>,
+        BTreeMap<ServiceIx, Extent>,
+        BTreeSet<ServiceIx>,
+    ),
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
@@ -77,15 +81,18 @@ pub(crate) fn evaluate(
         let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
         let of = |extents: &BTreeMap<ServiceIx, Extent>| extents.get(&service).copied().unwrap_or_default();
         let extents = (of(&seen.services).max(seen.fleet), of(&measured));
-        advance(service, earlier.map(|at| before.slowdowns[at]), extents, suspected.contains(&service), now)
+        advance(service, earlier.map(|at| before.slowdowns[at]), extents, first_signs.contains(&service), now)
     };
     let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
-    let ends = services.iter().flat_map(|s| [s.until, s.probed_until]);
+    let ends = services.iter().flat_map(|s| [s.until, s.stalled_until]);
     let (mut stalled, mut wake) = (Vec::new(), ends.filter(|end| *end > now).min());
     // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no timeouts.
-    let stalling: BTreeSet<ServiceIx> = services.iter().filter(|s| s.probed_until > now).map(|s| s.service).collect();
+    let stalling: BTreeSet<ServiceIx> = services.iter().filter(|s| s.stalled_until > now).map(|s| s.service).collect();
     for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !stalling.is_empty()) {
-        if let Some(until) = (stalling.contains(&e.service) && probed(i).is_some()).then(|| excused(i)).flatten() {
+        if stalling.contains(&e.service)
+            && probed(i).is_some()
+            && let Some(until) = excused(i)
+        {
             stalled.push(i);
             wake = wake.into_iter().chain([until]).min();
         }
@@ -98,19 +105,20 @@ fn advance(
     service: ServiceIx,
     earlier: Option<SharedSlowdown>,
     (probed, measured): (Extent, Extent),
-    is_suspected: bool,
+    has_first_signs: bool,
     now: Mono,
 ) -> Option<SharedSlowdown> {
     let active = earlier.filter(|s| s.until > now);
-    let onset = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET, probed_until: Mono(0) };
+    let onset = SharedSlowdown { service, since: now, until: now + SharedSlowdown::ONSET, stalled_until: Mono(0) };
     let goes_on = active.is_some_and(|s| s.is_confirmed() && now < s.since + PARTIAL_MAX);
-    if probed.max(measured) >= if goes_on { Extent::Partial } else { Extent::Everywhere } {
+    let required = if goes_on { Extent::Partial } else { Extent::Everywhere };
+    if probed.max(measured) >= required {
         let earlier = active.unwrap_or(onset);
-        let probed_until = if probed == Extent::Stalled { now + TIMEOUT_AFTERMATH } else { earlier.probed_until };
-        return Some(SharedSlowdown { until: now + AFTERMATH, probed_until, ..earlier });
+        let stalled_until = if probed == Extent::Stalled { now + TIMEOUT_AFTERMATH } else { earlier.stalled_until };
+        return Some(SharedSlowdown { until: now + AFTERMATH, stalled_until, ..earlier });
     }
     // Keep an expired onset while the signs last, so that it delays verdicts only once.
-    active.or(is_suspected.then(|| earlier.map_or(onset, |_| SharedSlowdown::over(service))))
+    active.or(has_first_signs.then(|| earlier.map_or(onset, |_| SharedSlowdown::after_onset(service))))
 }
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is

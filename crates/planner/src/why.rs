@@ -217,11 +217,11 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
 }
 
 fn path_message((failing, total): (u16, u16), side: &str, (healthy, elsewhere): (u16, u16)) -> String {
-    let others =
-        if elsewhere > 0 { format!(", {healthy} of {elsewhere} elsewhere see it healthy") } else { String::new() };
     if failing == 0 {
         return format!("it failed for the probers {side}, and has yet to stay healthy for long enough");
     }
+    let others =
+        if elsewhere > 0 { format!(", {healthy} of {elsewhere} elsewhere see it healthy") } else { String::new() };
     format!("{failing} of {total} probers {side} see it failing{others}")
 }
 

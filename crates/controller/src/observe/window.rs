@@ -157,19 +157,17 @@ impl GroupTraffic {
     }
 }
 
-/// Marks a service's regions as slow if they take twice as long as usual, with half the delay of one that is. Of several
-/// equally delayed regions, one is always the first to cross the threshold, and the others must not look healthy
-/// beside it.
+/// If one of a service's regions is slow, also marks those that take over twice their baseline and have over half of its
+/// delay. Of several equally delayed regions one always crosses the threshold first, and the rest must not look healthy.
 fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
     let is_slow = |own: &GroupTraffic| own.traffic.is_some_and(|t| t.slow * 2 > t.edges);
-    let Some(worst) = regions.iter().filter(|(_, own)| is_slow(own)).filter_map(|(_, own)| own.delay_us()).max() else {
-        return;
-    };
-    for (_, own) in regions
-        .iter_mut()
-        .filter(|(_, own)| !is_slow(own) && own.delay_us() > own.baseline_us.flatten().max(Some(worst / 2)))
-    {
-        if let (Some(row), Some(Some(baseline_us))) = (&mut own.traffic, own.baseline_us) {
+    let slow = regions.iter().filter(|(_, own)| is_slow(own));
+    let Some(worst_us) = slow.filter_map(|(_, own)| own.delay_us()).max() else { return };
+    for (_, own) in regions.iter_mut().filter(|(_, own)| !is_slow(own)) {
+        if let Some((delay_us, baseline_us)) = own.delay_us().zip(own.baseline_us.flatten())
+            && delay_us > baseline_us.max(worst_us / 2)
+            && let Some(row) = &mut own.traffic
+        {
             let slowness = baseline::Slowness::of(baseline_us, own.latency);
             row.slow = row.edges - row.degraded - row.failing;
             (row.slow_requests, row.slow_duration, row.slow_baseline) =

@@ -467,7 +467,8 @@ impl Prober {
             self.user_path.slots[target].tracker.forget();
         }
         if self.stalled || self.health.slots[target].is_late() == Some(true) {
-            let stalled = self.health.is_stalled(started + Millis(rtt_us / 1_000), &tuning);
+            self.health.record_waits(started + Millis(rtt_us / 1_000), &tuning);
+            let stalled = self.health.is_stalled();
             self.changed |= std::mem::replace(&mut self.stalled, stalled) != stalled;
         }
         let changed = Some(self.state(target)).filter(|now| *now != before);

@@ -100,11 +100,17 @@ impl ProbeSet {
         self.slots.iter().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
     }
 
-    /// Whether three quarters of the targets that were answering, and more than one, are late at the same time.
-    pub(crate) fn is_stalled(&mut self, now: Mono, tuning: &Tuning) -> bool {
+    /// Records how long each probe in flight has taken so far.
+    pub(crate) fn record_waits(&mut self, now: Mono, tuning: &Tuning) {
         for slot in &mut self.slots {
-            slot.running.into_iter().for_each(|started| slot.tracker.record_wait(now.since(started), tuning));
+            if let Some(started) = slot.running {
+                slot.tracker.record_wait(now.since(started), tuning);
+            }
         }
+    }
+
+    /// Whether three quarters of the targets that were answering, and more than one, are late at the same time.
+    pub(crate) fn is_stalled(&self) -> bool {
         let answering = self.slots.iter().filter_map(ProbeSlot::is_late);
         let (late, all) = answering.fold((0, 0), |(late, all), is_late| (late + usize::from(is_late), all + 1));
         late > 1 && late * 4 >= all * 3

@@ -81,7 +81,8 @@ impl TargetTracker {
         is_recent.then_some(self.late)
     }
 
-    /// A delay that most targets share is significant long before any one of them is slow.
+    /// Whether a probe took longer than usual. The threshold is below that for slowness, because it matters only when
+    /// most targets exceed it together.
     fn is_delayed(&self, took_us: u64, tuning: &Tuning) -> bool {
         let allowance = if self.samples < BASELINE_AFTER { tuning.margin.0 } else { tuning.slow_floor.0 / 2 };
         took_us > self.baseline_us + allowance * 1_000

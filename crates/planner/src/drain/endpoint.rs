@@ -25,20 +25,19 @@ pub(super) fn check(
 ) -> Result<DrainPreview, DrainError> {
     let (fleet, endpoint) = (with.fleet, &with.fleet.endpoints[endpoint.at()]);
     let (before, after) = (PlanningContext::build(without), PlanningContext::build(with));
-    // An endpoint that every prober sees failing is only Unknown in a fleet without a quorum.
-    let fitness = |cx: &PlanningContext, split: usize| {
+    let status = |cx: &PlanningContext, split: usize| {
         let location = cx.location_of(cx.backend_of(split), endpoint.region);
         let is_used = cx.service_of(split) == endpoint.service
             && cx.is_candidate(split, endpoint.region)
             && location.drain.is_none();
-        match location.status {
-            _ if !is_used => 0,
-            LocationStatus::Down => 0,
-            LocationStatus::Unknown => 1,
-            _ => 2,
-        }
+        if is_used { location.status } else { LocationStatus::Down }
     };
-    if before.sequence.iter().any(|split| fitness(&after, *split) < fitness(&before, *split)) {
+    let gets_worse = |split: &usize| match (status(&before, *split), status(&after, *split)) {
+        (LocationStatus::Down, _) | (LocationStatus::Unknown, LocationStatus::Unknown) => false,
+        // Without a quorum, an endpoint that every prober sees failing is Unknown rather than Down.
+        (_, after) => matches!(after, LocationStatus::Down | LocationStatus::Unknown),
+    };
+    if before.sequence.iter().any(gets_worse) {
         let (service, region) =
             (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
         return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });

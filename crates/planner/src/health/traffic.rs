@@ -252,9 +252,9 @@ pub(super) fn discard_shared(
     let voted_slow = fleet.endpoints.iter().zip(&*counts).filter(|(_, c)| c.outside_region == VoteOutcome::Slow);
     let sites = sums.iter().filter(|(_, sum)| sum.has_first_signs()).map(|((service, _), _)| *service);
     let outliers = endpoint_stats.keys().filter_map(|e| Some(fleet.endpoints.get(e.at())?.service));
-    let suspected = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
+    let first_signs = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
     let Slowdowns { services: slowdowns, stalled, wake } =
-        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), suspected), now);
+        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), first_signs), now);
     stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
     if slowdowns.is_empty() {
         return (slowdowns, wake);
@@ -266,7 +266,7 @@ pub(super) fn discard_shared(
     for ((service, _), sum) in sums {
         // Lasting errors of a few percent elsewhere must not hide a region that fails most requests.
         let applies = |s: SharedSlowdown| {
-            s.probed_until > now || now < s.since + slowdown::PARTIAL_MAX || sum.rate() < TrafficStats::FAILING_RATE
+            s.stalled_until > now || now < s.since + slowdown::PARTIAL_MAX || sum.rate() < TrafficStats::FAILING_RATE
         };
         sum.is_excused = active(*service).is_some_and(applies);
     }

@@ -53,7 +53,7 @@ fn the_hold_after_an_all_down_is_bounded() {
     for (other_flaps, factor) in [(true, 2), (false, 0)] {
         let mut w = World::settled(shipped());
         w.run_failing(6_000, |_| true);
-        // Only one region recovers, and it cannot hold everything. Another may keep starting to.
+        // Only one region recovers, and it cannot hold everything. Another flaps or stays dead.
         let [back, other] =
             ["azure/westeurope", "gcp/europe-west4"].map(|r| endpoints_in(&w.fleet, region(&w.fleet, r)));
         let began = w.clock;

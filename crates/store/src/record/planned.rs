@@ -39,7 +39,7 @@ mirror! {
     DisplacedShare => w::DisplacedShare { class, group, region, share as share_bps }
     EndpointHealth => w::EndpointHealth { health, since, healthy_since, recoveries }
     LoweredWeight => w::LoweredWeight { class, group, region, at }
-    SharedSlowdown => w::SharedSlowdown { service, since, until, probed_until }
+    SharedSlowdown => w::SharedSlowdown { service, since, until, stalled_until }
     Reversal => w::Reversal { class, at }
     WeightSnapshot => w::WeightSnapshot { at; plan }
     Vote => w::Vote { vantage, kind, age as age_ms }

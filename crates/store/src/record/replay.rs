@@ -52,8 +52,7 @@ fn clear_histories(state: &mut PlannerState) {
 
 /// Marks every service's wait for a shared slowdown as over. Older planners did not wait, so their records have none.
 fn skip_onsets(input: &mut CycleInput) {
-    let over = |service: usize| SharedSlowdown::over(service.into());
-    input.state.slowdowns = (0..input.fleet.services.len()).map(over).collect();
+    input.state.slowdowns = (0..input.fleet.services.len()).map(|s| SharedSlowdown::after_onset(s.into())).collect();
 }
 
 /// The release that contains this version of the planner, if it is an earlier one.

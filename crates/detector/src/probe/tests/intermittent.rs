@@ -196,7 +196,7 @@ fn earlier_outages_do_not_delay_detecting_the_next() {
 }
 
 #[test]
-fn timeouts_that_are_too_few_for_a_lossy_target_make_it_slow() {
+fn two_timeouts_make_a_lossy_target_slow() {
     let mut target = Target::new(2);
     target.all("-..-..-..-...");
     assert_eq!(target.all("--"), [Ok, Slow]);

@@ -482,7 +482,7 @@ proptest! {
 
 /// Half of the targets are new, so they have no baseline and a longer timeout.
 #[test]
-fn stall_shows_on_every_target_before_any_fails() {
+fn stall_shows_on_most_targets_before_any_fails() {
     let targets = |count| (0..count).map(|i| target(&format!("e{i}"), 500)).collect();
     let mut world = World::with(list(1, targets(4)));
     world.run(5_000);

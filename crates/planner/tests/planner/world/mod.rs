@@ -38,7 +38,7 @@ pub(crate) struct World {
 pub(crate) fn after_onsets(fleet: &Fleet, mut state: PlannerState) -> PlannerState {
     let known = |service| state.slowdowns.iter().find(|s| s.service == service).copied();
     let services = (0..fleet.services.len()).map(ServiceIx::from);
-    state.slowdowns = services.map(|service| known(service).unwrap_or(SharedSlowdown::over(service))).collect();
+    state.slowdowns = services.map(|service| known(service).unwrap_or(SharedSlowdown::after_onset(service))).collect();
     state
 }
 
