@@ -14,8 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for file in files {
         println!("cargo:rerun-if-changed={file}");
     }
-    let set = protox::compile(files, ["."])?;
     // Otherwise every reason in a report would be as large as a cost decision.
-    tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.cost").compile_fds(set)?;
+    tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.cost").compile_protos(&files, &["."])?;
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! Entry point: command line, logging, runtime and signal handling.
 
-use clap::Parser;
 use edge_proxy::{Args, Edge};
 use tidegate_process::shutdown_signal;
 
@@ -11,7 +10,7 @@ fn main() -> anyhow::Result<()> {
     // mimalloc asks for huge pages, which makes unused parts of buffers resident.
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_thp_disable(true);
-    let args = Args::parse();
+    let args = tidegate_process::command_line::parse::<Args>();
     args.check()?;
     tidegate_process::log::init(args.log_format, "info,pingora=error");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(args.threads()).enable_all().build()?;

@@ -111,7 +111,7 @@ fn name(text: &str) -> anyhow::Result<Name> {
 /// Parses the flags and runs the prober. Exits with 0 after SIGTERM or SIGINT, and 1 on error.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = tidegate_process::command_line::parse::<Cli>();
     // Probing is mostly waiting, so a second thread would cost more than it gains.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run_command(cli))) {

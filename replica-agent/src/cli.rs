@@ -152,7 +152,7 @@ pub(crate) struct BootstrapArgs {
 /// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
 #[must_use]
 pub fn main() -> ExitCode {
-    let Cli { command, log_format } = Cli::parse();
+    let Cli { command, log_format } = tidegate_process::command_line::parse::<Cli>();
     tidegate_process::log::init(log_format, "info");
     // Run on the main thread, because PostgreSQL exits when the thread that started it does. The gate has its own
     // threads.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod clocks;
+mod console;
 mod cost;
 mod databases;
 mod dataplane;
@@ -11,6 +12,7 @@ mod disk;
 mod edge;
 mod etcd;
 mod etcd_faults;
+mod grafana;
 mod kills;
 mod kubernetes;
 mod latency;
@@ -19,6 +21,7 @@ mod metrics;
 mod multi_server;
 mod outlier;
 mod outlive;
+mod package;
 mod paging;
 mod partitions;
 mod references;

@@ -35,7 +35,7 @@ mod tls_files;
 mod ui;
 
 use args::{Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use client::Client;
 use failure::Failure;
 use std::io::ErrorKind;
@@ -46,7 +46,7 @@ use std::time::Duration;
 pub fn main() -> ExitCode {
     // Install one crypto provider for the whole program. The only possible error is that one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let cli = Cli::parse();
+    let cli = tidegate_process::command_line::parse::<Cli>();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}"), ""));
     match runtime.and_then(|runtime| runtime.block_on(run(&cli))) {

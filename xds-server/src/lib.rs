@@ -25,7 +25,6 @@ mod start;
 mod targets;
 
 use anyhow::{Context, Result};
-use clap::Parser;
 use flags::{Cli, Verb};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -36,7 +35,7 @@ use tidegate_domain::Millis;
 pub fn main() -> Result<()> {
     // One crypto provider for the whole program.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let cli = Cli::parse();
+    let cli = tidegate_process::command_line::parse::<Cli>();
     match cli.verb {
         Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),
         Some(Verb::Token { subject, role, days }) => {

@@ -58,6 +58,8 @@ enum Verb {
     VerifyRun { dir: String },
     /// Regenerates the configuration's JSON schema and the OpenAPI document.
     Schemas,
+    /// Rebuilds the web console's bundle in `console/dist`.
+    Console,
 }
 
 fn main() -> ExitCode {
@@ -81,5 +83,6 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Simulate { args } => run::simulate(&args),
         Verb::VerifyRun { dir } => run::verify_run(&dir),
         Verb::Schemas => run::schemas(),
+        Verb::Console => run::console(),
     }
 }

@@ -142,17 +142,24 @@ pub(crate) fn ci() -> Result<()> {
     if let (Err(_), Err(too)) = (&tested, &linted) {
         eprintln!("xtask: {too:#}");
     }
-    tested.and(linted.map(|()| eprintln!("clippy and rustdoc: no warnings")))
+    tested.and(linted.map(|()| eprintln!("clippy, rustdoc, tsc and eslint: no warnings")))
 }
 
-/// Runs clippy and rustdoc, and shows their output only if they fail.
+/// Runs clippy, rustdoc and the console's checks, and shows their output only if they fail.
 fn lint() -> Result<()> {
     let check = |verb: &str, rest: &[&str]| {
         let cargo = ["RUSTDOCFLAGS=-D warnings", "cargo", verb, "--quiet"];
         output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
     };
     check("clippy", &["--all-targets", "--", "-D", "warnings"])?;
-    check("doc", &["--no-deps"])
+    check("doc", &["--no-deps"])?;
+    output("npm", &["run", "--prefix", "console", "check"]).map(drop)
+}
+
+/// Rebuilds the console's bundle, which the server embeds.
+pub(crate) fn console() -> Result<()> {
+    setup::console_tools(false)?;
+    run("npm", &["run", "--prefix", "console", "build"])
 }
 
 /// The commit whose server `bench xds` compares with.

@@ -3,7 +3,7 @@
 
 mod conda;
 
-use crate::shell::{command, output, run, succeeds, tools};
+use crate::shell::{command, output, root, run, succeeds, tools};
 use anyhow::{Context, Result, bail};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -35,18 +35,6 @@ const NEEDS: &[Prerequisite] = &[
         probe: &["cmake", "--version"],
         package: "cmake",
         why: "the Pingora edge builds zlib-ng with it",
-    },
-    Prerequisite {
-        name: "protoc",
-        probe: &["protoc", "--version"],
-        package: "protobuf-compiler",
-        why: "the etcd store compiles etcd's protobuf files with it",
-    },
-    Prerequisite {
-        name: "google/protobuf/descriptor.proto",
-        probe: &["test", "-f", "/usr/include/google/protobuf/descriptor.proto"],
-        package: "libprotobuf-dev",
-        why: "etcd's protobuf files import it",
     },
     Prerequisite {
         name: "etcd",
@@ -102,6 +90,12 @@ const NEEDS: &[Prerequisite] = &[
         package: "openssl",
         why: "tests inspect a listener's certificate with it",
     },
+    Prerequisite {
+        name: "chromium",
+        probe: &["chromium", "--version"],
+        package: "chromium",
+        why: "tests use the web console in it",
+    },
     Prerequisite { name: "curl", probe: &["curl", "--version"], package: "curl", why: "a test runs the tutorial" },
     Prerequisite {
         name: "strace",
@@ -137,7 +131,8 @@ pub(crate) enum Purpose {
 }
 
 /// Debian packages that only tests use.
-const TESTS_ONLY: &[&str] = &["prometheus", "prometheus-alertmanager", "faketime", "openssl", "strace", "curl"];
+const TESTS_ONLY: &[&str] =
+    &["prometheus", "prometheus-alertmanager", "faketime", "openssl", "strace", "curl", "chromium"];
 const RUNTIME_PACKAGES: [&str; 4] = ["containerd", "runc", "busybox-static", "containernetworking-plugins"];
 
 /// Installs whatever is missing for `purpose`. With `dry_run`, only prints it.
@@ -161,11 +156,29 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
     if tests {
         PYTHON_PACKAGES.iter().try_for_each(|(name, why)| python_package(name, why, dry_run))?;
         container_runtime(dry_run);
+        conda::HELM.ensure(dry_run)?;
+        console_tools(dry_run)?;
         conda::NEXTEST.ensure(dry_run)?;
         conda::DENY.ensure(dry_run)?;
     }
     eprintln!("setup: {}", if dry_run { "checked; nothing was installed" } else { "everything is installed" });
     Ok(())
+}
+
+/// Installs Node.js and the console's locked npm packages.
+pub(crate) fn console_tools(dry_run: bool) -> Result<()> {
+    conda::NODE.ensure(dry_run)?;
+    let (lock, marker) = (root().join("console/package-lock.json"), root().join("console/node_modules/installed.txt"));
+    let wanted = fs::read(&lock).with_context(|| lock.display().to_string())?;
+    if fs::read(&marker).is_ok_and(|was| was == wanted) {
+        return Ok(());
+    }
+    eprintln!("missing: the packages in console/package.json (npm): the console's libraries, compiler and linter");
+    if dry_run {
+        return Ok(());
+    }
+    run("npm", &["ci", "--prefix", "console", "--no-audit", "--no-fund", "--ignore-scripts"])?;
+    Ok(fs::write(marker, wanted)?)
 }
 
 pub(crate) fn cargo_deny() -> Result<()> {

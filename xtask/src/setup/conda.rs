@@ -32,6 +32,14 @@ pub(super) const KUBERNETES: Environment = Environment {
     version: "1.34.3",
     purpose: "tests and the demo run real control planes",
 };
+pub(super) const HELM: Environment =
+    Environment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0", purpose: "tests install the charts" };
+pub(super) const NODE: Environment = Environment {
+    name: "node",
+    packages: &["nodejs"],
+    version: "26.10.0",
+    purpose: "builds, checks and tests the web console",
+};
 pub(super) const NEXTEST: Environment =
     Environment { name: "nextest", packages: &["cargo-nextest"], version: "0.9.132", purpose: "runs the tests" };
 pub(super) const DENY: Environment =

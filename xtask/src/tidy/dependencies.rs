@@ -7,7 +7,8 @@ use std::path::Path;
 /// The workspace crates that each library or small program may use, without their `tidegate-` prefix.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("domain", &[]),
-    ("proto", &[]),
+    ("proto", &["tonic-prost-build"]),
+    ("tonic-prost-build", &[]),
     ("process", &[]),
     ("xds", &[]),
     ("xtask", &[]),

@@ -27,7 +27,7 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         let path = entry?.path();
         let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         if path.is_dir() {
-            if name != "target" && !name.starts_with('.') && name != "generated" {
+            if !["target", "generated", "node_modules"].contains(&name.as_str()) && !name.starts_with('.') {
                 collect(&path, files)?;
             }
         } else if path.extension().is_some_and(|e| e == "rs") {
