@@ -78,7 +78,6 @@ pub(crate) struct MemberArgs {
     #[arg(long, value_name = "etcd://...")]
     pub(crate) store: String,
     /// Credentials for the store.
-    #[cfg(feature = "etcd")]
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
     /// Allow plaintext connections beyond loopback.

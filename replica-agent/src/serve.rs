@@ -21,16 +21,11 @@ use tokio::task::JoinSet;
 use tonic::transport::Server;
 
 /// Connects to the store, waiting until it responds.
-#[cfg(feature = "etcd")]
 pub(crate) async fn store(args: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
     let mut location: tidegate_store_etcd::EtcdLocation = args.store.parse()?;
     location.access = args.store_access.clone();
     location.access.insecure_plaintext = args.insecure_plaintext;
     Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(location).await?))
-}
-#[cfg(not(feature = "etcd"))]
-pub(crate) async fn store(_: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
-    bail!("this replica-agent was built without etcd: build it with `--features etcd`")
 }
 
 /// Loads the database's configuration and identifies this member.
@@ -110,7 +105,6 @@ pub(crate) async fn serve(run: RunArgs, shutdown: impl Future<Output = ()>) -> a
         identity.iter().for_each(|identity| identity.track_expiry("door", &file));
         tasks.spawn(Arc::clone(&gate).watch_certificate(file));
     }
-    #[cfg(feature = "etcd")]
     identity
         .iter()
         .zip(&run.member_args.store_access.certificate)

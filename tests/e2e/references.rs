@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tidegate_e2e::{program, skip};
+use tidegate_e2e::program;
 
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
@@ -62,9 +62,6 @@ fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String
 
 #[test]
 fn cli_page_is_current() -> Result<()> {
-    if !output("xds-server --help")?.contains("--store-quota") {
-        return skip("the programs were built without the `etcd` feature, which adds flags");
-    }
     let mut blocks =
         vec!["The help of every program. A subcommand's section omits options listed for its parent.".into()];
     for name in ["tidegate", "xds-server", "health-prober", "edge-proxy", "replica-agent", "cluster-agent"] {

@@ -54,7 +54,6 @@ pub(crate) struct Serve {
     /// repeated, the last value wins.
     #[arg(long, value_name = "DIR|etcd://...", overrides_with = "store")]
     pub(crate) store: Option<PathBuf>,
-    #[cfg(feature = "etcd")]
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
     /// Directory for the automatic backup taken before a store layout migration. Defaults to a location next to the

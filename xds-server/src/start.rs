@@ -22,7 +22,6 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
     flags.paging.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
-    #[cfg(feature = "etcd")]
     identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
     Ok(identity)
 }
@@ -37,20 +36,12 @@ pub(crate) async fn store(flags: &Serve) -> Result<Arc<dyn Store>> {
     tokio::task::spawn_blocking(move || open(&location)).await?
 }
 
-#[cfg(feature = "etcd")]
 async fn on_etcd(location: &str, flags: &Serve) -> Result<Arc<dyn Store>> {
     let mut location: tidegate_store_etcd::EtcdLocation = location.parse()?;
     location.access = flags.store_access.clone();
     location.access.insecure_plaintext = flags.insecure_plaintext;
     let unusable = format!("the store {location} cannot be used");
     Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(location).await.context(unusable)?))
-}
-#[cfg(not(feature = "etcd"))]
-async fn on_etcd(_: &str, _: &Serve) -> Result<Arc<dyn Store>> {
-    bail!(
-        "this xds-server was built without etcd: rebuild it with `cargo build --release --package xds-server --features etcd`, which needs \
-        protoc (on Debian `protobuf-compiler` and `libprotobuf-dev`)"
-    )
 }
 
 pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
@@ -213,17 +204,6 @@ mod tests {
     use super::*;
     use tidegate_controller::persist::{number_start, resolved, save_resolved};
     use tidegate_translate::ResolvedHosts;
-
-    #[cfg(not(feature = "etcd"))]
-    #[tokio::test]
-    async fn build_without_etcd_explains_how_to_enable_it() {
-        use clap::Parser;
-        let args = ["xds-server", "--store", "etcd://127.0.0.1:1/tidegate"];
-        let why = format!("{:#}", store(&crate::flags::Cli::parse_from(args).serve).await.unwrap_err());
-        for expected in ["etcd://127.0.0.1:1/tidegate", "--features etcd", "protoc ", "protobuf-compiler"] {
-            assert!(why.contains(expected), "{why}");
-        }
-    }
 
     #[test]
     fn unusable_committed_configuration_requires_take_revision() -> Result<()> {

@@ -2,7 +2,7 @@
 //! conformance suite as `embedded`.
 //!
 //! Handles member selection, timeouts and writes with unknown outcomes. Reads are linearizable, and only immutable
-//! blobs are cached. Building needs `protoc`, so programs include it behind their `etcd` feature.
+//! blobs are cached.
 //!
 //! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `l/LEASE` (keep-alives), `format`, and `fence`, which blocks late
 //! writes.

@@ -72,7 +72,6 @@ fn embedded_store_stays_within_the_limit_for_a_year() -> Result<()> {
     on_embedded(year()?)
 }
 
-#[cfg(feature = "etcd")]
 mod etcd {
     use super::*;
     use anyhow::Context;
