@@ -2,6 +2,7 @@
 //!
 //! Depends on no workspace crate, so it builds on a bare machine and can install what the others need.
 
+mod package;
 mod prober;
 mod run;
 mod setup;
@@ -60,6 +61,8 @@ enum Verb {
     Schemas,
     /// Rebuilds the web console's bundle in `console/dist`.
     Console,
+    /// Builds a tarball, a Debian package and an OCI image archive in `target/package`.
+    Package(package::Options),
 }
 
 fn main() -> ExitCode {
@@ -84,5 +87,6 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::VerifyRun { dir } => run::verify_run(&dir),
         Verb::Schemas => run::schemas(),
         Verb::Console => run::console(),
+        Verb::Package(options) => package::package(options),
     }
 }

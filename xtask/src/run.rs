@@ -1,12 +1,13 @@
 //! The commands that build and run something: test, ci, demo, simulate, bench and schemas.
 
+use crate::package::PROGRAMS;
 use crate::setup::Purpose;
 use crate::shell::{output, root, run, run_with};
 use crate::{prober, setup, tidy, upgrade};
 use anyhow::{Context, Result, bail};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The whole workspace, with etcd support. All commands use the same features, because another set causes a rebuild.
+/// The whole workspace. All commands use the same features, because another set causes a rebuild.
 pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
 
 fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
@@ -15,12 +16,22 @@ fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
 
 /// Builds the programs that scenarios run, which excludes the simulator.
 fn build_programs() -> Result<()> {
-    let programs =
-        ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent", "tidegate-stage"];
-    cargo("build", programs.map(|program| ["--bin", program]).as_flattened()).context("the programs do not build")
+    build_with(&["--bin", "tidegate-stage"])
 }
 
-fn target_dir() -> String {
+/// Builds the shipped programs with optimizations, and returns their directory.
+pub(crate) fn release_programs() -> Result<PathBuf> {
+    setup::debian_packages(&["build-essential", "cmake"], false)?;
+    build_with(&["--release", "--locked"])?;
+    Ok(root().join(target_dir()).join("release"))
+}
+
+fn build_with(flags: &[&str]) -> Result<()> {
+    let programs = PROGRAMS.map(|program| ["--bin", program]);
+    cargo("build", &[programs.as_flattened(), flags].concat()).context("the programs do not build")
+}
+
+pub(crate) fn target_dir() -> String {
     std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned())
 }
 

@@ -1,0 +1,15 @@
+# Builds an image with the same files and settings as `cargo xtask package --only image`, on any host with Docker or Podman:
+#   docker build --file Containerfile --tag tidegate .
+FROM docker.io/library/rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo xtask package --only rootfs --out /package && mv /package/tidegate-*-rootfs /rootfs && mv /rootfs/var/lib/tidegate /home-dir
+
+FROM scratch
+COPY --from=build /rootfs/ /
+COPY --from=build --chown=65532:65532 /home-dir /var/lib/tidegate
+LABEL org.opencontainers.image.title=Tidegate org.opencontainers.image.licenses=Apache-2.0
+USER 65532:65532
+ENV PATH=/usr/bin
+WORKDIR /var/lib/tidegate
+CMD ["tidegate", "--help"]

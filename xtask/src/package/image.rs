@@ -1,0 +1,150 @@
+//! The container image: one layer with the programs, this machine's C libraries and the public CA certificates.
+
+use super::{PROGRAMS, Staging, VERSION, file_names};
+use crate::setup::PUBLIC_CAS;
+use anyhow::{Result, bail, ensure};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The user and group id.
+const USER: u32 = 65532;
+/// Belongs to [`USER`], so that a new volume mounted there is writable.
+const HOME: &str = "var/lib/tidegate";
+const MEDIA: &str = "application/vnd.oci.image";
+
+/// Builds an archive in the OCI image layout.
+pub(super) fn build(staging: &Staging) -> Result<String> {
+    add_files(staging, "rootfs")?;
+    staging.tar(0, &["-cf", "layer", "-C", "rootfs", &format!("--exclude=./{HOME}"), "."])?;
+    staging.tar(USER, &["-rf", "layer", "-C", "rootfs", &format!("./{HOME}")])?;
+    fs::create_dir_all(staging.dir.join("oci/blobs/sha256"))?;
+    let diff_id = digest(staging, "layer")?;
+    let layer = if staging.compress {
+        let file = staging.gzip("layer")?;
+        add_blob(staging, &file, &digest(staging, &file)?, "layer.v1.tar+gzip")?
+    } else {
+        add_blob(staging, "layer", &diff_id, "layer.v1.tar")?
+    };
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => bail!("cannot build an image on {other}: use the Containerfile"),
+    };
+    let created = staging.date("+%FT%TZ")?;
+    let config = json!({
+        "created": created,
+        "architecture": architecture,
+        "os": "linux",
+        // Keep in step with the Containerfile.
+        "config": {
+            "User": format!("{USER}:{USER}"),
+            "Env": ["PATH=/usr/bin"],
+            "WorkingDir": format!("/{HOME}"),
+            "Cmd": ["tidegate", "--help"],
+            "Labels": {
+                "org.opencontainers.image.title": "Tidegate",
+                "org.opencontainers.image.version": VERSION,
+                "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
+            },
+        },
+        "rootfs": { "type": "layers", "diff_ids": [diff_id] },
+        "history": [{ "created": created, "created_by": "cargo xtask package" }],
+    });
+    let config = add_json(staging, &config, "config.v1+json")?;
+    let media_type = format!("{MEDIA}.manifest.v1+json");
+    let manifest = json!({ "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer] });
+    let mut manifest = add_json(staging, &manifest, "manifest.v1+json")?;
+    manifest["platform"] = json!({ "architecture": architecture, "os": "linux" });
+    manifest["annotations"] = json!({
+        "io.containerd.image.name": format!("docker.io/library/tidegate:{VERSION}"),
+        "org.opencontainers.image.ref.name": VERSION,
+    });
+    let index = json!({ "schemaVersion": 2, "mediaType": format!("{MEDIA}.index.v1+json"), "manifests": [manifest] });
+    staging.write("oci/index.json", index.to_string())?;
+    staging.write("oci/oci-layout", json!({ "imageLayoutVersion": "1.0.0" }).to_string())?;
+    // `docker load` reads this file instead of the index, unless Docker keeps its images in containerd.
+    let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
+    let tag = format!("tidegate:{VERSION}");
+    let docker = json!([{ "Config": path(&config), "RepoTags": [tag], "Layers": [path(&layer)] }]);
+    staging.write("oci/manifest.json", docker.to_string())?;
+    staging.normalize_modes("oci")?;
+    let file = format!("tidegate-{VERSION}-oci.tar");
+    staging.tar(0, &["-cf", &file, "-C", "oci", "oci-layout", "index.json", "manifest.json", "blobs"])?;
+    Ok(file)
+}
+
+pub(super) fn rootfs(staging: &Staging) -> Result<String> {
+    let dir = format!("tidegate-{VERSION}-rootfs");
+    add_files(staging, &dir).map(|()| dir)
+}
+
+fn add_files(staging: &Staging, root: &str) -> Result<()> {
+    for dir in ["tmp", "usr/share/doc", HOME] {
+        fs::create_dir_all(staging.dir.join(root).join(dir))?;
+    }
+    staging.run("cp", &["-R", "--link", "--parents", "usr/bin", root])?;
+    for name in ["LICENSE", "THIRD-PARTY-LICENSES"] {
+        let file = format!("usr/share/doc/tidegate/{name}");
+        staging.copy(&staging.dir.join(&file), &format!("{root}/{file}"))?;
+    }
+    let notices = ["libc6", "libgcc-s1", "ca-certificates"].map(|name| format!("/usr/share/doc/{name}/copyright"));
+    for file in libraries(staging)?.into_iter().chain(notices.map(PathBuf::from)).filter(|file| file.exists()) {
+        let copy = format!("{root}{}", file.display());
+        staging.copy(&file, &copy)?;
+        fs::set_permissions(staging.dir.join(copy), file.metadata()?.permissions())?;
+    }
+    // This machine's own bundle is not used, because it may include private CAs.
+    let mut certificates = String::new();
+    for name in file_names(Path::new(PUBLIC_CAS))? {
+        certificates += fs::read_to_string(Path::new(PUBLIC_CAS).join(name))?.trim_end();
+        certificates.push('\n');
+    }
+    let users = format!("root:x:0:0::/:/sbin/nologin\ntidegate:x:{USER}:{USER}::/{HOME}:/sbin/nologin\n");
+    for (file, text) in [
+        ("ssl/certs/ca-certificates.crt", certificates),
+        ("passwd", users),
+        ("group", format!("root:x:0:\ntidegate:x:{USER}:\n")),
+        ("nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n".to_owned()),
+    ] {
+        staging.write(&format!("{root}/etc/{file}"), text)?;
+    }
+    staging.normalize_modes(root)?;
+    staging.run("chmod", &["1777", &format!("{root}/tmp")]).map(drop)
+}
+
+/// The dynamic loader and the libraries that the programs load.
+fn libraries(staging: &Staging) -> Result<BTreeSet<PathBuf>> {
+    let mut all = BTreeSet::new();
+    for name in PROGRAMS {
+        let listed = staging.run("ldd", &[&format!("usr/bin/{name}")])?;
+        ensure!(!listed.contains("not found"), "{name} needs a library that this machine lacks:\n{listed}");
+        all.extend(listed.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from));
+    }
+    // Before version 2.34, glibc loads these to resolve a name, and ldd does not list them.
+    if let Some(libc) = all.iter().find(|file| file.ends_with("libc.so.6")).cloned() {
+        all.extend(["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"].map(|name| libc.with_file_name(name)));
+    }
+    Ok(all)
+}
+
+fn digest(staging: &Staging, file: &str) -> Result<String> {
+    Ok(format!("sha256:{:.64}", staging.run("sha256sum", &[file])?))
+}
+
+fn blob_path(digest: &str) -> String {
+    format!("blobs/{}", digest.replace(':', "/"))
+}
+
+/// Moves a file into the layout and returns its descriptor.
+fn add_blob(staging: &Staging, file: &str, digest: &str, kind: &str) -> Result<Value> {
+    let blob = staging.dir.join("oci").join(blob_path(digest));
+    fs::rename(staging.dir.join(file), &blob)?;
+    Ok(json!({ "mediaType": format!("{MEDIA}.{kind}"), "digest": digest, "size": blob.metadata()?.len() }))
+}
+
+fn add_json(staging: &Staging, document: &Value, kind: &str) -> Result<Value> {
+    staging.write("blob", document.to_string())?;
+    add_blob(staging, "blob", &digest(staging, "blob")?, kind)
+}
