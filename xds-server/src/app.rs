@@ -10,6 +10,7 @@ use crate::lock;
 use crate::metrics::Metrics;
 use crate::preflight::Preflight;
 use crate::retention::Retention;
+use crate::service_history::ServiceHistory;
 use crate::{clock, start};
 use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -47,6 +48,7 @@ pub(crate) struct App {
     /// Current contents of the token file.
     pub(crate) tokens: ArcSwap<Tokens>,
     pub(crate) events: Events,
+    pub(crate) service_history: ServiceHistory,
     pub(crate) metrics: Metrics,
     /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
@@ -102,6 +104,7 @@ impl App {
             inputs,
             tokens: ArcSwap::from_pointee(tokens),
             events: Events::default(),
+            service_history: ServiceHistory::default(),
             metrics,
             unresolved: ArcSwap::default(),
             misplaced: ArcSwap::default(),

@@ -21,6 +21,8 @@ mod outages;
 mod preflight;
 mod retention;
 mod run;
+mod service_history;
+mod shares;
 mod start;
 mod targets;
 

@@ -11,7 +11,7 @@ use tidegate_planner::health::unhandled_losses;
 /// Maximum endpoints that `status` names. The rest are counted.
 const NAMED_MAX: usize = 10;
 
-fn region_health(model: &Model, region: RegionIx) -> Health {
+pub(crate) fn region_health(model: &Model, region: RegionIx) -> Health {
     model.state.regions.get(region.at()).map_or(Health::Unknown, |(health, _)| *health)
 }
 

@@ -146,6 +146,7 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
         tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));
     }
     tasks.spawn(retention::run(Arc::clone(app)));
+    tasks.spawn(crate::service_history::run(Arc::clone(app)).map(Ok));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));

@@ -62,7 +62,7 @@ fn error_statuses(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u
     }
     // The request names something that may not exist.
     if path.contains('{')
-        || matches!(path, "/v1/plan" | "/v1/cost/report")
+        || matches!(path, "/v1/plan" | "/v1/cost/report" | "/v1/regions")
         || (writes && matches!(path, "/v1/drains" | "/v1/restores" | "/v1/joins" | "/v1/notices"))
     {
         all.insert(404);

@@ -3,7 +3,7 @@
 //! An unavailable store blocks startup, which is when operators need an answer. Until then every request gets a
 //! not-ready error. These requests are unauthenticated, so only the log names the store's members.
 
-use super::{HttpError, router};
+use super::{HttpError, console, router};
 use crate::app::App;
 use anyhow::{Context, Result};
 use axum::Router;
@@ -41,7 +41,7 @@ impl ApiListener {
     }
 
     pub(crate) fn routes(self) -> Router {
-        Router::new().fallback(dispatch).with_state(self)
+        console::routes().fallback(dispatch).with_state(self)
     }
 }
 

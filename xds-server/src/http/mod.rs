@@ -1,10 +1,12 @@
-//! The HTTP/JSON operator API and the Prometheus endpoint.
+//! The HTTP/JSON operator API, the web console and the Prometheus endpoint.
 
 mod auth;
 mod backup;
 mod checks;
+mod console;
 mod cost;
 mod extract;
+mod fleet;
 mod history;
 mod kubernetes;
 mod listener;
@@ -82,6 +84,10 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::edges,
         reads::databases, kubernetes::clusters, kubernetes::workloads,
         reads::splits,
+        fleet::whoami,
+        fleet::regions,
+        fleet::services,
+        fleet::service_history,
         reads::what_if,
         checks::checks,
         reads::explain_service,
@@ -135,6 +141,10 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/clusters", get(kubernetes::clusters))
         .route("/v1/workloads", get(kubernetes::workloads))
         .route("/v1/splits", get(reads::splits))
+        .route("/v1/whoami", get(fleet::whoami))
+        .route("/v1/regions", get(fleet::regions))
+        .route("/v1/services", get(fleet::services))
+        .route("/v1/services/{name}/history", get(fleet::service_history))
         .route("/v1/plan", get(reads::what_if))
         .route("/v1/checks", get(checks::checks))
         .route("/v1/explain/service/{name}", get(reads::explain_service))

@@ -1,0 +1,52 @@
+// Requests to the operator API.
+import type { components } from "./openapi";
+import { session, signOut } from "./session";
+
+export type Api = components["schemas"];
+
+/** Long enough for a what-if on a large fleet. */
+const TIMEOUT_MS = 60_000;
+
+export class RequestError extends Error {
+  /** `body` is absent if Tidegate did not answer. */
+  constructor(
+    message: string,
+    readonly body?: Api["ApiError"],
+  ) {
+    super(message);
+  }
+}
+
+export function asRequestError(error: unknown): RequestError {
+  return error instanceof RequestError ? error : new RequestError("The server did not answer");
+}
+
+/** Sends a GET, or a POST if there is a body. Throws unless it succeeds. */
+export async function send(path: string, signal: AbortSignal, body?: object): Promise<Response> {
+  const { token } = session.value;
+  // A header cannot carry other characters.
+  if (token && !/^[!-~]+$/.test(token)) signOut("it contains spaces or special characters");
+  const response = await fetch(`../v1/${path}`, {
+    signal,
+    cache: "no-store",
+    redirect: "error",
+    headers: { authorization: `Bearer ${token}`, ...(body && { "content-type": "application/json" }) },
+    ...(body && { method: "POST", body: JSON.stringify(body) }),
+  });
+  if (response.ok) return response;
+  const error = (await response.json().catch(() => undefined)) as Api["ApiError"] | undefined;
+  if (!error?.code) throw new RequestError(`The request failed with HTTP status ${response.status}`);
+  // Every role that may use the console may read, so a refused read means that the token is of no use.
+  const rejected = response.status === 401 || (response.status === 403 && !body);
+  if (rejected && token === session.value.token) signOut(error.message);
+  throw new RequestError(error.message, error);
+}
+
+export async function request<T>(path: string, body?: object, timeout = TIMEOUT_MS): Promise<T> {
+  return (await (await send(path, AbortSignal.timeout(timeout), body)).json()) as T;
+}
+
+export async function events(query: string): Promise<Api["EventLine"][]> {
+  const text = await (await send(query, AbortSignal.timeout(TIMEOUT_MS))).text();
+  return text.split("\n").flatMap((line) => (line ? [JSON.parse(line) as Api["EventLine"]] : []));
+}

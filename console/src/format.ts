@@ -1,0 +1,63 @@
+// Figures and commands as text.
+
+const number = (value: number, digits = 0) => value.toLocaleString("en", { maximumFractionDigits: digits });
+
+export const percent = (bps: number) => (bps > 0 && bps < 5 ? "<0.1%" : `${number(bps / 100, 1)}%`);
+export const rate = (milli: number) => `${number(milli / 1000, milli < 10_000 ? 1 : 0)} rps`;
+export const counted = (count: number, noun: string) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+export const time = (ms: number) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23" });
+export const day = (ms: number) => new Date(ms).toLocaleDateString([], { dateStyle: "medium" });
+export const dateTime = (ms: number) => `${day(ms)}, ${time(ms)}`;
+export const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export function money(micros: number): string {
+  const maximumFractionDigits = Math.abs(micros) < 100_000 ? 4 : 2;
+  return (micros / 1e6).toLocaleString("en", { style: "currency", currency: "USD", maximumFractionDigits });
+}
+
+export function mass(mg: number): string {
+  return mg >= 1e9 ? `${number(mg / 1e9, 2)} t` : mg >= 1e6 ? `${number(mg / 1e6, 2)} kg` : `${number(mg / 1e3, 1)} g`;
+}
+
+export function duration(ms: number): string {
+  if (ms < 1000) return `${number(ms)} ms`;
+  if (ms < 120_000) return `${number(ms / 1000, ms < 10_000 ? 1 : 0)} s`;
+  if (ms < 7_200_000) return `${number(ms / 60_000)} min`;
+  return ms < 172_800_000 ? `${number(ms / 3_600_000, 1)} h` : `${number(ms / 86_400_000, 1)} days`;
+}
+
+const countries = new Intl.DisplayNames("en", { type: "region" });
+export const country = (code: string) => (/^[A-Z]{2}$/.test(code) && countries.of(code)) || code;
+
+/** Wording for states whose names in the API are fixed for compatibility. */
+const LABELS: Record<string, string> = {
+  "in trouble": "impaired",
+  erring: "returning errors",
+  cut: "partitioned",
+  unheard: "unreachable",
+  unread: "loading",
+  nothing: "stopped",
+  carries: "serving",
+  stepping: "lowering weights",
+  acking: "waiting for proxies",
+  emptying: "waiting for open requests",
+  nacked: "rejected",
+  acked: "acknowledged",
+};
+export const label = (state: string) => LABELS[state] ?? state.replaceAll("_", " ");
+
+/** Quotes a word for a POSIX shell. */
+const quote = (word: string) =>
+  /^[\w/][\w@%+=:,./-]*$|^--[\w=-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
+
+/** A `tidegate` command. A flag without a value is left out, and a list repeats it. */
+export function command(words: string[], flags: Record<string, string | string[] | boolean | undefined> = {}): string {
+  const options = Object.entries(flags).flatMap(([name, values]) =>
+    [values].flat().flatMap((value) => {
+      if (typeof value !== "string" || !value) return value ? [`--${name}`] : [];
+      // The CLI would read a separate value that starts with a dash as another flag.
+      return `--${name}${value.startsWith("-") ? "=" : " "}${quote(value)}`;
+    }),
+  );
+  return ["tidegate", ...words.map(quote), ...options].join(" ");
+}

@@ -1,0 +1,111 @@
+// Keeps data current. The event stream triggers a reload at once; polling covers figures that change without an event.
+import { useEffect, useState } from "preact/hooks";
+import { asRequestError, request, send, type RequestError } from "./api";
+import { Store } from "./store";
+
+const POLL_MS = 3_000;
+const RECONNECT_MS = 1_000;
+/** Minimum time between reloads during a burst of events. */
+const THROTTLE_MS = 400;
+/** An event can precede the state that it describes, so one more reload follows the last event. */
+const SETTLE_MS = 1_000;
+const READ_TIMEOUT_MS = 15_000;
+/** Data of this age is marked as out of date, even if no request has failed yet. */
+const STALE_MS = 10_000;
+
+const changes = new Store(0);
+export const streamState = new Store<"connecting" | "open" | "lost">("connecting");
+
+export function reloadAll() {
+  changes.set(changes.value + 1);
+}
+
+/** Follows the event stream until `signal` aborts. */
+async function follow(signal: AbortSignal) {
+  let [last, throttle, settle] = [0, 0, 0];
+  const reload = () => {
+    [last, throttle] = [performance.now(), 0];
+    reloadAll();
+  };
+  while (!signal.aborted) {
+    try {
+      const reader = (await send("events?follow=true&last=0", signal)).body?.getReader();
+      streamState.set("open");
+      reload();
+      while (reader && !(await reader.read()).done) {
+        throttle ||= setTimeout(reload, Math.max(30, last + THROTTLE_MS - performance.now()));
+        clearTimeout(settle);
+        settle = setTimeout(reload, SETTLE_MS);
+      }
+    } catch {
+      // Every failure is handled like the end of the stream.
+    }
+    if (signal.aborted) return;
+    streamState.set("lost");
+    await new Promise((resolve) => setTimeout(resolve, RECONNECT_MS));
+  }
+}
+
+/** Hidden tabs close their stream, because browsers allow only six connections to a server. */
+export function useEventStream() {
+  useEffect(() => {
+    let stream: AbortController | undefined;
+    const update = () => {
+      stream?.abort();
+      stream = new AbortController();
+      streamState.set("connecting");
+      if (!document.hidden) void follow(stream.signal);
+    };
+    update();
+    document.addEventListener("visibilitychange", update);
+    return () => {
+      document.removeEventListener("visibilitychange", update);
+      stream?.abort();
+    };
+  }, []);
+}
+
+export interface Live<T> {
+  data?: T;
+  error?: RequestError;
+  /** When `data` arrived. */
+  at?: number;
+  /** `data` is old, or belongs to the previous path. */
+  stale?: boolean;
+}
+
+const get = <T>(path: string) => request<T>(path, undefined, READ_TIMEOUT_MS);
+
+/** Loads `path` now, after events and periodically, with one request at a time. */
+export function useLive<T>(path: string, load: (path: string) => Promise<T> = get): Live<T> {
+  const [state, setState] = useState<Live<T> & { path?: string }>({});
+  useEffect(() => {
+    let [ended, loading, again, poll, expiry] = [false, false, false, 0, 0];
+    const reload = async () => {
+      again = loading;
+      if (loading || ended) return;
+      loading = true;
+      clearTimeout(poll);
+      try {
+        const data = await load(path);
+        if (ended) return;
+        setState({ data, path, at: Date.now() });
+        clearTimeout(expiry);
+        expiry = setTimeout(() => ended || setState((old) => ({ ...old, stale: true })), STALE_MS);
+      } catch (error) {
+        if (ended) return;
+        setState((old) => ({ ...(old.path === path && old), path, error: asRequestError(error), stale: true }));
+      }
+      loading = false;
+      if (again) void reload();
+      else poll = setTimeout(() => document.hidden || void reload(), POLL_MS);
+    };
+    void reload();
+    const unsubscribe = changes.subscribe(() => void reload());
+    return () => {
+      ended = true;
+      unsubscribe();
+    };
+  }, [path]);
+  return state.path === path ? state : { data: state.data, stale: true };
+}

@@ -1,0 +1,198 @@
+// The map. The configuration gives only a region's country, so the regions of a country share one marker.
+import { geoPath } from "d3-geo";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { feature } from "topojson-client";
+import type { Api } from "./api";
+import { country, label, percent } from "./format";
+import { fit, nearest, placeLabels, type Box, type Point } from "./map-layout";
+import { Empty, toneOf, useWidth, type Tone } from "./ui";
+
+type Topology = Parameters<typeof feature>[0];
+interface World {
+  centres: Record<string, Point>;
+  topology: Topology;
+}
+interface Site {
+  code: string;
+  regions: Api["RegionLine"][];
+  /** The number of selected classes that may not be served in this country. */
+  forbidden: number;
+}
+
+const HEIGHT = 440;
+const ROWS_MAX = 5;
+const ROW_HEIGHT = 19;
+let cachedWorld: World | undefined;
+
+/** Retries on every render until the file has loaded. */
+function useWorld() {
+  const [world, setWorld] = useState(cachedWorld);
+  useEffect(() => {
+    if (world) return;
+    const loaded = fetch("world.json").then((response) =>
+      response.ok ? (response.json() as Promise<World>) : undefined,
+    );
+    loaded.then((file) => setWorld((cachedWorld ??= file))).catch(() => undefined);
+  });
+  return world;
+}
+
+function sitesOf(traffic: Api["Regions"]): Site[] {
+  return [...new Set(traffic.regions.map((region) => region.jurisdiction))].map((code) => {
+    const regions = traffic.regions.filter((region) => region.jurisdiction === code);
+    return { code, regions, forbidden: regions[0]?.forbidden_classes ?? 0 };
+  });
+}
+
+function layOut(world: World, sites: Site[], traffic: Api["Regions"], width: number) {
+  const codes = [...sites.map((site) => site.code), ...traffic.groups.map((group) => group.jurisdiction)];
+  const projection = fit(
+    codes.flatMap((code) => (world.centres[code] ? [world.centres[code]] : [])),
+    width,
+    HEIGHT,
+  );
+  const path = geoPath(projection).digits(1);
+  const objects = world.topology.objects.countries;
+  const countries = objects?.type === "GeometryCollection" ? feature(world.topology, objects).features : [];
+  const outlines = countries.map((f) => ({ code: String(f.id), d: path(f) ?? "" })).filter(({ d }) => d);
+  // A code that is not on the map is drawn in its centre, as a label without a marker.
+  const point = (code: string): Point =>
+    (world.centres[code] && projection(world.centres[code])) ?? [width / 2, HEIGHT / 2];
+  const sizes = sites.map(({ code, regions, forbidden }) => ({
+    at: point(code),
+    width: Math.min(250, Math.max(176, 78 + 6.3 * Math.max(...regions.map(({ name }) => name.length)))),
+    height: 14 + ROW_HEIGHT * (1 + Math.min(regions.length, ROWS_MAX) + Math.sign(forbidden)),
+  }));
+  return { outlines, point, boxes: placeLabels(sizes, width, HEIGHT) };
+}
+
+function siteTone({ regions }: Site): Tone {
+  const tones = regions.map((region) => toneOf(region.health));
+  return tones.includes("bad") ? "bad" : tones.includes("warn") ? "warn" : "good";
+}
+
+function Label({ site, box, classes }: { site: Site; box: Box; classes: number }) {
+  const { regions, forbidden } = site;
+  const unhealthyFirst = regions.toSorted((a, b) => Number(a.health === "healthy") - Number(b.health === "healthy"));
+  const shown = regions.length > ROWS_MAX ? unhealthyFirst.slice(0, ROWS_MAX - 1) : regions;
+  return (
+    <div
+      class={`map-label ${siteTone(site)}`}
+      style={{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px` }}
+    >
+      <strong>{country(site.code)}</strong>
+      {shown.map(({ name, health, share_bps }) => (
+        <div class={toneOf(health)} title={`${name}: ${label(health)}, ${percent(share_bps)}`}>
+          <i class="dot" />
+          <span>{name}</span>
+          <b>{health === "down" && !share_bps ? "down" : percent(share_bps)}</b>
+        </div>
+      ))}
+      {shown.length < regions.length && <small>and {regions.length - shown.length} more</small>}
+      {forbidden > 0 && (
+        <small>{forbidden === classes ? "Forbidden" : `Forbidden for ${forbidden} of ${classes} classes`}</small>
+      )}
+    </div>
+  );
+}
+
+function Marker({ site, at: [x, y], forbidden }: { site: Site; at: Point; forbidden: boolean }) {
+  const share = site.regions.reduce((sum, region) => sum + region.share_bps, 0);
+  const lines = site.regions.map(({ name, health, share_bps }) => `${name}: ${label(health)}, ${percent(share_bps)}`);
+  return (
+    <g class={`marker ${siteTone(site)} ${forbidden ? "forbidden" : ""}`} transform={`translate(${x} ${y})`}>
+      <title>{[country(site.code), ...lines].join("\n")}</title>
+      <circle class="halo" r={5 + Math.sqrt(share) / 4} />
+      <circle class="core" r={4.5} />
+      {forbidden && <path d="M-3 3 3 -3" />}
+    </g>
+  );
+}
+
+/** Arcs from each client group to the other countries that serve it. */
+function flows(traffic: Api["Regions"], sites: Site[], point: (code: string) => Point) {
+  return traffic.groups.flatMap((group) =>
+    sites.map(({ code, regions }) => {
+      const there = group.shares.filter((share) => regions.some(({ name }) => name === share.region));
+      const bps = there.reduce((sum, share) => sum + share.share_bps, 0);
+      if (!bps || code === group.jurisdiction) return null;
+      const [[x1, y1], [x2, y2]] = [point(group.jurisdiction), point(code)];
+      const d = `M${x1} ${y1}Q${(x1 + x2) / 2 + (y2 - y1) / 4} ${(y1 + y2) / 2 - (x2 - x1) / 4} ${x2} ${y2}`;
+      return (
+        <path class="flow" d={d} stroke-width={1.5 + bps / 2500}>
+          <title>{`${percent(bps)} of ${group.name} goes to ${country(code)}`}</title>
+        </path>
+      );
+    }),
+  );
+}
+
+export function RegionMap({ traffic }: { traffic: Api["Regions"] }) {
+  const [world, [element, width], sites] = [useWorld(), useWidth(), sitesOf(traffic)];
+  const shape = JSON.stringify([
+    sites.map(({ code, regions, forbidden }) => [code, regions.map(({ name }) => name), forbidden > 0]),
+    traffic.groups.map((group) => group.jurisdiction),
+  ]);
+  const layout = useMemo(() => world && width > 0 && layOut(world, sites, traffic, width), [world, width, shape]);
+  const site = (code: string) => sites.find((s) => s.code === code);
+  const isForbidden = (code: string) =>
+    traffic.classes > 0 && (traffic.permitted?.includes(code) === false || site(code)?.forbidden === traffic.classes);
+  const fill = (code: string) => (isForbidden(code) ? "forbidden" : site(code) || traffic.permitted ? "permitted" : "");
+  return (
+    <div class="map" ref={element} style={{ height: `${HEIGHT}px` }}>
+      {!layout && <Empty title="Loading the map…" />}
+      {layout && (
+        <svg
+          width={width}
+          height={HEIGHT}
+          role="img"
+          aria-label="Map of the regions. The table below has the same figures."
+        >
+          <pattern id="hatch" width="6" height="6" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">
+            <rect width="6" height="6" />
+            <path d="M3 0v6" />
+          </pattern>
+          {layout.outlines.map(({ code, d }) => (
+            <path class={`land ${fill(code)}`} d={d} data-country={code} />
+          ))}
+          <g>{flows(traffic, sites, layout.point)}</g>
+          {sites.map((s, index) => {
+            const [at, box] = [layout.point(s.code), layout.boxes[index]];
+            return (
+              world?.centres[s.code] && (
+                <g key={s.code}>
+                  {box && <path class="leader" d={`M${at.join()}L${nearest(box, at).join()}`} />}
+                  <Marker site={s} at={at} forbidden={isForbidden(s.code)} />
+                </g>
+              )
+            );
+          })}
+        </svg>
+      )}
+      {layout &&
+        layout.boxes.map((box, i) => box && sites[i] && <Label site={sites[i]} box={box} classes={traffic.classes} />)}
+    </div>
+  );
+}
+
+export function MapLegend() {
+  return (
+    <footer class="legend">
+      <span class="good">
+        <i class="dot" /> Healthy
+      </span>
+      <span class="warn">
+        <i class="dot" /> Degraded or unknown
+      </span>
+      <span class="bad">
+        <i class="dot" /> Down
+      </span>
+      <span>
+        <i class="key forbidden" /> Forbidden
+      </span>
+      <span>
+        <i class="key flow" /> Traffic between countries
+      </span>
+    </footer>
+  );
+}

@@ -1,0 +1,129 @@
+import type { Api } from "../api";
+import { capital, command, duration } from "../format";
+import { useLive } from "../live";
+import { Meter, Region } from "../shares";
+import { Badge, Card, Empty, List, Loaded, Notice, Page, Table, usePaged, type Column } from "../ui";
+import { Timeline } from "./audit";
+
+/** The least lag that fills a bar, so that a few milliseconds do not look alarming. */
+const LAG_SCALE_MS = 10_000;
+
+function Members({ members }: { members: Api["ReplicaLine"][] }) {
+  const scale = Math.max(LAG_SCALE_MS, ...members.map((member) => member.lag_ms ?? 0));
+  const lag = ({ lag_ms, runs }: Api["ReplicaLine"]) =>
+    lag_ms == null ? (
+      <span class="muted">{runs === "primary" ? "–" : "Unknown"}</span>
+    ) : (
+      <Meter fraction={lag_ms / scale} text={duration(lag_ms)} />
+    );
+  const columns: Column<Api["ReplicaLine"]>[] = [
+    ["Member", (m) => <strong>{m.name}</strong>, "name"],
+    ["Region", (m) => <Region name={m.region} />, "name"],
+    ["Role", (m) => <Badge state={m.runs} />],
+    ["Health", (m) => <Badge state={m.health} />],
+    ["Lag", lag],
+    ["Log position", (m) => <span class="muted">{m.position ?? "–"}</span>],
+    ["Last seen", (m) => (m.heard_ms == null ? "–" : `${duration(m.heard_ms)} ago`), "number"],
+  ];
+  return <Table rows={members} columns={columns} />;
+}
+
+function promotion({ to, from, epoch, planned, bound_ms }: Api["PromotionLine"]) {
+  const loss =
+    bound_ms == null
+      ? "The amount of data lost is unknown"
+      : bound_ms
+        ? `Up to ${duration(bound_ms)} of writes may be lost`
+        : "No acknowledged write was lost";
+  return `Last ${planned ? "switchover" : "failover"}: ${to} replaced ${from ?? "an unknown primary"} in epoch ${epoch}. ${loss}.`;
+}
+
+function Database({ database: db }: { database: Api["DatabaseLine"] }) {
+  const blocker = (state: string, { member, why, lift }: Api["ObstacleLine"]) => (
+    <>
+      <Badge state={state} tone={state === "blocked" ? "bad" : "warn"} /> {member && <strong>{member}: </strong>} {why}
+      <p class="muted">To clear it: {lift}</p>
+    </>
+  );
+  const notes = [
+    ...db.obstacles.map((line) => blocker("blocked", line)),
+    ...(db.outlook ?? []).map((line) => blocker("cannot take over", line)),
+    ...(db.risks ?? []).map((risk) => (
+      <>
+        <Badge state="risk" tone="warn" /> {risk}
+      </>
+    )),
+    ...(db.last_promotion ? [promotion(db.last_promotion)] : []),
+    ...(db.routes ?? []).map((text) => (
+      <>
+        <Badge state="route" /> {text}
+      </>
+    )),
+  ];
+  const tools = (
+    <>
+      <span class="muted">
+        Epoch {db.epoch} · {db.writes_wait_for ? "synchronous" : "asynchronous"} replication
+      </span>
+      <Badge state={db.phase} />
+      <Badge state={db.serves ? "accepts writes" : "no writes"} tone={db.serves ? "good" : "bad"} />
+    </>
+  );
+  return (
+    <Card title={db.name} tools={tools}>
+      {db.trouble && (
+        <Notice tone="bad" title="This is the last known state.">
+          {capital(db.trouble)}
+        </Notice>
+      )}
+      {db.outage && (
+        <Notice tone="bad" title="Writes are not acknowledged:">
+          {db.outage}
+        </Notice>
+      )}
+      <Members members={db.members} />
+      <List items={notes} size={10} />
+      {db.timeline?.length ? (
+        <details>
+          <summary>Timeline of the last failover</summary>
+          <Timeline events={db.timeline} />
+        </details>
+      ) : null}
+    </Card>
+  );
+}
+
+function DatabaseList({ databases }: { databases: Api["DatabaseLine"][] }) {
+  const [page, pager] = usePaged(
+    databases.toSorted((a, b) => Number(a.serves) - Number(b.serves)),
+    10,
+  );
+  if (!databases.length) {
+    return (
+      <div class="card">
+        <Empty title="No databases">
+          Start the server with <code>--databases DIR</code> to see replication lag and to fail PostgreSQL over between
+          regions.
+        </Empty>
+      </div>
+    );
+  }
+  return (
+    <>
+      {page.map((database) => (
+        <Database key={database.name} database={database} />
+      ))}
+      {pager}
+    </>
+  );
+}
+
+export function Databases() {
+  return (
+    <Page title="Databases" command={command(["replicas"])}>
+      <Loaded live={useLive<Api["Databases"]>("databases")}>
+        {(data) => <DatabaseList databases={data.databases} />}
+      </Loaded>
+    </Page>
+  );
+}

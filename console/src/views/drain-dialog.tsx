@@ -1,0 +1,197 @@
+// Drains and restores. Only a request that was previewed exactly as it stands can be confirmed.
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { asRequestError, request, type Api, type RequestError } from "../api";
+import { locations, useFleet } from "../fleet";
+import { capital, command } from "../format";
+import { reloadAll } from "../live";
+import { Split } from "../shares";
+import { Store, useStore } from "../store";
+import { Command, ErrorNotice, List, Notice, Select, Table, type Column } from "../ui";
+
+interface Target {
+  action: "drain" | "restore";
+  place: string;
+  service?: string;
+  /** The operator whose drain is restored. */
+  owner?: string;
+}
+type Fields = Record<"place" | "service" | "hours" | "reason", string>;
+interface Outcome {
+  dryRun: boolean;
+  answer?: Api["DrainAnswer"];
+  error?: RequestError;
+}
+
+const opened = new Store<Target | null>(null);
+
+const DURATIONS: [string, string][] = [
+  ["", "When restored"],
+  ["1", "After 1 hour"],
+  ["4", "After 4 hours"],
+  ["24", "After 24 hours"],
+];
+const COLUMNS: Column<Api["SplitChange"]>[] = [
+  [
+    "Class",
+    (s) => (
+      <>
+        <strong>{s.class}</strong>
+        <p class="muted">at {s.group}</p>
+      </>
+    ),
+    "name",
+  ],
+  ["Before", (s) => <Split shares={s.before} />, "wide"],
+  ["After", (s) => <Split shares={s.after} />, "wide"],
+];
+
+export function DrainButton(target: Target) {
+  const name = target.place ? `${capital(target.action)} ${target.place}` : "New drain";
+  return (
+    <button class={target.place ? "small" : "primary"} aria-label={name} onClick={() => opened.set(target)}>
+      {target.place ? capital(target.action) : name}
+    </button>
+  );
+}
+
+function Inputs({ action, fields, onChange }: { action: string; fields: Fields; onChange: (fields: Fields) => void }) {
+  const { regions } = useFleet();
+  const bind = (key: keyof Fields) => ({
+    name: key,
+    value: fields[key],
+    autocomplete: "off",
+    readOnly: action === "restore" && key !== "reason",
+    onInput: (event: { currentTarget: HTMLInputElement }) => onChange({ ...fields, [key]: event.currentTarget.value }),
+  });
+  return (
+    <div class="fields">
+      <label>
+        Location <input {...bind("place")} required list="locations" placeholder="Provider, region or endpoint" />
+      </label>
+      <datalist id="locations">
+        {locations(regions).map((name) => (
+          <option value={name} />
+        ))}
+      </datalist>
+      <label>
+        Service <input {...bind("service")} placeholder="All services" />
+      </label>
+      {action === "drain" && (
+        <label>
+          Ends{" "}
+          <Select
+            name="Ends"
+            value={fields.hours}
+            options={DURATIONS}
+            onChange={(hours) => onChange({ ...fields, hours })}
+          />
+        </label>
+      )}
+      <label class="full">
+        Reason <input {...bind("reason")} required placeholder="Recorded in the audit log" />
+      </label>
+    </div>
+  );
+}
+
+function Result({ action, outcome: { answer, error, dryRun } }: { action: string; outcome: Outcome }) {
+  if (error) {
+    const uncertain = !dryRun && (!error.body || error.body.state_changed);
+    return (
+      <ErrorNotice error={error}>
+        {uncertain && `The ${action} may have been applied: check the active drains.`}
+      </ErrorNotice>
+    );
+  }
+  const done = answer?.changed ? `The ${action} has started.` : "Nothing needed to change.";
+  return (
+    <>
+      <Notice tone={dryRun ? "info" : "good"} title={dryRun ? "Preview. Nothing has changed yet." : done} />
+      <List items={answer?.steps ?? []} size={4} />
+      {dryRun && answer?.splits.length ? <Table rows={answer.splits} columns={COLUMNS} size={4} /> : null}
+    </>
+  );
+}
+
+function DrainForm({ target, close }: { target: Target; close: () => void }) {
+  const [{ action }, { me }] = [target, useFleet()];
+  const [fields, setFields] = useState<Fields>({ service: "", hours: "", reason: "", ...target });
+  const [last, setLast] = useState<Outcome & { fields: Fields }>();
+  const [busy, setBusy] = useState(false);
+  const result = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => result.current?.focus(), [last]);
+  const outcome = last && (last.fields === fields || !last.dryRun) ? last : undefined;
+  const [previewed, done] = [outcome?.answer && outcome.dryRun, outcome?.answer && !outcome.dryRun];
+  const [place, service, reason] = [fields.place.trim(), fields.service.trim() || undefined, fields.reason];
+  const owner = target.owner === me.subject ? undefined : target.owner;
+  const send = async (dryRun: boolean) => {
+    if (busy || done) return;
+    setBusy(true);
+    const for_ms = Number(fields.hours) * 3_600_000 || undefined;
+    const body = { place, service, reason, owner, for_ms, dry_run: dryRun };
+    try {
+      setLast({ fields, dryRun, answer: await request<Api["DrainAnswer"]>(`${action}s`, body) });
+    } catch (error) {
+      setLast({ fields, dryRun, error: asRequestError(error) });
+    }
+    setBusy(false);
+    reloadAll();
+  };
+  const submit = (event: Event) => {
+    event.preventDefault();
+    void send(true);
+  };
+  const flags = { service, owner, for: fields.hours && `${fields.hours}h`, reason: reason || "REASON" };
+  return (
+    <form onSubmit={submit} aria-busy={busy}>
+      <h2 id="dialog-title">
+        {capital(action)} {place}
+      </h2>
+      {!done && <Inputs action={action} fields={fields} onChange={setFields} />}
+      <Command text={command([action, place || "LOCATION"], flags)} />
+      {outcome && (
+        <div class="result" ref={result} tabIndex={-1}>
+          <Result action={action} outcome={outcome} />
+        </div>
+      )}
+      <footer>
+        <span class="muted">
+          {me.role === "viewer" &&
+            `Your role is viewer. You can preview a ${action}, but confirming needs an operator.`}
+        </span>
+        {previewed && (
+          <button key="confirm" type="button" class="primary" aria-disabled={busy} onClick={() => void send(false)}>
+            Confirm {action}
+          </button>
+        )}
+        {!done && (
+          <button key="preview" class={previewed ? "" : "primary"} aria-disabled={busy}>
+            Preview
+          </button>
+        )}
+        <button key="close" type="button" onClick={close}>
+          {done ? "Close" : "Cancel"}
+        </button>
+      </footer>
+    </form>
+  );
+}
+
+export function DrainDialog() {
+  const target = useStore(opened);
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => () => opened.set(null), []);
+  useLayoutEffect(() => {
+    if (!target) return;
+    const opener = document.activeElement;
+    dialog.current?.showModal();
+    dialog.current?.querySelector<HTMLElement>(`[name=${target.place ? "reason" : "place"}]`)?.focus();
+    // A restored drain's button is gone, so the browser cannot return the focus to it.
+    return () => void (opener?.isConnected || document.querySelector("h1")?.focus());
+  }, [target]);
+  return (
+    <dialog ref={dialog} aria-labelledby="dialog-title" onClose={() => dialog.current?.open || opened.set(null)}>
+      {target && <DrainForm key={JSON.stringify(target)} target={target} close={() => dialog.current?.close()} />}
+    </dialog>
+  );
+}

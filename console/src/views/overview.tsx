@@ -1,0 +1,191 @@
+import { useState } from "preact/hooks";
+import type { Api } from "../api";
+import { useFleet } from "../fleet";
+import { capital, command, counted, country, dateTime, duration, percent, rate, time } from "../format";
+import { useLive } from "../live";
+import { MapLegend, RegionMap } from "../map";
+import { route, setQuery, withQuery } from "../session";
+import { Region, Share } from "../shares";
+import { useStore } from "../store";
+import { Badge, Card, Empty, List, Loaded, Page, Search, Select, Table, Tile, toneOf, type Column } from "../ui";
+import { DrainButton } from "./drain-dialog";
+
+const PICKER_SERVICES = 30;
+
+function Tiles() {
+  const { status, regions } = useFleet();
+  const healthy = regions.filter((region) => region.health === "healthy").length;
+  const load = regions.reduce((sum, region) => sum + region.milli_rps, 0);
+  return (
+    <div class="tiles">
+      <Tile
+        name="Status"
+        value={status.summary === "ok" ? "Healthy" : capital(status.summary)}
+        tone={toneOf(status.summary)}
+      >
+        {status.decision ? `Last decision at ${time(status.decision.at_ms)}` : "No plan yet"}
+      </Tile>
+      <Tile name="Regions" value={`${healthy} of ${regions.length}`}>
+        are healthy
+      </Tile>
+      <Tile name="Probers" value={`${status.vantages_eligible} of ${status.vantages_configured}`}>
+        can vote
+      </Tile>
+      <Tile name="Proxies" value={`${status.edges_acked} of ${status.edges}`}>
+        have the current plan
+      </Tile>
+      <Tile name="Traffic" value={rate(load)}>
+        reported by proxies
+      </Tile>
+    </div>
+  );
+}
+
+function item(state: string, title: string, detail?: string) {
+  return (
+    <>
+      <Badge state={state} /> <strong>{title}</strong>
+      {detail && <p class="muted">{detail}</p>}
+    </>
+  );
+}
+
+function problems(status: Api["Status"]) {
+  const leaderless = status.driver && !status.driver.here && !status.driver.name;
+  return [
+    ...(status.store === "ok" ? [] : [item("alarm", "Store", status.store)]),
+    ...(leaderless ? [item("alarm", "No server is the leader")] : []),
+    ...status.unwell.map((s) =>
+      item(s.health, s.what.replace(/^place /, ""), `For ${duration(s.for_ms)}: ${s.evidence}`),
+    ),
+    ...status.alarms.map((alarm) => (
+      <>
+        <Badge state="alarm" /> {alarm}
+      </>
+    )),
+    ...status.shed.map((shed) => item("shedding", `${percent(shed.share_bps)} of ${shed.class} at ${shed.group}`)),
+  ];
+}
+
+function activity(status: Api["Status"]) {
+  const switches = { "Safety moves": status.automation_safety, "Cost moves and failback": status.automation_economic };
+  return [
+    ...(status.decision ? [item("decision", `#${status.decision.id}`, status.decision.summary)] : []),
+    ...Object.entries(switches).flatMap(([name, s]) => (s.on ? [] : [item("paused", name, `By ${s.by}: ${s.reason}`)])),
+    ...(status.freezes ?? []).map((freeze) => item("freeze", `Until ${dateTime(freeze.until_ms)}`, freeze.reason)),
+    ...(status.overrides ?? []).map((text) => (
+      <>
+        <Badge state="override" /> {text}
+      </>
+    )),
+    ...status.drains.map((drain) => item("drain", drain.place, `By ${drain.by}: ${drain.reason}`)),
+    ...(status.insecure_plaintext ? [item("insecure", "The server uses plain text beyond loopback")] : []),
+    ...status.waits.map((text) => (
+      <>
+        <Badge state="waiting" /> {text}
+      </>
+    )),
+  ];
+}
+
+/** Links a loss to its what-if. */
+function gap(text: string) {
+  const [, lost, rest] = /^losing ([\w./-]+): (.*)/.exec(text) ?? [];
+  if (!lost) return capital(text);
+  return (
+    <>
+      <a href={withQuery("#/what-if", { lose: lost })}>Losing {lost}</a>
+      <p class="muted clamp">{rest}</p>
+    </>
+  );
+}
+
+function TrafficPicker({ traffic }: { traffic: string }) {
+  const [search, setSearch] = useState("");
+  const { data } = useLive<Api["Services"]>(withQuery("services", { search, limit: PICKER_SERVICES }));
+  const names = data?.services.flatMap((s) => [s.name, ...(s.classes.length > 1 ? s.classes.map((c) => c.name) : [])]);
+  const options = [...new Set([...(names ?? []), traffic])].filter(Boolean).sort();
+  const total = useLive<Api["Services"]>("services?limit=0").data?.total ?? 0;
+  return (
+    <>
+      {total > PICKER_SERVICES && <Search name="Find a service" value={search} onChange={setSearch} />}
+      <Select
+        name="Traffic"
+        value={traffic}
+        options={[["", "All traffic"], ...options]}
+        onChange={(to) => setQuery({ traffic: to })}
+      />
+    </>
+  );
+}
+
+function RegionTable({ traffic }: { traffic: Api["Regions"] }) {
+  const { drains } = useFleet().status;
+  const isDrained = (name: string) => drains.some((d) => !d.service && `${name}/`.startsWith(`${d.place}/`));
+  const residency = ({ forbidden_classes: count }: Api["RegionLine"]) =>
+    !count
+      ? "Permitted"
+      : count === traffic.classes
+        ? "Forbidden"
+        : `Forbidden for ${count} of ${traffic.classes} classes`;
+  const columns: Column<Api["RegionLine"]>[] = [
+    ["Region", (r) => <Region name={r.name} />, "name"],
+    ["Country", (r) => country(r.jurisdiction)],
+    [
+      "Health",
+      (r) => (
+        <>
+          <Badge state={r.health} /> {isDrained(r.name) && <Badge state="drained" />}
+        </>
+      ),
+    ],
+    ["Planned share", (r) => <Share region={r.name} bps={r.share_bps} />],
+    ["Total load", (r) => rate(r.milli_rps), "number"],
+    ["Capacity", (r) => rate(r.capacity_milli_rps), "number"],
+    ["Residency", (r) => <span class="muted">{residency(r)}</span>],
+    ["Action", (r) => <DrainButton action="drain" place={r.name} />, "number"],
+  ];
+  return <Table rows={traffic.regions} columns={columns} id={(region) => region.name} size={50} />;
+}
+
+export function Overview() {
+  const { status } = useFleet();
+  const selected = useStore(route).query.get("traffic") ?? "";
+  const traffic = useLive<Api["Regions"]>(withQuery("regions", { traffic: selected }));
+  const wrong = problems(status);
+  return (
+    <Page title="Overview" command={command(["status"])}>
+      <Tiles />
+      <div class="overview">
+        <Card title="Traffic by region" tools={<TrafficPicker traffic={selected} />}>
+          <Loaded live={traffic}>{(data) => <RegionMap traffic={data} />}</Loaded>
+          <MapLegend />
+        </Card>
+        <div class="column">
+          <Card
+            title="What is wrong"
+            tools={wrong.length > 0 && <Badge state={counted(wrong.length, "problem")} tone="bad" />}
+          >
+            {wrong.length ? (
+              <List items={wrong} size={4} />
+            ) : (
+              <Empty title="Nothing">Nothing is down or degraded, and there are no alarms.</Empty>
+            )}
+          </Card>
+          <Card title="What is unprotected">
+            <List items={status.unprotected.map(gap)} size={3} />
+            {!status.unprotected.length && (
+              <Empty title="Nothing">The fleet can lose any one provider or region.</Empty>
+            )}
+          </Card>
+        </div>
+      </div>
+      <Card title="Regions" tools={<span class="muted">{selected || "All traffic"}</span>}>
+        <Loaded live={traffic}>{(data) => <RegionTable traffic={data} />}</Loaded>
+      </Card>
+      <Card title="Decisions and overrides">
+        <List items={activity(status)} />
+      </Card>
+    </Page>
+  );
+}

@@ -1,0 +1,127 @@
+//! Summaries of regions and services, and the caller's identity.
+
+use crate::RegionShare;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// `GET /v1/whoami`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WhoAmI {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// The name under which the caller's actions are audited.
+    pub subject: String,
+    /// `viewer`, `operator` or `admin`.
+    pub role: String,
+}
+
+/// `GET /v1/regions`: each region's health and its share of the selected traffic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Regions {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// Number of selected classes.
+    pub classes: u32,
+    /// The countries that the configuration permits for at least one selected class; null if one may run anywhere.
+    pub permitted: Option<Vec<String>>,
+    /// The regions that may have endpoints.
+    pub regions: Vec<RegionLine>,
+    /// The client groups that send any of the selected traffic.
+    pub groups: Vec<GroupLine>,
+}
+
+/// One region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RegionLine {
+    /// `provider/region`.
+    pub name: String,
+    /// The region's country.
+    pub jurisdiction: String,
+    /// `healthy`, `degraded`, `down` or `unknown`; `unreachable` if clients cannot reach it but there is no quorum.
+    pub health: String,
+    /// Planned share of the selected traffic in basis points, weighted by demand.
+    pub share_bps: u16,
+    /// Measured rate of all classes, in thousandths of a request per second; 0 if no edge reports any.
+    pub milli_rps: u64,
+    /// Declared capacity, in thousandths of a request per second.
+    pub capacity_milli_rps: u64,
+    /// Number of selected classes that residency or policy forbids here.
+    pub forbidden_classes: u32,
+}
+
+/// One client group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupLine {
+    pub name: String,
+    /// The country of its edges.
+    pub jurisdiction: String,
+    /// The destinations of its part of the selected traffic.
+    pub shares: Vec<RegionShare>,
+}
+
+/// `GET /v1/services`: one page of services. Those with problems come first, and the rest are in configuration order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Services {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// Number of matching services on all pages.
+    pub total: u32,
+    pub services: Vec<ServiceLine>,
+}
+
+/// One service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServiceLine {
+    pub name: String,
+    pub domains: Vec<String>,
+    pub classes: Vec<ClassLine>,
+    /// Number of configured endpoints.
+    pub endpoints: u32,
+    /// Number of endpoints that are healthy.
+    pub endpoints_healthy: u32,
+    /// Planned shares of all its classes, weighted by demand.
+    pub shares: Vec<RegionShare>,
+}
+
+/// One residency class.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClassLine {
+    /// Class name, such as `payroll/eu`.
+    pub name: String,
+    /// The countries that the configuration permits; null for anywhere. Policy may forbid some of them.
+    pub permitted: Option<Vec<String>>,
+}
+
+/// `GET /v1/services/{name}/history`: the changes of a service's shares and pods that this server has seen since it
+/// started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServiceHistory {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    /// The server's time, in Unix milliseconds.
+    pub now_ms: i64,
+    /// Oldest first. Each holds until the next. The oldest are dropped when the server's limit is reached.
+    pub samples: Vec<ServiceSample>,
+}
+
+/// A service's shares and pods from one moment on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ServiceSample {
+    /// Unix milliseconds.
+    pub at_ms: i64,
+    /// Planned shares of all its classes, weighted by the demand at that time.
+    pub shares: Vec<RegionShare>,
+    /// Empty if the service has no workloads.
+    pub pods: Vec<RegionPods>,
+}
+
+/// A service's pods in one region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RegionPods {
+    /// `provider/region`.
+    pub region: String,
+    /// Ready pods, as last reported.
+    pub ready: u32,
+    /// Replicas that Tidegate wants.
+    pub wanted: u32,
+}

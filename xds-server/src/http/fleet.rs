@@ -1,0 +1,158 @@
+//! Summaries of regions and services, and the caller's identity.
+
+use super::auth::Caller;
+use super::extract::{PathParams, QueryParams};
+use super::{HttpError, JsonResult, Shared};
+use crate::shares::Shares;
+use crate::{clock, outages};
+use axum::Json;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api as api;
+use tidegate_controller::Model;
+use tidegate_domain::{ClassIx, Fleet, Health, MoveKind, Permitted, RegionIx, Service};
+use utoipa::IntoParams;
+
+/// Default and maximum number of services on a page.
+const PAGE_MAX: usize = 1_000;
+
+#[utoipa::path(get, path = "/v1/whoami", responses((status = 200, body = api::WhoAmI)))]
+pub(super) async fn whoami(caller: Caller) -> Json<api::WhoAmI> {
+    let role = caller.role.as_str().to_owned();
+    Json(api::WhoAmI { api_version: api::VERSION.to_owned(), subject: caller.subject, role })
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct RegionQuery {
+    /// A service such as `payroll`, or a class such as `payroll/eu`. The default is all traffic.
+    traffic: Option<String>,
+}
+
+#[utoipa::path(get, path = "/v1/regions", params(RegionQuery), responses((status = 200, body = api::Regions)))]
+pub(super) async fn regions(_: Caller, app: Shared, query: QueryParams<RegionQuery>) -> JsonResult<api::Regions> {
+    let model = app.model()?;
+    let (fleet, shares) = (&model.fleet, Shares::new(&model));
+    let classes = match query.0.traffic.as_deref() {
+        Some(traffic) => selected_classes(fleet, traffic)?,
+        None => (0..fleet.classes.len()).map(ClassIx::from).collect(),
+    };
+    let groups = fleet.groups.iter().enumerate().map(|(i, group)| api::GroupLine {
+        name: group.name.to_string(),
+        jurisdiction: group.jurisdiction.to_string(),
+        shares: shares.of(&classes, Some(i.into())),
+    });
+    Ok(Json(api::Regions {
+        api_version: api::VERSION.to_owned(),
+        classes: count(classes.len()),
+        permitted: permitted(fleet, &classes),
+        regions: region_lines(&model, &classes, &shares.of(&classes, None)),
+        groups: groups.filter(|group| !group.shares.is_empty()).collect(),
+    }))
+}
+
+fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare]) -> Vec<api::RegionLine> {
+    let fleet = &model.fleet;
+    let (loads, unreachable) = (model.loads.by_region(clock::mono()), outages::unreachable_regions(model));
+    let serving = fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only);
+    let lines = serving.map(|(i, region)| {
+        let (ix, name) = (RegionIx::from(i), region.name.to_string());
+        // Policy has answers only for countries with endpoints.
+        let denies = |class: ClassIx, kind: MoveKind| {
+            model.mask.answers.get(&(class, region.jurisdiction, kind)).is_some_and(|answer| !answer.allow)
+        };
+        let forbids = |class: ClassIx| !fleet.permits(class, ix) || MoveKind::ALL.iter().all(|k| denies(class, *k));
+        let health = if unreachable.contains(&ix) { "unreachable" } else { outages::region_health(model, ix).as_str() };
+        api::RegionLine {
+            jurisdiction: region.jurisdiction.to_string(),
+            health: health.to_owned(),
+            share_bps: shares.iter().find(|share| share.region == name).map_or(0, |share| share.share_bps),
+            milli_rps: loads.get(&name).map_or(0, |(rate, _)| *rate),
+            capacity_milli_rps: region.capacity.0,
+            forbidden_classes: count(classes.iter().filter(|class| forbids(**class)).count()),
+            name,
+        }
+    });
+    lines.collect()
+}
+
+fn selected_classes(fleet: &Fleet, traffic: &str) -> Result<Vec<ClassIx>, HttpError> {
+    let name = traffic.split('/').next().unwrap_or(traffic);
+    let mut classes = service(fleet, name)?.classes.clone();
+    classes.retain(|class| name == traffic || fleet.class_name(*class) == traffic);
+    if classes.is_empty() {
+        return Err(HttpError::not_found(format!("the fleet has no class `{traffic}`"), "GET /v1/services lists them"));
+    }
+    Ok(classes)
+}
+
+fn service<'a>(fleet: &'a Fleet, name: &str) -> Result<&'a Service, HttpError> {
+    let found = fleet.services.iter().find(|service| service.name.as_str() == name);
+    found.ok_or_else(|| {
+        HttpError::not_found(format!("the fleet has no service `{name}`"), "GET /v1/services lists them")
+    })
+}
+
+/// The union of the classes' permitted countries, or `None` for anywhere.
+fn permitted(fleet: &Fleet, classes: &[ClassIx]) -> Option<Vec<String>> {
+    let mut all = BTreeSet::new();
+    for class in classes {
+        let Permitted::Only(countries) = &fleet.classes[class.at()].permitted else { return None };
+        all.extend(countries.iter().map(ToString::to_string));
+    }
+    Some(all.into_iter().collect())
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ServiceQuery {
+    /// Return only services whose name or domain contains this text, in any case. An exact name comes first.
+    search: Option<String>,
+    /// Skip this many services.
+    offset: Option<usize>,
+    /// Maximum number of services, up to 1,000.
+    limit: Option<usize>,
+}
+
+#[utoipa::path(get, path = "/v1/services", params(ServiceQuery), responses((status = 200, body = api::Services)))]
+pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQuery>) -> JsonResult<api::Services> {
+    let (model, ServiceQuery { search, offset, limit }) = (app.model()?, query.0);
+    let (fleet, shares, search) = (&model.fleet, Shares::new(&model), search.unwrap_or_default().to_lowercase());
+    let mut endpoints: BTreeMap<usize, (u32, u32)> = BTreeMap::new();
+    for (i, endpoint) in fleet.endpoints.iter().enumerate() {
+        let (all, healthy) = endpoints.entry(endpoint.service.at()).or_default();
+        *all += 1;
+        *healthy += u32::from(model.state.endpoints.get(i).is_some_and(|state| state.health == Health::Healthy));
+    }
+    let matches = |s: &Service| s.name.as_str().contains(&search) || s.domains.iter().any(|d| d.contains(&search));
+    let found = fleet.services.iter().enumerate().filter(|(_, service)| matches(service));
+    let mut found: Vec<_> = found.map(|(i, s)| (s, endpoints.get(&i).copied().unwrap_or_default())).collect();
+    found.sort_by_key(|(service, (all, healthy))| (service.name.as_str() != search, all == healthy));
+    let page = found.iter().skip(offset.unwrap_or(0)).take(limit.map_or(PAGE_MAX, |limit| limit.min(PAGE_MAX)));
+    let class = |c: &ClassIx| api::ClassLine { name: fleet.class_name(*c), permitted: permitted(fleet, &[*c]) };
+    let lines = page.map(|(service, (all, healthy))| api::ServiceLine {
+        name: service.name.to_string(),
+        domains: service.domains.clone(),
+        classes: service.classes.iter().map(class).collect(),
+        endpoints: *all,
+        endpoints_healthy: *healthy,
+        shares: shares.of(&service.classes, None),
+    });
+    let services = lines.collect();
+    Ok(Json(api::Services { api_version: api::VERSION.to_owned(), total: count(found.len()), services }))
+}
+
+#[utoipa::path(get, path = "/v1/services/{name}/history", params(("name" = String, Path)), responses((status = 200, body = api::ServiceHistory)))]
+pub(super) async fn service_history(
+    _: Caller,
+    app: Shared,
+    PathParams(name): PathParams<String>,
+) -> JsonResult<api::ServiceHistory> {
+    service(&app.model()?.fleet, &name)?;
+    let samples = app.service_history.of(&name);
+    Ok(Json(api::ServiceHistory { api_version: api::VERSION.to_owned(), now_ms: clock::wall().0, samples }))
+}

@@ -1,0 +1,118 @@
+//! Keeps the recent changes of each service's shares and pods in memory, for charts.
+
+use crate::app::App;
+use crate::shares::Shares;
+use crate::{clock, lock};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_api::{RegionPods, ServiceSample};
+use tidegate_controller::Model;
+
+/// Changes within this interval become one sample.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Samples of all services together, divided equally. A service that has used its part loses its oldest sample.
+const SAMPLES_MAX: usize = 30_000;
+/// Samples of one service, which bounds a response.
+const SERVICE_SAMPLES_MAX: usize = 1_000;
+
+/// Samples by service name, oldest first.
+#[derive(Default)]
+pub(crate) struct ServiceHistory(Mutex<BTreeMap<String, VecDeque<ServiceSample>>>);
+
+impl ServiceHistory {
+    pub(crate) fn of(&self, service: &str) -> Vec<ServiceSample> {
+        lock(&self.0).get(service).into_iter().flatten().cloned().collect()
+    }
+
+    /// Adds the samples that differ from their service's last one, and forgets services that have none.
+    fn record(&self, samples: Vec<(String, ServiceSample)>) {
+        let limit = (SAMPLES_MAX / samples.len().max(1)).clamp(2, SERVICE_SAMPLES_MAX);
+        let mut all = lock(&self.0);
+        let mut previous = std::mem::take(&mut *all);
+        for (name, sample) in samples {
+            let mut history = previous.remove(&name).unwrap_or_default();
+            if history.back().is_none_or(|last| (&last.shares, &last.pods) != (&sample.shares, &sample.pods)) {
+                // Charts need ordered times, even if the clock is set back.
+                let at_ms = history.back().map_or(sample.at_ms, |last| sample.at_ms.max(last.at_ms + 1));
+                history.push_back(ServiceSample { at_ms, ..sample });
+            }
+            history.drain(..history.len().saturating_sub(limit));
+            all.insert(name, history);
+        }
+    }
+}
+
+/// Samples the snapshot whenever the plan or the ready pods have changed.
+pub(crate) async fn run(app: Arc<App>) {
+    let mut sampled = None;
+    loop {
+        if let Some(model) = app.model.load_full().filter(|model| model.plan.is_some()) {
+            let ready: Vec<u32> = model.pods.pools.iter().map(|pool| pool.ready).collect();
+            let state = Some((model.fleet.revision, model.generation, ready));
+            if sampled != state {
+                sampled = state;
+                let app = Arc::clone(&app);
+                let _ = tokio::task::spawn_blocking(move || app.service_history.record(samples(&model))).await;
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn samples(model: &Model) -> Vec<(String, ServiceSample)> {
+    let (fleet, shares, at_ms) = (&model.fleet, Shares::new(model), clock::wall().0);
+    let mut pods = vec![BTreeMap::<_, (u32, u32)>::new(); fleet.services.len()];
+    // Several pools may watch one Deployment.
+    let mut counted = BTreeSet::new();
+    for (ix, pool) in fleet.pools() {
+        let placement = fleet.placement_of(ix);
+        let Some(class) = placement.classes.first() else { continue };
+        let service = fleet.classes[class.at()].service;
+        let (ready, wanted) = pods[service.at()].entry(fleet.cluster_of(ix).region).or_default();
+        if counted.insert((service, pool.cluster, &placement.deployment)) {
+            *ready = ready.saturating_add(model.pods.pools.get(ix.at()).map_or(0, |observed| observed.ready));
+        }
+        *wanted = wanted.saturating_add(model.plan.as_ref().and_then(|plan| plan.replicas_of(ix)).unwrap_or(0));
+    }
+    let samples = fleet.services.iter().zip(pods).map(|(service, pods)| {
+        let pods = pods.into_iter().map(|(region, (ready, wanted))| {
+            let region = fleet.regions[region.at()].name.to_string();
+            RegionPods { region, ready, wanted }
+        });
+        let sample = ServiceSample { at_ms, shares: shares.of(&service.classes, None), pods: pods.collect() };
+        (service.name.to_string(), sample)
+    });
+    samples.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(service: &str, at_ms: i64, ready: u32) -> (String, ServiceSample) {
+        let pods = vec![RegionPods { region: "aws/a".to_owned(), ready, wanted: 1 }];
+        (service.to_owned(), ServiceSample { at_ms, shares: Vec::new(), pods })
+    }
+
+    #[test]
+    fn history_keeps_only_changes_in_order_and_forgets_removed_services() {
+        let history = ServiceHistory::default();
+        history.record(vec![sample("web", 10, 1), sample("old", 10, 1)]);
+        for (at_ms, ready) in [(20, 1), (30, 2), (5, 3)] {
+            history.record(vec![sample("web", at_ms, ready)]);
+        }
+        assert_eq!(history.of("web").iter().map(|s| s.at_ms).collect::<Vec<_>>(), [10, 30, 31]);
+        assert_eq!(history.of("old"), []);
+    }
+
+    #[test]
+    fn history_of_a_large_fleet_drops_its_oldest_samples() {
+        let history = ServiceHistory::default();
+        for round in 0..40_u32 {
+            history.record((0..1_000).map(|i| sample(&format!("s{i}"), round.into(), round)).collect());
+        }
+        let kept = history.of("s7");
+        assert_eq!((kept.len(), kept[0].at_ms), (SAMPLES_MAX / 1_000, 10));
+    }
+}
