@@ -25,11 +25,15 @@ pub(crate) struct Admin {
 }
 
 pub(crate) fn router(admin: Admin) -> Router {
+    Router::new().route("/config_dump", get(config_dump)).with_state(admin.clone()).merge(metrics_router(admin))
+}
+
+/// The pages that other hosts may read. The configuration is left out, because it lists every backend's address.
+pub(crate) fn metrics_router(admin: Admin) -> Router {
     Router::new()
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/ready", get(ready))
-        .route("/config_dump", get(config_dump))
         .with_state(admin)
 }
 

@@ -39,6 +39,9 @@ pub struct Args {
     /// Address of /metrics, /healthz, /ready and /config_dump; keep it on loopback.
     #[arg(long, default_value = "127.0.0.1:9901")]
     pub admin: SocketAddr,
+    /// A second address for /metrics, /healthz and /ready, without /config_dump. It need not be on loopback.
+    #[arg(long, value_name = "ADDR")]
+    pub metrics: Option<SocketAddr>,
     /// Bind a listener to a different address than configured: NAME=ADDRESS:PORT.
     #[arg(long = "listen-override", value_parser = listen_override)]
     pub listen_overrides: Vec<(String, SocketAddr)>,

@@ -91,6 +91,10 @@ impl Edge {
             State::default()
         });
         let writer = StateWriter::start(args.state_dir.clone(), metrics).context("cannot start the state writer")?;
+        let metrics_socket = match args.metrics {
+            Some(at) => Some((at, admin_socket(at).await.with_context(|| format!("--metrics {at}"))?)),
+            None => None,
+        };
         let admin_socket = admin_socket(args.admin).await.with_context(|| format!("--admin {}", args.admin))?;
         let admin = admin_socket.as_ref().map_or(Ok(args.admin), TcpListener::local_addr).context("--admin")?;
 
@@ -105,15 +109,10 @@ impl Edge {
             group: args.group.clone(),
             identity: identity.clone(),
         };
-        background_tasks.push(tokio::spawn(async move {
-            let socket = match admin_socket {
-                Some(socket) => socket,
-                None => bind_when_free(admin).await,
-            };
-            if let Err(error) = axum::serve(socket, admin::router(pages)).await {
-                tracing::error!(%error, "the admin server stopped");
-            }
-        }));
+        if let Some((address, socket)) = metrics_socket {
+            background_tasks.push(tokio::spawn(serve_pages(address, socket, admin::metrics_router(pages.clone()))));
+        }
+        background_tasks.push(tokio::spawn(serve_pages(admin, admin_socket, admin::router(pages))));
         let mut config = ads::client_config(args.servers.clone(), &args.node, &args.group, &state);
         config.connect = identity_connector(identity);
         // Load reports go to whichever server the subscriber is connected to.
@@ -189,6 +188,16 @@ async fn admin_socket(address: SocketAddr) -> std::io::Result<Option<TcpListener
             Ok(None)
         }
         bound => bound.map(Some),
+    }
+}
+
+async fn serve_pages(address: SocketAddr, socket: Option<TcpListener>, pages: axum::Router) {
+    let socket = match socket {
+        Some(socket) => socket,
+        None => bind_when_free(address).await,
+    };
+    if let Err(error) = axum::serve(socket, pages).await {
+        tracing::error!(%address, %error, "the admin server stopped");
     }
 }
 

@@ -72,7 +72,7 @@ struct Run {
     /// Use a fixed target list (JSON or a cached copy) instead of a server's.
     #[arg(long, conflicts_with = "server")]
     targets: Option<PathBuf>,
-    /// Address of /metrics and /healthz.
+    /// Address of /metrics, /healthz and /readyz. The prober is ready once it has a target list.
     #[arg(long)]
     metrics: Option<SocketAddr>,
     /// Margin added to three times a target's baseline latency to get its timeout, in milliseconds.
@@ -209,7 +209,8 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     let mut services: JoinSet<anyhow::Result<()>> = JoinSet::new();
     if let Some(address) = run.metrics {
         let listener = TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?;
-        services.spawn(metrics::serve(listener, (Arc::clone(&metrics), handle.snapshot(), identity.clone())));
+        let shared = (Arc::clone(&metrics), handle.snapshot(), identity.clone());
+        services.spawn(metrics::serve(listener, shared, list_out.subscribe()));
     }
     services.spawn(infallible(Identity::watch(identity)));
     let to = Arc::clone(&handle);

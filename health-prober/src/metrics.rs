@@ -13,6 +13,7 @@ use prometheus::{
 use std::sync::Arc;
 use tidegate_detector::gossip::task::Snapshot;
 use tidegate_detector::probe::ProbeKind;
+use tidegate_detector::probe::ProbeList;
 use tidegate_identity::Identity;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -107,10 +108,20 @@ async fn page(State((metrics, gossip, identity)): State<Shared>) -> Result<Strin
     text.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
-/// Serves `/metrics` and `/healthz` until it is dropped.
-pub(crate) async fn serve(listener: TcpListener, shared: Shared) -> anyhow::Result<()> {
+type Lists = watch::Receiver<Option<Arc<ProbeList>>>;
+
+async fn ready(State(lists): State<Lists>) -> (StatusCode, &'static str) {
+    if lists.borrow().is_some() {
+        (StatusCode::OK, "ready\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "no target list yet: check --server, --name and the prober's log\n")
+    }
+}
+
+/// Serves `/metrics`, `/healthz` and `/readyz` until it is dropped.
+pub(crate) async fn serve(listener: TcpListener, shared: Shared, lists: Lists) -> anyhow::Result<()> {
     let routes = Router::new().route("/metrics", get(page)).route("/healthz", get(async || "ok\n")).with_state(shared);
-    axum::serve(listener, routes).await.context("metrics page")
+    axum::serve(listener, routes.route("/readyz", get(ready).with_state(lists))).await.context("metrics page")
 }
 
 #[cfg(test)]

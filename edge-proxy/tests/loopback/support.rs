@@ -286,6 +286,7 @@ pub(crate) fn args(server: SocketAddr, state: &Path) -> Args {
         tls: TlsArgs::default(),
         state_dir: state.to_owned(),
         admin: "127.0.0.1:0".parse().unwrap(),
+        metrics: None,
         listen_overrides: vec![("public".into(), "127.0.0.1:0".parse().unwrap())],
         log_format: LogFormat::Text,
         worker_threads: Some(2),
