@@ -27,8 +27,8 @@ spec:
         - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
       containers:
         - name: agent
-          image: registry.example/tidegate/cluster-agent:0.1.0
-          command: [cluster-agent]
+          image: registry.example/tidegate:0.1.0
+          command: [/usr/bin/cluster-agent]
           args:
             - --cluster=gcp-nl-1
             - --server=https://tidegate-1.example:8401

@@ -14,7 +14,7 @@ mod cluster;
 mod control_plane;
 mod fake_gateway;
 mod fake_nodes;
-pub(crate) mod real_node;
+pub mod real_node;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use control_plane::Host;

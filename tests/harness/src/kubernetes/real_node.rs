@@ -1,10 +1,10 @@
 //! A real kubelet with containerd, isolated from the machine by namespaces and a cgroup subtree.
 
-use super::{ControlPlane, program, tools};
+use super::{ControlPlane, Host, Rates, program, tools};
 use crate::ledger::{Slot, home};
-use crate::network::{Network, namespace, on_path};
+use crate::network::{Interconnect, Network, add_node_site, namespace, on_path};
 use crate::process::{ChildProcess, ProcessSpec, until};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::resource::{Resource, getrlimit};
 use serde_json::json;
@@ -13,10 +13,11 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The only image. It holds busybox, and its default command makes it the pause image too.
-pub(crate) const IMAGE: &str = "registry.invalid/busybox:1";
+/// The image that every node has. It holds busybox, and its default command makes it the pause image too.
+pub const IMAGE: &str = "registry.invalid/busybox:1";
 const SCRIPT: &str = include_str!("real_node.sh");
 const UNSHARE: [&str; 9] =
     ["unshare", "--mount", "--pid", "--cgroup", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc"];
@@ -32,7 +33,8 @@ fn runtime() -> PathBuf {
 }
 
 /// The reason why this machine cannot run a real node, if there is one.
-pub(crate) fn unsupported() -> Option<String> {
+#[must_use]
+pub fn unsupported() -> Option<String> {
     let succeeds = |argv: &[&str]| {
         std::process::Command::new(argv[0]).args(&argv[1..]).output().is_ok_and(|output| output.status.success())
     };
@@ -130,6 +132,46 @@ impl RealNode {
         };
         ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.log_tail()))?;
         Ok(Self { _process: process })
+    }
+}
+
+/// A cluster of one real node on a network of its own. Unlike the nodes of scenarios, it implements Services.
+#[derive(Debug)]
+pub struct SingleNodeCluster {
+    /// The address of the node and its API server. A Service with this external IP is reachable from pods and tests.
+    pub node_ip: Ipv4Addr,
+    /// The address at which pods reach this process.
+    pub own_ip: Ipv4Addr,
+    // Dropped before the control plane, which owns its network.
+    _node: RealNode,
+    pub control_plane: ControlPlane,
+}
+
+impl SingleNodeCluster {
+    /// Starts with state and logs in `dir`, and imports the archive `image`. Check [`unsupported`] first.
+    pub async fn start(dir: &Path, image: &Path) -> Result<Self> {
+        let slot = Arc::new(Slot::take(&home())?);
+        let (network, fallback) = Network::open(&slot, &[], Interconnect::Bridge)?;
+        ensure!(fallback.is_none(), "no network namespaces: {}", fallback.unwrap_or_default());
+        let (own_ip, node_ip, site) = (network.address(1), network.address(100), "cluster".to_owned());
+        add_node_site(&slot, &site, node_ip)?;
+        let host = Host { network: Arc::new(network), slot, site, ip: node_ip };
+        let control_plane = ControlPlane::start_on(host, dir, Rates::Raised).await?;
+        let node_dir = control_plane.kubeconfig().with_file_name("node");
+        std::fs::create_dir_all(&node_dir)?;
+        std::os::unix::fs::symlink(std::path::absolute(image)?, node_dir.join("extra-image.tar"))?;
+        // Zeros leave the machine's connection tracking limits and the OOM score alone.
+        let proxy = json!({
+            "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
+            "kind": "KubeProxyConfiguration",
+            "clientConnection": { "kubeconfig": control_plane.kubeconfig() },
+            "mode": "nftables",
+            "conntrack": { "maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s" },
+            "oomScoreAdj": 0,
+        });
+        std::fs::write(node_dir.join("kube-proxy.json"), proxy.to_string())?;
+        let node = RealNode::start(&control_plane, 101..=200).await?;
+        Ok(Self { node_ip, own_ip, _node: node, control_plane })
     }
 }
 

@@ -46,6 +46,12 @@ layer=$(sha256sum <image/layer.tar | cut -c1-64)
 sed -i "s/LAYER/$layer/" image/config.json
 tar -C image -cf image.tar manifest.json config.json layer.tar
 ctr --connect-timeout 60s -n k8s.io images import image.tar
+[ ! -e extra-image.tar ] || ctr -n k8s.io images import extra-image.tar
 
+if [ -e kube-proxy.json ]; then
+  # This setting and kube-proxy's rules belong to the node's network namespace.
+  echo 1 >/proc/sys/net/ipv4/ip_forward
+  kube-proxy --config kube-proxy.json >kube-proxy.log 2>&1 &
+fi
 kubelet --config kubelet.json --kubeconfig ../admin.kubeconfig --cert-dir pki --node-ip "$address" --oom-score-adj 0 &
 wait -n

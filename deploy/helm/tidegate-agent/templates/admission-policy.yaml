@@ -1,0 +1,65 @@
+{{- /* A test keeps this equal to deploy/kubernetes/admission-policy.yaml, which explains it. */}}
+{{- if .Values.admissionPolicy }}
+{{- $name := include "tidegate.name" . -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  {{- include "tidegate.metadata" (list . $name "") | nindent 2 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments] }
+      - { apiGroups: [autoscaling], apiVersions: [v2], operations: [UPDATE], resources: [horizontalpodautoscalers] }
+      - { apiGroups: [keda.sh], apiVersions: [v1alpha1], operations: [UPDATE], resources: [scaledobjects] }
+  matchConditions:
+    - name: agent-only
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}'
+  variables:
+    - name: field
+      expression: >-
+        {'deployments': 'replicas', 'horizontalpodautoscalers': 'minReplicas', 'scaledobjects': 'minReplicaCount'}
+        [request.resource.resource]
+    - name: ownAnnotations
+      expression: >-
+        ['tidegate/term', 'tidegate/generation'] +
+        (request.resource.resource == 'scaledobjects' ? ['tidegate/paused', 'autoscaling.keda.sh/paused-replicas'] : [])
+    - name: annotations
+      expression: object.metadata.?annotations.orValue({})
+    - name: oldAnnotations
+      expression: oldObject.metadata.?annotations.orValue({})
+    # [term, generation]; a missing or malformed annotation counts as 0.
+    - name: fence
+      expression: >-
+        ['tidegate/term', 'tidegate/generation'].map(k, variables.annotations[?k].orValue(''))
+        .map(v, v.matches('^[0-9]{1,19}$') ? uint(v) : 0u)
+    - name: oldFence
+      expression: >-
+        ['tidegate/term', 'tidegate/generation'].map(k, variables.oldAnnotations[?k].orValue(''))
+        .map(v, v.matches('^[0-9]{1,19}$') ? uint(v) : 0u)
+  validations:
+    - message: "stale term: tidegate/term and tidegate/generation must be set and must not fall"
+      expression: >-
+        variables.fence[0] > variables.oldFence[0] ||
+        (variables.fence[0] > 0u && variables.fence[0] == variables.oldFence[0] &&
+        variables.fence[1] >= variables.oldFence[1])
+    - message: the agent may change only the replica number in spec
+      expression: >-
+        [dyn(object.spec), dyn(oldObject.spec)].all(spec, spec.all(k,
+        k == variables.field || dyn(object.spec)[?k] == dyn(oldObject.spec)[?k]))
+    - message: the agent may change only its own annotations
+      expression: >-
+        [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(k,
+        k in variables.ownAnnotations || variables.annotations[?k] == variables.oldAnnotations[?k]))
+    - message: the agent may not change labels, owners or finalizers
+      expression: >-
+        ['labels', 'ownerReferences', 'finalizers'].all(k, dyn(object.metadata)[?k] == dyn(oldObject.metadata)[?k])
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  {{- include "tidegate.metadata" (list . $name "") | nindent 2 }}
+spec:
+  policyName: {{ $name }}
+  validationActions: [Deny]
+{{- end }}

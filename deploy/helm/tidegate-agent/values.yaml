@@ -1,0 +1,71 @@
+image:
+  # Required: where you pushed the image, such as registry.example/tidegate.
+  repository: ""
+  # Default: the chart's appVersion. To pin a digest, write TAG@sha256:DIGEST.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Required: the name of this cluster's Cluster document.
+cluster: ""
+# Required: the xDS URL of every server, such as https://tidegate-server.tidegate.svc:8401.
+servers: []
+tls:
+  # The agent's certificate. Keys: tls.crt, tls.key and ca.crt.
+  secretName: tidegate-agent-tls
+  # Values of --tls-role, for certificates from your own PKI.
+  roles: []
+
+# The namespaces must exist. The agent gets a Role in each.
+namespaces:
+  # It reads and scales the workloads in these.
+  scaled: []
+  # It only reads the workloads in these, which is enough for `scaledBy: nobody`.
+  observed: []
+  # It reads the Services of shared gateways in these.
+  gateways: []
+# Limits the agent's writes to replica counts. Without it, the agent can change a pod template.
+admissionPolicy: true
+# Keeps the agent's writes moving while the API server is busy.
+flowSchema: true
+extraArgs: []
+resources:
+  requests: { cpu: 100m, memory: 128Mi }
+  limits: { memory: 512Mi }
+
+# One entry for each Vantage that runs in this cluster:
+#   - name: gcp-1                 # the Vantage's name
+#     gossip: 10.0.2.1:7946       # the Vantage's `gossip`; it must lead to the prober's Service, over UDP and TCP
+#     secretName: gcp-1-tls       # keys: tls.crt, tls.key and ca.crt
+#     service:                    # type (default: LoadBalancer), annotations, clusterIP, externalIPs,
+#       loadBalancerIP: 10.0.2.1  # externalTrafficPolicy, loadBalancerClass, loadBalancerIP, loadBalancerSourceRanges
+probers: []
+proberExtraArgs: []
+proberResources:
+  requests: { cpu: 100m, memory: 64Mi }
+keyring:
+  # Key: gossip.key. Only probers get it.
+  secretName: tidegate-keyring
+
+# More Secrets, each mounted at /etc/tidegate/secrets/NAME, such as the certificates that probes of backends need.
+extraSecrets: []
+logFormat: json
+# Environment variables, such as TIDEGATE_LOG: debug.
+env: {}
+podAnnotations: {}
+podLabels: {}
+# The programs read their Secrets through fsGroup.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+priorityClassName: ""
+nodeSelector: {}
+affinity: {}
+# Leave a failed node after 10 s instead of the default five minutes.
+tolerations:
+  - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
+  - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }

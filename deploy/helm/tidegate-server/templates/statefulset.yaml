@@ -1,0 +1,105 @@
+{{- $name := include "tidegate.name" . }}
+{{- $component := list . "server" }}
+{{- $etcd := .Values.etcd }}
+{{- if and (gt (int .Values.replicas) 1) (not $etcd.endpoints) }}
+{{- fail "several replicas need a shared store: set etcd.endpoints, or replicas=1" }}
+{{- end }}
+{{- if and (gt (int .Values.replicas) 1) .Values.externalIP }}
+{{- fail "replicas cannot share externalIP, because each needs its own gossip address: install one release for each server" }}
+{{- end }}
+{{- $host := .Values.externalIP | default (printf "$(POD_NAME).%s-pods.%s.svc" $name .Release.Namespace) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "tidegate.metadata" (list . $name) | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-pods
+  # A replica that cannot start must not keep the others from starting. Upgrades still replace one at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "tidegate.componentSelector" $component | nindent 6 }}
+  template:
+    metadata:
+      {{- include "tidegate.podMetadata" $component | nindent 6 }}
+    spec:
+      {{- include "tidegate.podSpec" $component | nindent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - name: server
+          {{- include "tidegate.container" . | nindent 10 }}
+            # Huge pages use more memory and do not speed up planning.
+            - { name: MIMALLOC_ALLOW_THP, value: "0" }
+          command: [/usr/bin/xds-server]
+          args:
+            - --name=$(POD_NAME)
+            - --config=/etc/tidegate/fleet
+            - --tokens=/etc/tidegate/tokens/tokens
+            - --keyring=/etc/tidegate/keyring/gossip.key
+            {{- if $etcd.endpoints }}
+            - --store=etcd://{{ join "," $etcd.endpoints }}/{{ $etcd.prefix }}
+            - --store-cert=/etc/tidegate/etcd/tls.crt
+            - --store-key=/etc/tidegate/etcd/tls.key
+            - --store-ca=/etc/tidegate/etcd/ca.crt
+            {{- else }}
+            - --store=/var/lib/tidegate/store
+            {{- end }}
+            - --store-backups=/var/lib/tidegate/store-backups
+            - --archive-dir=/var/lib/tidegate/store-archive
+            - --cost-dir=/var/lib/tidegate/store-cost
+            - --api=0.0.0.0:8400
+            - --api-url=https://{{ $host }}:8400
+            - --xds=0.0.0.0:8401
+            - --xds-url=https://{{ $host }}:8401
+            - --gossip=0.0.0.0:8402
+            - --advertise={{ .Values.externalIP | default "$(POD_IP)" }}:8402
+            {{- include "tidegate.commonArgs" . | nindent 12 }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - { name: api, containerPort: 8400 }
+            - { name: xds, containerPort: 8401 }
+            - { name: gossip-udp, containerPort: 8402, protocol: UDP }
+            - { name: gossip-tcp, containerPort: 8402, protocol: TCP }
+          {{- include "tidegate.probes" (list "api" "HTTPS" "/readyz") | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/tidegate }
+            - { name: fleet, mountPath: /etc/tidegate/fleet, readOnly: true }
+            {{- range $index, $directory := keys .Values.fleet.directories | sortAlpha }}
+            - { name: fleet-{{ $index }}, mountPath: /etc/tidegate/fleet/{{ $directory }}, readOnly: true }
+            {{- end }}
+            - { name: tokens, mountPath: /etc/tidegate/tokens, readOnly: true }
+            - { name: keyring, mountPath: /etc/tidegate/keyring, readOnly: true }
+            {{- if $etcd.endpoints }}
+            - { name: etcd, mountPath: /etc/tidegate/etcd, readOnly: true }
+            {{- end }}
+            {{- include "tidegate.commonMounts" . | nindent 12 }}
+      volumes:
+        - { name: fleet, configMap: { name: {{ quote .Values.fleet.configMap }} } }
+        {{- range $index, $directory := keys .Values.fleet.directories | sortAlpha }}
+        - { name: fleet-{{ $index }}, configMap: { name: {{ get $.Values.fleet.directories $directory | quote }} } }
+        {{- end }}
+        {{- include "tidegate.secretVolume" (list "tokens" .Values.tokens.secretName "tokens") | nindent 8 }}
+        {{- include "tidegate.secretVolume" (list "keyring" .Values.keyring.secretName "gossip.key") | nindent 8 }}
+        {{- if $etcd.endpoints }}
+        {{- $secret := required "set etcd.secretName to a Secret with the client certificate for etcd" $etcd.secretName }}
+        {{- include "tidegate.secretVolume" (list "etcd" $secret "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
+        {{- end }}
+        {{- include "tidegate.commonVolumes" (list . .Values.tls.secretName) | nindent 8 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ quote .Values.persistence.size }} }
+---
+{{ include "tidegate.disruptionBudget" $component }}

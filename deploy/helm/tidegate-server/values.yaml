@@ -1,0 +1,70 @@
+image:
+  # Required: where you pushed the image, such as registry.example/tidegate.
+  repository: ""
+  # Default: the chart's appVersion. To pin a digest, write TAG@sha256:DIGEST.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+fleet:
+  # A ConfigMap with the files of the first configuration. Make later changes with `tidegate config apply`.
+  configMap: tidegate-fleet
+  # A ConfigMap for each subdirectory, such as { policy: tidegate-policy }.
+  directories: {}
+tls:
+  # Keys: tls.crt, tls.key and ca.crt. Replicas share the certificate.
+  secretName: tidegate-server-tls
+  # Values of --tls-role, for certificates from your own PKI.
+  roles: []
+tokens:
+  # Key: tokens.
+  secretName: tidegate-tokens
+keyring:
+  # Key: gossip.key.
+  secretName: tidegate-keyring
+# More Secrets, each mounted at /etc/tidegate/secrets/NAME, for the files that extraArgs name.
+extraSecrets: []
+# More flags, such as --alertmanager=https://alertmanager.example:9093.
+extraArgs: []
+
+# More than one replica needs etcd, and probers that can reach pod addresses.
+replicas: 1
+etcd:
+  # HOST:PORT of each member, nearest first. Without any, the store is embedded.
+  endpoints: []
+  prefix: tidegate
+  # Required with endpoints. Keys: tls.crt, tls.key and ca.crt.
+  secretName: ""
+# Each replica's volume. It holds the embedded store, the archive and the cost history, and outlives the release.
+persistence:
+  size: 10Gi
+  # Default: the cluster's default class.
+  storageClass: ""
+
+# The IP address at which other clusters reach the Service. Without it, the server advertises its pod's address.
+externalIP: ""
+# Ports: 8400 (API), 8401 (xDS) and 8402 (gossip, UDP and TCP). Also takes clusterIP, externalIPs, externalTrafficPolicy,
+# loadBalancerClass, loadBalancerIP and loadBalancerSourceRanges.
+service:
+  type: ClusterIP
+  annotations: {}
+
+resources:
+  requests: { cpu: 250m, memory: 256Mi }
+logFormat: json
+# Environment variables, such as TIDEGATE_LOG: debug.
+env: {}
+podAnnotations: {}
+podLabels: {}
+# The programs read their Secrets through fsGroup.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+priorityClassName: ""
+nodeSelector: {}
+affinity: {}
+tolerations: []
