@@ -4,6 +4,7 @@ use crate::args::{Automation, Drain, Output, ProviderApi, RampAction, Restore};
 use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::output::stdout_error;
+use crate::ui::progress::{Progress, StatusLine};
 use crate::ui::{age, out, percent, print_each, print_json, print_marked, shares, show, table, when};
 use clap::ValueEnum;
 use serde::Serialize;
@@ -16,6 +17,7 @@ use tidegate_api::{
 use tokio::time::Instant;
 
 pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<u8, Failure> {
+    let progress = Progress::new(out);
     let request = DrainRequest {
         location: args.location.clone(),
         service: args.service.clone(),
@@ -35,7 +37,7 @@ pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<
         print_answer(&answer);
     }
     let mut last = None;
-    let outcome = wait(client, answer.id, args, &mut last).await;
+    let outcome = wait(client, answer.id, args, &progress.spinner(&format!("drain #{}", answer.id)), &mut last).await;
     if out == Output::Json {
         // Print one JSON document whatever the outcome. The last state shows the drain's progress.
         let done = outcome.is_ok();
@@ -82,7 +84,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
 /// because the drain is persisted. `last` receives the last state seen.
-async fn wait(client: &Client, id: u64, args: &Drain, last: &mut Option<DrainState>) -> Result<(), Failure> {
+async fn wait(
+    client: &Client,
+    id: u64,
+    args: &Drain,
+    status: &StatusLine,
+    last: &mut Option<DrainState>,
+) -> Result<(), Failure> {
     let deadline = Instant::now() + Duration::from_millis(args.timeout);
     let mut printed_state = None;
     let mut printed_at = Instant::now();
@@ -91,11 +99,12 @@ async fn wait(client: &Client, id: u64, args: &Drain, last: &mut Option<DrainSta
         let line = match client.get::<DrainState>(&format!("/v1/drains/{id}")).await {
             Ok(drain) => {
                 let line = drain_line(&drain);
+                status.set_message(&drain_status(&drain));
                 // Print when something other than the countdown changed, or every ten seconds.
                 let progress =
                     Some((drain.phase.clone(), drain.left.clone(), drain.edges_behind.len(), drain.in_progress));
                 if printed_state != progress || printed_at.elapsed() >= Duration::from_secs(10) {
-                    eprintln!("{line}");
+                    status.above(|| eprintln!("{line}"));
                     printed_at = Instant::now();
                     printed_state = progress;
                 }
@@ -115,7 +124,8 @@ async fn wait(client: &Client, id: u64, args: &Drain, last: &mut Option<DrainSta
             Err(failure) if failure.after == RetryAdvice::Retry => {
                 let unreachable = Some((String::new(), Vec::new(), 0, None));
                 if printed_state != unreachable {
-                    eprintln!("{}; retrying", failure.message);
+                    status.set_message(&format!("drain #{id}: waiting for a server"));
+                    status.above(|| eprintln!("{}; retrying", failure.message));
                     printed_state = unreachable;
                 }
                 done_before = false;
@@ -148,6 +158,14 @@ fn target(d: &DrainState) -> String {
 fn terms(d: &DrainState) -> String {
     let end = d.until_ms.map_or("restored".to_owned(), when);
     format!(" until {end}{}", if d.break_glass { ", break-glass" } else { "" })
+}
+
+/// For example `drain #7, step 2 of 3: waiting for edges to acknowledge`.
+fn drain_status(d: &DrainState) -> String {
+    const PHASES: [&str; 3] = ["stepping", "acking", "emptying"];
+    let step = PHASES.iter().position(|phase| *phase == d.phase);
+    let step = step.map_or_else(String::new, |at| format!(", step {} of {}", at + 1, PHASES.len()));
+    format!("drain #{}{step}: {}", d.id, plain_label(&d.phase))
 }
 
 fn drain_line(d: &DrainState) -> String {

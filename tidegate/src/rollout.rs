@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
+use crate::ui::progress::{Progress, StatusLine};
 use crate::ui::{lines, out, print_if_changed, show, state, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
@@ -51,10 +52,11 @@ struct Applied<'a> {
 }
 
 pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &RolloutArgs) -> Result<u8, Failure> {
+    let progress = Progress::new(out);
     let new = crate::config::load_to_apply(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
-    send(client, out, (new, documents), options).await
+    send(client, out, (new, documents), options, progress).await
 }
 
 /// Shows the changes, asks for confirmation, starts the rollout and waits for it.
@@ -63,6 +65,7 @@ async fn send(
     out: Output,
     (new, documents): (Loaded, Vec<Document>),
     options: &RolloutArgs,
+    progress: Progress,
 ) -> Result<u8, Failure> {
     let (from, old) = live(client).await?;
     let mut diff = between(&old, &new)?;
@@ -91,8 +94,12 @@ async fn send(
         dry_run,
         reason: options.reason.clone(),
     };
+    let submit = async |dry_run, message: &str| -> Result<RolloutBegun, Failure> {
+        let _status = progress.spinner(message);
+        client.post("/v1/config/rollouts", &request(dry_run)).await
+    };
     // Do a dry run first, so that errors appear before the prompt.
-    let preview: RolloutBegun = client.post("/v1/config/rollouts", &request(true)).await?;
+    let preview = submit(true, "checking the configuration").await?;
     preview.messages.iter().for_each(|message| eprintln!("{message}"));
     if options.dry_run {
         return ended(None).and(Ok(PENDING));
@@ -107,13 +114,13 @@ async fn send(
             ));
         }
     }
-    let begun: RolloutBegun = client.post("/v1/config/rollouts", &request(false)).await?;
+    let begun = submit(false, "starting the rollout").await?;
     let news = begun.messages.iter().filter(|message| !preview.messages.contains(message));
     news.for_each(|message| eprintln!("{message}"));
     if !begun.changed {
         return ended(None);
     }
-    let rollout = wait_for_rollout(client, begun.id).await?;
+    let rollout = wait_for_rollout(client, begun.id, &progress.spinner("starting the rollout")).await?;
     ended(Some(rollout.clone()))?;
     report_outcome(out, &rollout, begun.narrowed_to.as_deref())
 }
@@ -159,7 +166,7 @@ fn confirm() -> Result<(), Failure> {
 
 /// Waits until the rollout is applied or rolled back. Retries while the server is unreachable, because the next leader
 /// finishes it.
-async fn wait_for_rollout(client: &Client, id: u64) -> Result<RolloutLine, Failure> {
+async fn wait_for_rollout(client: &Client, id: u64, status: &StatusLine) -> Result<RolloutLine, Failure> {
     let mut last_printed = String::new();
     loop {
         let progress = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
@@ -169,7 +176,8 @@ async fn wait_for_rollout(client: &Client, id: u64) -> Result<RolloutLine, Failu
             Err(failure) if failure.after == RetryAdvice::Retry => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
-        print_if_changed(&mut last_printed, progress);
+        status.set_message(&progress);
+        status.above(|| print_if_changed(&mut last_printed, progress));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -197,6 +205,7 @@ pub(crate) async fn rollback(
     revision: Option<&str>,
     options: &RolloutArgs,
 ) -> Result<u8, Failure> {
+    let progress = Progress::new(out);
     let found: Rollouts = client.get("/v1/config/rollouts").await?;
     let canary = found.rollouts.iter().find(|r| r.ended_ms.is_none());
     if let (Some(canary), None) = (canary, revision) {
@@ -213,7 +222,7 @@ pub(crate) async fn rollback(
     let wanted = earlier(&found.rollouts, revision)?;
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
-    send(client, out, (loaded, old.documents), options).await
+    send(client, out, (loaded, old.documents), options, progress).await
 }
 
 /// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had

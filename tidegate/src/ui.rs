@@ -1,6 +1,8 @@
 //! Output helpers. Data goes to stdout and messages to stderr. Colour is used only on a terminal, is never the only
 //! signal, and respects NO_COLOR.
 
+pub(crate) mod progress;
+
 use crate::args::Output;
 use crate::failure::Failure;
 use crate::output::{layout, resolve};

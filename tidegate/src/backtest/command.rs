@@ -1,8 +1,10 @@
 //! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
 
 use crate::args::Output;
+use crate::backtest::study::backtest_with_progress;
 use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
 use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
+use crate::ui::progress::Progress;
 use crate::ui::{out, print_page, show, state};
 use clap::Args;
 use serde_json::json;
@@ -72,12 +74,14 @@ impl ReplayArgs {
 }
 
 pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
+    let progress = Progress::new(out);
     let (traces, options) = args.replayed.load()?;
     let policy =
         args.policy.as_deref().or(args.replayed.fleet.as_deref()).map_or_else(Policy::shipped, Policy::read)?;
     let named: Vec<Against> = args.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
     let against = if named.is_empty() { Against::baselines() } else { named };
-    let report = crate::backtest::backtest(&traces, &Options { sweep: args.sweep, ..options }, &policy, &against)?;
+    let options = Options { sweep: args.sweep, ..options };
+    let report = backtest_with_progress(&traces, &options, &policy, &against, progress)?;
     // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
     // the results are not lost.
     let written = args.html.iter().try_for_each(|file| {

@@ -9,6 +9,7 @@ use crate::backtest::replay::{Replay, Step, replay};
 use crate::backtest::score::{PathScorer, Score};
 use crate::backtest::summary::{Role, Row, summarise};
 use crate::backtest::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, layouts};
+use crate::ui::progress::Progress;
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,8 +155,23 @@ pub fn backtest(
     policy: &Policy,
     against: &[Against],
 ) -> Result<Report, BacktestError> {
-    let studies =
-        series(traces, options)?.into_iter().map(|(title, recipes)| Study::run(title, &recipes, policy, against));
+    backtest_with_progress(traces, options, policy, against, Progress::default())
+}
+
+/// Like [`backtest`], and counts the finished cases on a status line.
+pub(crate) fn backtest_with_progress(
+    traces: &Traces,
+    options: &Options,
+    policy: &Policy,
+    against: &[Against],
+    progress: Progress,
+) -> Result<Report, BacktestError> {
+    let series = series(traces, options)?;
+    let status = progress.bar(series.iter().map(|(_, recipes)| recipes.len()).sum(), "cases");
+    let studies = series.into_iter().map(|(title, recipes)| {
+        status.set_message(&format!("cases: {title}"));
+        Study::run_counted(title, &recipes, policy, against, || status.advance())
+    });
     let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
         let what = "no class has both a workload and demand";
@@ -166,8 +182,18 @@ pub fn backtest(
 
 impl Study {
     pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, BacktestError> {
-        let parts: Vec<Self> =
-            recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against)).collect::<Result<_, _>>()?;
+        Self::run_counted(title, recipes, policy, against, || {})
+    }
+
+    fn run_counted(
+        title: &str,
+        recipes: &[Recipe],
+        policy: &Policy,
+        against: &[Against],
+        case_finished: impl Fn() + Sync,
+    ) -> Result<Self, BacktestError> {
+        let played = recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against));
+        let parts: Vec<Self> = played.inspect(|_| case_finished()).collect::<Result<_, _>>()?;
         let mut all = Self { title: title.to_owned(), cases: parts.len(), ..Self::default() };
         for part in parts {
             all.policy_evaluations += part.policy_evaluations;
