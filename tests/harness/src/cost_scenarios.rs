@@ -175,6 +175,7 @@ pub(crate) async fn run<'a>(
         clusters = payroll::start_clusters(&mut deployment, timeline).await?;
     }
     deployment.start_all(&config, timeline).await?;
+    deployment.write_scrape_targets(db.as_ref().map(|db| db.members.as_slice()).unwrap_or_default())?;
     if name == STORM {
         deployment.start_watchers(POOL, |machine| feeds.notices_url(FeedKind::AzureNotices, machine)).await?;
         timeline.note("this scenario runs in real time, and each spot instance watches for its own eviction notice");

@@ -4,6 +4,7 @@
 mod clusters;
 mod control;
 mod machines;
+mod scrape;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
 use crate::databases::output;

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Reach, WorkloadRole};
 
+const FIRST_AGENT_METRICS_PORT: usize = 9110;
+
 impl TestDeployment {
     /// Creates a host for a control plane, at the address that ends in `last`. With namespaces it gets its own site.
     pub(crate) fn cluster_host(&self, cluster: &str, last: u8) -> Result<Host> {
@@ -42,7 +44,13 @@ impl TestDeployment {
             self.start_with_spec(&format!("gateway {endpoint}"), &region.site, "backend", &spec)?;
         }
         let (name, kubeconfig) = (&cluster.name, &cluster.agent_kubeconfig);
-        self.agents.push(programs::cluster_agent(&self.paths, &self.topology, name, &region.site, kubeconfig)?);
+        let mut agent = programs::cluster_agent(&self.paths, &self.topology, name, &region.site, kubeconfig)?;
+        // The agent has no address of its own, so it shares an endpoint's.
+        if let Some(endpoint) = region.endpoints.values().next() {
+            let port = FIRST_AGENT_METRICS_PORT + self.agents.len();
+            agent.args.extend(["--metrics".to_owned(), format!("{}:{port}", endpoint.ip())]);
+        }
+        self.agents.push(agent);
         Ok(())
     }
 
