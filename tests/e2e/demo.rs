@@ -1,8 +1,10 @@
 //! Runs the demo's Kubernetes scenarios headless. Their invariants must hold, and their raw files must reproduce the
-//! summary.
+//! summary. The default one also provides the data for the Grafana dashboards' queries.
 
+use crate::grafana::Prometheus;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::path::Path;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
@@ -11,12 +13,10 @@ use tidegate_e2e::{NO_ENVOY, scenarios, skip};
 /// The default demo takes under three minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Runs one scenario, requires its own checks to pass, and returns its summary row.
-async fn run_scenario(args: &[&str]) -> Result<Value> {
-    let _host_lock = exclusive_host().await;
-    let dir = tempfile::tempdir()?;
-    let (summary, _) = scenarios::demo(args, dir.path(), LIMIT).await?;
-    let recomputed = scenarios::verify(dir.path()).await?;
+/// Runs one scenario in `dir`, requires its own checks to pass, and returns its summary row.
+async fn run_scenario(args: &[&str], dir: &Path) -> Result<Value> {
+    let (summary, _) = scenarios::demo(args, dir, LIMIT).await?;
+    let recomputed = scenarios::verify(dir).await?;
     ensure!(summary == recomputed, "the raw files give a different summary:\n{summary:#}\n{recomputed:#}");
     ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
     summary["stories"].get(0).cloned().context("no scenario ran")
@@ -30,12 +30,20 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     if !tidegate_harness::kubernetes::is_installed() {
         return Ok(());
     }
-    let row = run_scenario(&[]).await?;
+    let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
+    let prometheus = Prometheus::start(&dir.path().join("runs/payroll-kubernetes/targets.json"))?;
+    let row = run_scenario(&[], dir.path()).await;
+    let dashboards = match prometheus {
+        Some(prometheus) => prometheus.check_dashboards().await,
+        None => Ok(()),
+    };
+    // A failed demo comes first, because it may be why queries have no data.
+    let row = row.with_context(|| format!("the demo failed; the dashboards' result is {dashboards:?}"))?;
     ensure!(row["name"] == "payroll-kubernetes" && row["skipped"].is_null(), "{row:#}");
     ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
     ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
     ensure!(row["lost_rows"] == 0, "{row:#}");
-    Ok(())
+    dashboards
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,7 +51,8 @@ async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
     if envoy().is_none() {
         return skip(NO_ENVOY);
     }
-    let row = run_scenario(&["--story", "pods-move"]).await?;
+    let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
+    let row = run_scenario(&["--story", "pods-move"], dir.path()).await?;
     // No setup step can provide the cgroups that a kubelet needs, so skipping is allowed.
     if let Some(reason) = row["skipped"].as_str() {
         eprintln!("skipped: {reason}");

@@ -68,22 +68,13 @@ impl OnCall {
     /// Starts a Prometheus with the shipped rules that scrapes the server at `api`. Returns `None` if it is not
     /// installed.
     pub fn prometheus(&self, api: SocketAddr) -> Result<Option<Process>> {
-        let Some(program) = installed("prometheus")? else { return Ok(None) };
-        let (dir, at) = (self.dir.path(), free(LISTEN_IP)?);
         let config = json!({
             "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
             "rule_files": [shipped("prometheus/alerts.yml")?],
             "alerting": { "alertmanagers": [{ "static_configs": [{ "targets": [self.address] }] }] },
             "scrape_configs": [{ "job_name": "xds-server", "static_configs": [{ "targets": [api] }] }],
         });
-        // JSON is YAML.
-        fs::write(dir.join("prometheus.yml"), config.to_string())?;
-        let args = flat(&[
-            ("--config.file", dir.join("prometheus.yml").display().to_string()),
-            ("--storage.tsdb.path", dir.join("prometheus").display().to_string()),
-            ("--web.listen-address", at.to_string()),
-        ]);
-        Process::start(&program, &args, &dir.join("prometheus.log")).map(Some)
+        Ok(prometheus(&config, self.dir.path())?.map(|(process, _)| process))
     }
 
     /// The alerts that Alertmanager holds, briefly including resolved ones.
@@ -108,6 +99,21 @@ impl OnCall {
         let here = received.iter().filter(|(to, _)| to == path);
         here.flat_map(|(_, message)| message["alerts"].as_array().cloned().unwrap_or_default()).collect()
     }
+}
+
+/// Starts a Prometheus with its files in `dir`, and returns it with its address. Returns `None` if it is missing and
+/// not required.
+pub fn prometheus(config: &Value, dir: &Path) -> Result<Option<(Process, SocketAddr)>> {
+    let Some(program) = installed("prometheus")? else { return Ok(None) };
+    let at = free(LISTEN_IP)?;
+    // JSON is YAML.
+    fs::write(dir.join("prometheus.yml"), config.to_string())?;
+    let args = flat(&[
+        ("--config.file", dir.join("prometheus.yml").display().to_string()),
+        ("--storage.tsdb.path", dir.join("prometheus").display().to_string()),
+        ("--web.listen-address", at.to_string()),
+    ]);
+    Ok(Some((Process::start(&program, &args, &dir.join("prometheus.log"))?, at)))
 }
 
 fn alertmanager(program: &Path, dir: &Path, address: SocketAddr) -> Result<Process> {
