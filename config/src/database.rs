@@ -10,7 +10,6 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use tidegate_domain::{MemberId, MilliRps, Millis, Name, RegionName};
 
 /// Highest allowed member number.
@@ -167,7 +166,7 @@ fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
         sink.file(file, format!("found {} documents", documents.len()), "write one document of `kind: Database`");
         return None;
     };
-    let src = Src { file: Arc::from(file), offset: *offset };
+    let src = Src::new(file, *offset);
     for (key, wanted) in [("apiVersion", API_VERSION), ("kind", "Database")] {
         let (line, found) = parse::top_level(text, key).unwrap_or((1, "nothing".to_owned()));
         if found != wanted {

@@ -84,6 +84,23 @@ pub(crate) struct Src {
     pub(crate) file: Arc<str>,
     /// Number of lines before the document.
     pub(crate) offset: usize,
+    /// For an entry of a Fleet document, its key path, such as `spec.services.shop`.
+    pub(crate) entry: Option<Arc<str>>,
+}
+
+impl Src {
+    pub(crate) fn new(file: impl Into<Arc<str>>, offset: usize) -> Self {
+        Self { file: file.into(), offset, entry: None }
+    }
+
+    /// The path under which `key`, a path in a document of its own, is written here.
+    fn path_of(&self, key: &str) -> String {
+        match (&self.entry, key.strip_prefix("spec")) {
+            (Some(entry), Some(rest)) => format!("{entry}{rest}"),
+            (Some(entry), None) if key == "name" => entry.to_string(),
+            _ => key.to_owned(),
+        }
+    }
 }
 
 /// Collects diagnostics during validation.
@@ -114,13 +131,13 @@ impl Sink {
         what: impl Into<String>,
         hint: &str,
     ) {
-        let nowhere = Src { file: Arc::from(""), offset: 0 };
+        let nowhere = Src::new("", 0);
         let (src, line) = at.unwrap_or((&nowhere, 0));
         self.push(severity, src, line, key, what.into(), hint);
     }
     /// Adds an error about a whole file.
     pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, hint: &str) {
-        self.push(Severity::Error, &Src { file: Arc::from(file), offset: 0 }, 0, "", what.into(), hint);
+        self.push(Severity::Error, &Src::new(file, 0), 0, "", what.into(), hint);
     }
     /// Adds an error about a file or directory that cannot be read.
     pub(crate) fn unreadable(&mut self, path: &str, error: &std::io::Error) {
@@ -134,11 +151,11 @@ impl Sink {
     }
     /// Adds a warning about a file that is not part of the configuration.
     pub(crate) fn skipped(&mut self, file: &str, why: &str, hint: &str) {
-        self.warn(&Src { file: Arc::from(file), offset: 0 }, 0, "", format!("not read, because {why}"), hint);
+        self.warn(&Src::new(file, 0), 0, "", format!("not read, because {why}"), hint);
     }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line > 0).then_some(src.offset + line);
-        let (file, key, hint) = (src.file.to_string(), key.to_owned(), hint.to_owned());
+        let (file, key, hint) = (src.file.to_string(), src.path_of(key), hint.to_owned());
         self.diagnostics.push(Diagnostic { file, line, key, what, hint, severity });
     }
     /// Returns the warnings, or all diagnostics if there is an error.

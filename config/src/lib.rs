@@ -25,7 +25,7 @@ pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use facts::money as exact_dollars;
-pub use lower::{TariffRow, shipped_tariffs};
+pub use lower::{TariffRow, check_country, shipped_tariffs};
 pub use narrowing::Narrowing;
 pub use read::load_dir;
 pub use schema::json_schema;

@@ -2,7 +2,7 @@
 //! name is kept so that references to it are not reported as dangling.
 
 use crate::diagnostic::{Sink, Src};
-use crate::raw::{At, Body, Doc, Raw};
+use crate::raw::{At, Body, Doc, FleetSpec, Raw};
 use crate::structure;
 use crate::tree::{NESTING_MAX, NODES_MAX, Node};
 use schemars::JsonSchema;
@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 18] = [
+const KINDS: [&str; 19] = [
     "Provider",
     "Area",
     "Region",
@@ -29,6 +29,7 @@ const KINDS: [&str; 18] = [
     "Placement",
     "Sidecar",
     "ControlPlane",
+    "Fleet",
 ];
 
 /// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
@@ -42,7 +43,7 @@ pub(crate) const KEY_ALIASES: [(&str, &str, &str); 3] = [
 pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
     let file: Arc<str> = Arc::from(name);
     for (offset, text) in split(text) {
-        document(&Src { file: Arc::clone(&file), offset }, &text, raw, sink);
+        document(&Src::new(Arc::clone(&file), offset), &text, raw, sink);
     }
 }
 
@@ -110,7 +111,8 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         if kind == "Service" && !Node::parse(text).is_none_or(has_endpoints) {
             raw.broken_without_endpoints.push((src.clone(), At { value: name.clone(), line }));
         }
-        raw.broken.insert((kind, name));
+        // A Fleet may have declared any name of any kind.
+        raw.broken.insert(if kind == "Fleet" { Default::default() } else { (kind, name) });
     }
 }
 
@@ -151,6 +153,12 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
         "Placement" => take(src, text, &mut raw.placements, sink),
         "Sidecar" => take(src, text, &mut raw.sidecars, sink),
         "ControlPlane" => take(src, text, &mut raw.control_planes, sink),
+        "Fleet" => {
+            let mut fleets: Vec<Doc<FleetSpec>> = Vec::new();
+            let parsed = take(src, text, &mut fleets, sink);
+            fleets.into_iter().for_each(|fleet| fleet.spec.expand(src, raw));
+            parsed
+        }
         "Budget" => take(src, text, &mut raw.budgets, sink),
         "Tariff" => take(src, text, &mut raw.tariffs, sink),
         _ => false,

@@ -2,10 +2,12 @@
 //! schema's descriptions, and reject unknown keys. Semantic checks are in `lower`.
 
 mod economics;
+mod fleet;
 mod kubernetes;
 mod proxies;
 
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
+pub(crate) use fleet::FleetSpec;
 pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
 pub(crate) use proxies::{
     AffinitySpec, FilterSpec, HeaderModifierSpec, InboundSpec, JwtSpec, KeyPairSpec, ListenerProtocolSpec,

@@ -24,7 +24,7 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
         None => walk(path, "", 0, &mut documents, &mut sink),
     }
     if documents.is_empty() {
-        let hint = "use a directory with .yaml files; `config/examples/minimal` is an example to copy";
+        let hint = "use a directory with .yaml files; `tidegate init DIR` writes one";
         sink.file(&path.display().to_string(), "there is no configuration here", hint);
     }
     // An unreadable file must not hide errors in the others.

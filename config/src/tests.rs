@@ -4,6 +4,7 @@ mod aliases;
 mod defaults;
 mod economics;
 mod files;
+mod fleet;
 mod kubernetes;
 mod narrowing;
 mod proxies;

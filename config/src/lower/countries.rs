@@ -31,6 +31,11 @@ pub(super) fn is_country(code: &str) -> bool {
     CODES.split_ascii_whitespace().any(|c| c == code)
 }
 
+/// Checks a country code as the configuration does. The error is a hint.
+pub fn check_country(code: &str) -> Result<(), String> {
+    if is_country(code) { Ok(()) } else { Err(hint_for(code)) }
+}
+
 /// A hint for the invalid code `given`.
 pub(super) fn hint_for(given: &str) -> String {
     let upper = given.to_ascii_uppercase();

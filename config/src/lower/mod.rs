@@ -26,6 +26,7 @@ use crate::raw::{At, Doc, Raw};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fleet, Name};
 
+pub use countries::check_country;
 pub(crate) use policy::Policy;
 pub use tariffs::{TariffRow, shipped_tariffs};
 

@@ -25,7 +25,7 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     }
     for path in raw.texts.keys().filter(|p| !used.contains(*p)) {
         if !raw.may_be_missing("Policy") {
-            let src = Src { file: path.as_str().into(), offset: 0 };
+            let src = Src::new(path.as_str(), 0);
             let hint = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
             sink.warn(&src, 0, "", "no Policy lists this file", hint);
         }
