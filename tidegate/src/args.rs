@@ -28,10 +28,13 @@ pub(crate) struct Cli {
 #[command(mut_args(|arg| arg.global(true)))]
 pub(crate) struct Global {
     /// Comma-separated operator API URLs. The first reachable server is used, and a follower redirects to the leader.
-    /// Read-only requests try the next server after 3 s without a response.
+    /// Read-only requests try the next server after 3 s without a response. Defaults to the context's servers, or else
+    /// to `http://127.0.0.1:8400`.
     #[arg(long, env = "TIDEGATE_SERVER", value_delimiter = ',', value_name = "URL,...")]
-    #[arg(default_value = "http://127.0.0.1:8400")]
     pub(crate) server: Vec<String>,
+    /// Saved servers and credentials to use instead of the current context.
+    #[arg(long, env = "TIDEGATE_CONTEXT", value_name = "NAME")]
+    pub(crate) context: Option<String>,
     /// File (mode 0600) containing the access token.
     #[arg(long, env = "TIDEGATE_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
@@ -57,6 +60,10 @@ pub(crate) enum Output {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Ask a few questions and write a first fleet.
+    Init(crate::init::Init),
+    /// Run a fleet on this machine: a server, its probers and edges, and sample backends. Stop it with Ctrl-C.
+    Dev(crate::dev::Dev),
     /// Show a summary: outages, the last decision, automation, drains, freezes, and failures that have no plan now.
     Status,
     /// Show health verdicts and their evidence.
@@ -198,6 +205,18 @@ pub(crate) enum Verb {
         /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         wait: Option<u64>,
+    },
+    /// Save servers and credentials under a name, and switch between them.
+    #[command(subcommand)]
+    Context(crate::context::ContextVerb),
+    /// Run the backend that `dev` starts, which answers every HTTP request with its region.
+    SampleBackend(crate::dev::backend::SampleBackend),
+    /// Run a child process of `dev`.
+    #[command(hide = true)]
+    DevExec {
+        parent: i32,
+        #[arg(last = true)]
+        command: Vec<std::ffi::OsString>,
     },
     /// Show client and server versions, and warn if the servers' versions differ.
     Version,

@@ -12,11 +12,14 @@ pub mod backtest;
 mod bootstrap;
 mod client;
 mod config;
+mod context;
 mod cost;
+mod dev;
 mod diff;
 mod explain;
 mod failure;
 mod history;
+mod init;
 mod kubernetes;
 mod notice;
 mod patroni;
@@ -133,6 +136,9 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Patroni(_) => Some("omit -w: the command already waits until writes are served"),
         Verb::Backtest(_) => Some("omit -w: the same traces give the same report"),
         Verb::Pki(_) => Some("omit -w: certificates are issued once"),
+        Verb::Init(_) | Verb::Dev(_) | Verb::Context(_) | Verb::SampleBackend(_) | Verb::DevExec { .. } => {
+            Some("omit -w")
+        }
         Verb::Replay { .. } | Verb::Config(ConfigVerb::Schema) | Verb::Bootstrap(_) | Verb::Completions { .. } => {
             Some("omit -w")
         }
@@ -141,8 +147,13 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
 
 async fn run_once(cli: &Cli) -> Result<u8, Failure> {
     let out = cli.global.output;
-    let client = || Client::new(&cli.global);
+    let client = || Client::new(&context::resolve(&cli.global)?);
     match &cli.verb {
+        Verb::Init(args) => init::init(out, args).await,
+        Verb::Dev(args) => dev::dev(&cli.global, args).await,
+        Verb::Context(verb) => context::context(&cli.global, verb),
+        Verb::SampleBackend(args) => dev::backend::serve(args).await,
+        Verb::DevExec { parent, command } => Err(dev::children::exec(*parent, command)),
         Verb::Status => reads::status(&client()?, out).await,
         Verb::Verdicts { all } => reads::verdicts(&client()?, out, *all).await,
         Verb::Members => reads::members(&client()?, out).await,
@@ -157,7 +168,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),
         Verb::Plan { config: None, lose, price } => plan::live(&client()?, lose, price, out).await,
         Verb::Cost(verb) => cost::cost(client, out, verb).await,
-        Verb::Notice(verb) => notice::notice(&cli.global, verb).await,
+        Verb::Notice(verb) => notice::notice(&context::resolve(&cli.global)?, verb).await,
         Verb::Drain(drain) => actions::drain(&client()?, out, drain).await,
         Verb::Restore(args) => actions::restore(&client()?, out, args).await,
         Verb::Drains => actions::drains(&client()?, out).await,

@@ -49,6 +49,12 @@ pub(crate) fn render(format: &str, arguments: fmt::Arguments<'_>) -> String {
     resolve(&pieces.1)
 }
 
+/// Quotes an argument of a command that the user may paste into a shell.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+:@".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// The error that ended the output to stdout.
 static STDOUT_ERROR: OnceLock<ErrorKind> = OnceLock::new();
 static STDOUT_ENDED: Notify = Notify::const_new();

@@ -3,7 +3,9 @@
 
 mod archive;
 mod backtest;
+mod contexts;
 mod cost;
+mod first_run;
 mod online;
 mod output;
 mod rollouts;
@@ -15,8 +17,8 @@ use std::process::{Command, Output, Stdio};
 
 fn tidegate(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tidegate"));
-    command.args(args).stdin(Stdio::null());
-    for name in ["SERVER", "TOKEN_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA", "TLS_ROLE"] {
+    command.args(args).stdin(Stdio::null()).env("TIDEGATE_CONTEXTS_FILE", "/dev/null");
+    for name in ["CONTEXT", "SERVER", "TOKEN_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA", "TLS_ROLE"] {
         command.env_remove(format!("TIDEGATE_{name}"));
     }
     command

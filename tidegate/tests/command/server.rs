@@ -17,13 +17,18 @@ pub(crate) enum Reply {
     Nothing,
 }
 
-/// `METHOD PATH` of every request so far.
+/// `METHOD PATH` and the bearer token of every request so far.
 #[derive(Clone, Default)]
-pub(crate) struct RequestLog(Arc<Mutex<Vec<String>>>);
+pub(crate) struct RequestLog(Arc<Mutex<Vec<(String, String)>>>);
 
 impl RequestLog {
     pub(crate) fn all(&self) -> Vec<String> {
-        self.0.lock().expect("no test panicked").clone()
+        self.0.lock().expect("no test panicked").iter().map(|(request, _)| request.clone()).collect()
+    }
+
+    /// A request without a token has an empty one.
+    pub(crate) fn tokens(&self) -> Vec<String> {
+        self.0.lock().expect("no test panicked").iter().map(|(_, token)| token.clone()).collect()
     }
 }
 
@@ -37,9 +42,9 @@ pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(stream) = stream else { return };
-            let Some(request) = request(&stream) else { continue };
+            let Some((request, token)) = request(&stream) else { continue };
             let number = log.all().len();
-            log.0.lock().expect("no test panicked").push(request.clone());
+            log.0.lock().expect("no test panicked").push((request.clone(), token));
             reply(stream, answer(number, &request));
         }
     });
@@ -47,12 +52,12 @@ pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (
 }
 
 /// Reads one whole request. Each connection serves only one.
-fn request(stream: &TcpStream) -> Option<String> {
+fn request(stream: &TcpStream) -> Option<(String, String)> {
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|n| *n > 0)?;
     let request = line.rsplit_once(' ')?.0.to_owned();
-    let mut length = 0_u64;
+    let (mut length, mut token) = (0_u64, String::new());
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).ok()?;
@@ -60,6 +65,7 @@ fn request(stream: &TcpStream) -> Option<String> {
         if header.is_empty() {
             break;
         }
+        token.extend(header.strip_prefix("authorization: Bearer "));
         if let Some((name, value)) = header.split_once(':')
             && name.eq_ignore_ascii_case("content-length")
         {
@@ -67,7 +73,7 @@ fn request(stream: &TcpStream) -> Option<String> {
         }
     }
     std::io::copy(&mut reader.take(length), &mut std::io::sink()).ok()?;
-    Some(request)
+    Some((request, token))
 }
 
 fn reply(mut stream: TcpStream, reply: Reply) {

@@ -1,0 +1,208 @@
+//! Named contexts: the `context` command, and the choice between a context and explicit settings.
+
+pub(crate) mod file;
+
+use crate::args::{Cli, Global};
+use crate::failure::Failure;
+use crate::ui::{out, show, table};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, Subcommand};
+use file::{Context, Contexts};
+use serde::Serialize;
+use std::path::PathBuf;
+use tidegate_domain::Name;
+
+const DEFAULT_SERVER: &str = "http://127.0.0.1:8400";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ContextVerb {
+    /// List the contexts.
+    List,
+    /// Print the name of the context that commands use.
+    Current,
+    /// Make a context the current one.
+    Use { name: String },
+    /// Create or update a context from --server, --token-file, --insecure-plaintext and the TLS flags. Environment
+    /// variables are not saved.
+    Set { name: String },
+    /// Delete a context. Its token and certificate files stay.
+    Delete { name: String },
+}
+
+#[derive(Serialize)]
+struct ContextList<'a> {
+    api_version: &'static str,
+    current: Option<&'a str>,
+    contexts: Vec<ContextLine<'a>>,
+}
+
+#[derive(Serialize)]
+struct ContextLine<'a> {
+    name: &'a str,
+    servers: &'a [String],
+    token_file: Option<&'a PathBuf>,
+    tls_cert: Option<&'a PathBuf>,
+}
+
+/// Fills in what the flags and environment variables leave open, from the selected context.
+pub(crate) fn resolve(global: &Global) -> Result<Global, Failure> {
+    let mut global = global.clone();
+    // An explicit server does not depend on the contexts file, unless a context is named too.
+    if global.server.is_empty() || named(&global).is_some() {
+        let contexts = Contexts::load()?;
+        if let Some(name) = selected(&global, &contexts).map(str::to_owned) {
+            let context = contexts.get(&name)?;
+            if context.has_servers(&global.server) {
+                fill(&mut global, context)?;
+            } else if is_flag("context") && !is_flag("server") {
+                let what = format!("TIDEGATE_SERVER names a server outside context `{name}`; nothing was sent");
+                return Err(Failure::usage(what, "unset TIDEGATE_SERVER, or omit --context"));
+            } else {
+                eprintln!("warning: context `{name}` is not used, because another server was given");
+            }
+        }
+    }
+    if global.server.is_empty() {
+        global.server.push(DEFAULT_SERVER.to_owned());
+    }
+    Ok(global)
+}
+
+/// The context that `--context` or its environment variable names.
+pub(crate) fn named(global: &Global) -> Option<&str> {
+    global.context.as_deref().filter(|name| !name.is_empty())
+}
+
+fn selected<'a>(global: &'a Global, contexts: &'a Contexts) -> Option<&'a str> {
+    named(global).or(contexts.current.as_deref())
+}
+
+/// Whether the option `id` was on the command line, and not only in the environment.
+fn is_flag(id: &str) -> bool {
+    Cli::command().try_get_matches().is_ok_and(|matches| matches.value_source(id) == Some(ValueSource::CommandLine))
+}
+
+fn fill(global: &mut Global, context: &Context) -> Result<(), Failure> {
+    let path = |path: &Option<PathBuf>| path.as_deref().map(file::beside_contexts);
+    if global.server.is_empty() {
+        global.server.clone_from(&context.servers);
+    }
+    global.token_file = global.token_file.take().or_else(|| path(&context.token_file));
+    global.insecure_plaintext |= context.insecure_plaintext;
+    let tls = &mut global.tls;
+    // A key belongs to its certificate.
+    if tls.tls_cert.is_none() {
+        tls.tls_cert = path(&context.tls_cert);
+        tls.tls_key = tls.tls_key.take().or_else(|| path(&context.tls_key));
+    }
+    tls.tls_ca = tls.tls_ca.take().or_else(|| path(&context.tls_ca));
+    if tls.tls_role.is_empty() {
+        let roles = context.tls_roles.iter().map(|role| role.parse()).collect::<Result<_, _>>();
+        tls.tls_role = roles.map_err(|error| Failure::usage(format!("`tlsRoles` of the context: {error}"), ""))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn context(global: &Global, verb: &ContextVerb) -> Result<u8, Failure> {
+    match verb {
+        ContextVerb::List => return list(global),
+        ContextVerb::Current => {
+            let contexts = Contexts::load()?;
+            let none = || Failure::new("there is no current context", "choose one with `tidegate context use NAME`");
+            let name = selected(global, &contexts).ok_or_else(none)?;
+            return show(global.output, &line(name, contexts.get(name)?), |line| out!("{}", line.name));
+        }
+        ContextVerb::Use { name } => {
+            Contexts::update(|contexts| {
+                contexts.get(name)?;
+                contexts.current = Some(name.clone());
+                Ok(())
+            })?;
+            eprintln!("The current context is now `{name}`.");
+            if !global.server.is_empty() || named(global).is_some_and(|other| other != name) {
+                eprintln!("warning: TIDEGATE_SERVER and TIDEGATE_CONTEXT override it while they are set");
+            }
+        }
+        ContextVerb::Set { name } => {
+            Name::new(name).map_err(|error| Failure::usage(error.to_string(), ""))?;
+            let is_current = Contexts::update(|contexts| {
+                set(contexts.contexts.entry(name.clone()).or_default(), global)?;
+                Ok(contexts.current.as_ref() == Some(name))
+            })?;
+            let hint = format!(" To make it current, run `tidegate context use {name}`.");
+            eprintln!("Saved context `{name}`.{}", if is_current { "" } else { &hint });
+        }
+        ContextVerb::Delete { name } => {
+            let was_current = Contexts::update(|contexts| {
+                contexts.get(name)?;
+                Ok(contexts.remove(name))
+            })?;
+            eprintln!("Deleted context `{name}`.{}", if was_current { " No context is current now." } else { "" });
+        }
+    }
+    Ok(0)
+}
+
+fn line<'a>(name: &'a str, context: &'a Context) -> ContextLine<'a> {
+    let Context { servers, token_file, tls_cert, .. } = context;
+    ContextLine { name, servers, token_file: token_file.as_ref(), tls_cert: tls_cert.as_ref() }
+}
+
+fn list(global: &Global) -> Result<u8, Failure> {
+    let stored = Contexts::load()?;
+    let contexts = stored.contexts.iter().map(|(name, context)| line(name, context)).collect();
+    let list = ContextList { api_version: tidegate_api::VERSION, current: selected(global, &stored), contexts };
+    show(global.output, &list, |list| {
+        let rows = list.contexts.iter().map(|line| {
+            let mark = if list.current == Some(line.name) { "*" } else { "" };
+            let credentials = line.token_file.or(line.tls_cert).map_or("-".into(), |path| path.display().to_string());
+            vec![mark.to_owned(), line.name.to_owned(), line.servers.join(","), credentials]
+        });
+        out!("{}", table(&["CURRENT", "NAME", "SERVERS", "CREDENTIALS"], rows));
+    })
+}
+
+/// Copies the flags that were given into `context`.
+fn set(context: &mut Context, global: &Global) -> Result<(), Failure> {
+    if is_flag("server") {
+        let held = [("token_file", "--token-file", &context.token_file), ("tls_cert", "--tls-cert", &context.tls_cert)];
+        let omitted = held.into_iter().find(|(id, _, path)| path.is_some() && !is_flag(id));
+        if let Some((_, flag, _)) = omitted.filter(|_| !context.has_servers(&global.server)) {
+            let what = "the context's credentials would go to a new server; nothing was changed";
+            return Err(Failure::usage(what, format!("give {flag} again, or delete the context first")));
+        }
+        context.servers = global.server.iter().map(|url| server_url(url)).collect::<Result<_, _>>()?;
+    } else if context.servers.is_empty() {
+        return Err(Failure::usage("a new context needs a server", "add --server URL"));
+    }
+    if is_flag("tls_cert") {
+        context.tls_key = None;
+    }
+    for (id, given, stored) in [
+        ("token_file", &global.token_file, &mut context.token_file),
+        ("tls_cert", &global.tls.tls_cert, &mut context.tls_cert),
+        ("tls_key", &global.tls.tls_key, &mut context.tls_key),
+        ("tls_ca", &global.tls.tls_ca, &mut context.tls_ca),
+    ] {
+        let Some(path) = given.as_ref().filter(|_| is_flag(id)) else { continue };
+        if !path.is_file() {
+            eprintln!("warning: {} is not a file", path.display());
+        }
+        // Links stay unresolved, because renewing a certificate often replaces their target.
+        *stored = Some(std::path::absolute(path).map_err(|error| Failure::usage(error.to_string(), ""))?);
+    }
+    if is_flag("tls_role") {
+        context.tls_roles = global.tls.tls_role.iter().map(ToString::to_string).collect();
+    }
+    if is_flag("server") || global.insecure_plaintext {
+        context.insecure_plaintext = global.insecure_plaintext;
+    }
+    Ok(())
+}
+
+fn server_url(text: &str) -> Result<String, Failure> {
+    if reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
+        return Ok(text.trim().trim_end_matches('/').to_owned());
+    }
+    Err(Failure::usage(format!("`{text}` is not a server URL"), "write https://HOST:PORT or http://HOST:PORT"))
+}

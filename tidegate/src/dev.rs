@@ -1,0 +1,224 @@
+//! `tidegate dev`: runs a whole fleet on one machine, as child processes on loopback.
+
+pub(crate) mod backend;
+pub(crate) mod children;
+mod layout;
+mod report;
+mod state;
+
+use crate::args::{Global, Output};
+use crate::client::Client;
+use crate::config;
+use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
+use crate::ui::print_json;
+use children::{Children, Role};
+use clap::Args;
+use layout::Layout;
+use report::Report;
+use state::State;
+use std::path::PathBuf;
+use std::time::Duration;
+use tidegate_api::{Done, Edges, Members, ReloadRequest, Splits, Status};
+use tidegate_config::Loaded;
+use tidegate_domain::Fleet;
+use tokio::time::{Instant, sleep};
+
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(crate) struct Dev {
+    /// Configuration directory.
+    dir: PathBuf,
+    /// Directory for the store, keys, tokens and logs. Defaults to `.tidegate` in DIR.
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
+    /// Port of the operator API and the console; 0 for any. Defaults to 8400 if that is free.
+    #[arg(long, value_name = "PORT")]
+    api_port: Option<u16>,
+    /// Put the operator API and the fleet's listeners on ports that the system picks.
+    #[arg(long)]
+    free_ports: bool,
+    /// Start no sample backends.
+    #[arg(long)]
+    no_backends: bool,
+}
+
+/// A fleet that is starting or running.
+struct Session<'a> {
+    args: &'a Dev,
+    global: &'a Global,
+    loaded: Loaded,
+    state: State,
+    layout: Layout,
+}
+
+pub(crate) async fn dev(global: &Global, args: &Dev) -> Result<u8, Failure> {
+    let interrupted = tidegate_process::shutdown_signal();
+    let interrupted = interrupted.map_err(|error| Failure::new(format!("cannot handle signals: {error}"), ""))?;
+    if !args.dir.is_dir() {
+        let what = format!("{} is not a directory", args.dir.display());
+        return Err(Failure::usage(what, "name a fleet's directory, or create one with `tidegate init DIR`"));
+    }
+    let loaded = config::load(&args.dir)?;
+    config::bundle(&loaded)?;
+    children::check_installed()?;
+    let state = State::open(&args.dir, args.state_dir.as_deref())?;
+    let layout = Layout::choose(&loaded.fleet, args)?;
+    let mut children = Children::new(state.path("logs"));
+    let session = Session { args, global, loaded, state, layout };
+    let outcome = tokio::select! {
+        outcome = session.run(&mut children) => outcome,
+        () = interrupted => Ok(0),
+    };
+    children.stop().await;
+    session.state.close();
+    outcome.inspect(|_| eprintln!("Stopped. The state stays in {}.", session.state.dir.display()))
+}
+
+impl Session<'_> {
+    /// Starts everything and supervises it. Returns only on a failure.
+    async fn run(&self, children: &mut Children) -> Result<u8, Failure> {
+        eprintln!("Starting the fleet in {} ...", self.args.dir.display());
+        let client = self.state.client(self.layout.api)?;
+        self.start_server(children, &client).await?;
+        self.start_probers_and_edges(children)?;
+        wait_until(children, async || self.is_ready(&client).await).await?;
+        let splits: Splits = client.get("/v1/splits").await?;
+        let context = self.state.register(self.layout.api);
+        let context = context.inspect_err(|failure| eprintln!("warning: {}", failure.message)).ok();
+        let save = |children: &Children| {
+            let report = Report::new(&self.state, &self.layout, children, context.as_ref())?;
+            self.state.write(state::REPORT, &serde_json::to_string_pretty(&report).unwrap_or_default())?;
+            Ok::<_, Failure>(report)
+        };
+        let report = save(children)?;
+        match self.global.output {
+            Output::Json => drop(print_json(&report)?),
+            Output::Table => report.print(self, &splits, context.as_ref()),
+        }
+        loop {
+            children.supervise().await?;
+            save(children)?;
+        }
+    }
+
+    async fn start_server(&self, children: &mut Children, client: &Client) -> Result<(), Failure> {
+        let Layout { api, xds, gossip, backends, .. } = &self.layout;
+        for (address, region) in backends {
+            let flags = [("--region", region.clone()), ("--listen", address.to_string())];
+            children.start(Role::Backend, region, Some(*address), &flags)?;
+        }
+        let is_restart = self.state.path("store").exists();
+        let flags = [
+            ("--config", self.args.dir.display().to_string()),
+            ("--store", self.file("store")),
+            ("--tokens", self.file(state::TOKENS)),
+            ("--keyring", self.file(state::KEYRING)),
+            ("--api", api.to_string()),
+            ("--xds", xds.to_string()),
+            ("--gossip", gossip.to_string()),
+            ("--shutdown-spread-ms", "0".to_owned()),
+        ];
+        children.start(Role::Server, "server-1", Some(*api), &flags)?;
+        let answers = async || client.get::<Status>("/v1/status").await.map(drop).map_err(|failure| failure.message);
+        wait_until(children, answers).await?;
+        if is_restart { self.apply_directory(children, client).await } else { Ok(()) }
+    }
+
+    /// A server resumes its last committed configuration, but the other processes follow the directory.
+    async fn apply_directory(&self, children: &mut Children, client: &Client) -> Result<(), Failure> {
+        let request = ReloadRequest {
+            documents: config::documents(&self.loaded)?,
+            yes_remove: true,
+            accept_gap: true,
+            skip_probes: true,
+            dry_run: false,
+            reason: "dev started with this directory".to_owned(),
+        };
+        let attempt = async || match client.post::<Done>("/v1/config/reload", &request).await {
+            Err(failure) if failure.after == RetryAdvice::Retry => Err(failure.message),
+            outcome => Ok(outcome),
+        };
+        let next = format!("correct the fleet, or remove {} to start afresh", self.state.dir.display());
+        if wait_until(children, attempt).await?.map_err(|failure| Failure { next, ..failure })?.changed {
+            eprintln!("Applied the changes made to the fleet since the last run.");
+        }
+        Ok(())
+    }
+
+    fn start_probers_and_edges(&self, children: &mut Children) -> Result<(), Failure> {
+        let server = ("--server", format!("http://{}", self.layout.xds));
+        for (name, gossip) in &self.layout.vantages {
+            let keyring = ("--keyring", self.file(state::KEYRING));
+            let flags = [("--name", name.clone()), ("--gossip", gossip.to_string()), keyring, server.clone()];
+            children.start(Role::Prober, name, Some(*gossip), &flags)?;
+        }
+        // Routes saved by an earlier run may name listeners that this run has not moved to loopback.
+        let _ = std::fs::remove_dir_all(self.state.path("edges"));
+        for edge in &self.layout.edges {
+            let mut flags = vec![
+                ("--node", edge.group.clone()),
+                ("--group", edge.group.clone()),
+                ("--state-dir", self.file(&format!("edges/{}", edge.group))),
+                ("--admin", edge.admin.to_string()),
+                ("--worker-threads", "2".to_owned()),
+                ("--drain-grace", "1s".to_owned()),
+                server.clone(),
+            ];
+            let moved = edge.listeners.iter().filter(|listener| listener.is_moved);
+            flags.extend(moved.map(|moved| ("--listen-override", format!("{}={}", moved.name, moved.address))));
+            children.start(Role::Edge, &edge.group, edge.listeners.first().map(|first| first.address), &flags)?;
+        }
+        Ok(())
+    }
+
+    /// Succeeds once every prober reports and every edge serves the current plan. The error names what is missing.
+    async fn is_ready(&self, client: &Client) -> Result<(), String> {
+        let members: Members = client.get("/v1/members").await.map_err(|failure| failure.message)?;
+        for (name, _) in &self.layout.vantages {
+            if !members.members.iter().any(|member| member.name == *name && member.report_age_ms.is_some()) {
+                return Err(format!("prober {name} does not report"));
+            }
+        }
+        let edges: Edges = client.get("/v1/edges").await.map_err(|failure| failure.message)?;
+        for edge in &self.layout.edges {
+            let line = edges.edges.iter().find(|line| line.node == edge.group);
+            if line.is_none_or(|line| line.state != "synced") || !is_serving(&edge.admin.to_string()).await {
+                let error = line.and_then(|line| line.types.iter().find_map(|kind| kind.error.as_deref()));
+                return Err(format!("edge {} does not serve: {}", edge.group, error.unwrap_or("it has no routes")));
+            }
+        }
+        Ok(())
+    }
+
+    fn fleet(&self) -> &Fleet {
+        &self.loaded.fleet
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.state.path(name).display().to_string()
+    }
+}
+
+async fn is_serving(admin: &str) -> bool {
+    let Ok(http) = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(3)).build() else { return false };
+    http.get(format!("http://{admin}/ready")).send().await.is_ok_and(|response| response.status().is_success())
+}
+
+/// Polls `condition`, and fails at once if a child exits.
+async fn wait_until<T>(children: &mut Children, condition: impl AsyncFn() -> Result<T, String>) -> Result<T, Failure> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        let outcome = condition().await;
+        children.check_running()?;
+        match outcome {
+            Ok(value) => return Ok(value),
+            Err(why) if Instant::now() >= deadline => {
+                let what = format!("the fleet was not ready within {} s: {why}", START_TIMEOUT.as_secs());
+                return Err(Failure::new(what, format!("see {}", children.logs.display())).with_code(TIMED_OUT));
+            }
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The sample backend, which answers every HTTP/1 request with the name of its region.
+
+use crate::failure::Failure;
+use clap::Args;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tidegate_domain::RegionName;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+const HEAD_MAX_BYTES: u64 = 1 << 20;
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Args)]
+pub(crate) struct SampleBackend {
+    /// Region to answer with.
+    #[arg(long, value_name = "PROVIDER/REGION", value_parser = RegionName::new)]
+    region: RegionName,
+    /// Address to listen on.
+    #[arg(long, value_name = "IP:PORT")]
+    listen: SocketAddr,
+}
+
+pub(crate) async fn serve(SampleBackend { region, listen }: &SampleBackend) -> Result<u8, Failure> {
+    let unusable = |error| Failure::new(format!("cannot listen on {listen}: {error}"), "choose another address");
+    let listener = TcpListener::bind(listen).await.map_err(unusable)?;
+    eprintln!("{region} listens on {listen}");
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                tokio::spawn(tokio::time::timeout(
+                    CONNECTION_TIMEOUT,
+                    answer(stream, format!("Hello from {region}\n")),
+                ));
+            }
+            // File descriptors have run out, until some connections end.
+            Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+        }
+    }
+}
+
+async fn answer(mut stream: TcpStream, body: String) -> std::io::Result<()> {
+    let (reader, mut writer) = stream.split();
+    let (mut reader, mut request) = (BufReader::new(reader).take(HEAD_MAX_BYTES), Vec::new());
+    while !request.ends_with(b"\n\r\n") && !request.ends_with(b"\n\n") {
+        if reader.read_until(b'\n', &mut request).await? == 0 {
+            return Ok(());
+        }
+    }
+    let head = format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}", body.len());
+    let body = if request.starts_with(b"HEAD ") { "" } else { &body };
+    writer.write_all(format!("{head}\r\nConnection: close\r\n\r\n{body}").as_bytes()).await?;
+    writer.shutdown().await?;
+    // Closing with an unread request body would reset the connection and lose the response.
+    tokio::io::copy(&mut reader.into_inner(), &mut tokio::io::sink()).await.map(drop)
+}

@@ -1,0 +1,123 @@
+//! Describes a running `dev` fleet: as JSON for scripts, and as a list of things to try.
+
+use super::Session;
+use super::children::{Children, ProcessLine, Role};
+use super::layout::Layout;
+use super::state::{ADMIN_TOKEN, DevContext, State, VIEWER_TOKEN};
+use crate::failure::Failure;
+use crate::output::shell_word;
+use crate::ui::{out, table};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use tidegate_api::Splits;
+use tidegate_domain::Service;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    api_version: &'static str,
+    pid: u32,
+    api: String,
+    xds: String,
+    console: String,
+    context: Option<String>,
+    state_dir: PathBuf,
+    admin_token_file: PathBuf,
+    viewer_token_file: PathBuf,
+    /// Addresses by client group and listener.
+    listeners: BTreeMap<String, BTreeMap<String, SocketAddr>>,
+    processes: Vec<ProcessLine>,
+}
+
+impl Report {
+    pub(super) fn new(
+        state: &State,
+        layout: &Layout,
+        children: &Children,
+        context: Option<&DevContext>,
+    ) -> Result<Self, Failure> {
+        let listeners = layout.edges.iter().map(|edge| {
+            (edge.group.clone(), edge.listeners.iter().map(|each| (each.name.clone(), each.address)).collect())
+        });
+        Ok(Self {
+            api_version: tidegate_api::VERSION,
+            pid: std::process::id(),
+            api: format!("http://{}", layout.api),
+            xds: format!("http://{}", layout.xds),
+            console: format!("http://{}/console/#token={}", layout.api, state.admin_token()?),
+            context: context.map(|context| context.name.clone()),
+            state_dir: state.dir.clone(),
+            admin_token_file: state.path(ADMIN_TOKEN),
+            viewer_token_file: state.path(VIEWER_TOKEN),
+            listeners: listeners.collect(),
+            processes: children.lines(),
+        })
+    }
+
+    pub(super) fn print(&self, session: &Session<'_>, splits: &Splits, context: Option<&DevContext>) {
+        let rows = self.processes.iter().map(|ProcessLine { role, name, address, pid, .. }| {
+            let address = address.map(|address| address.to_string()).unwrap_or_default();
+            vec![role.program().to_owned(), name.clone(), address, pid.to_string()]
+        });
+        out!("\n{}", table(&["PROGRAM", "NAME", "ADDRESS", "PID"], rows));
+        out!("\nReady. Open the console:\n\n  {}\n\nIn another terminal, try:\n", self.console);
+        let (command, note) = self.command(session, context);
+        let served = splits.splits.iter().find(|split| split.weights.iter().any(|weight| weight.share_bps > 0));
+        let region = served.and_then(|split| split.weights.iter().max_by_key(|weight| weight.share_bps));
+        let service = served.and_then(|split| {
+            let name = split.class.split('/').next()?;
+            Some((session.fleet().services.iter().find(|service| service.name.as_str() == name)?, &split.group))
+        });
+        if let Some(curl) = service.and_then(|(service, group)| self.curl(service, group)) {
+            out!("  {curl}");
+        }
+        out!("  {command} status");
+        if let Some(region) = region.map(|weight| &weight.region) {
+            out!("  {command} drain {region} --reason test --wait\n  {command} restore {region} --reason test");
+            if let Some(backend) = self.processes.iter().find(|p| p.role == Role::Backend && p.name == *region) {
+                out!("  kill {}   # the backend in {region}; traffic fails over", backend.pid);
+            }
+        }
+        let dir = shell_word(&session.args.dir.display().to_string());
+        out!("  {command} config apply {dir} --reason test   # after you edit the fleet\n");
+        if !session.fleet().kubernetes.clusters.is_empty() {
+            out!("Pods get traffic once their cluster's agent runs:\n");
+            for cluster in &session.fleet().kubernetes.clusters {
+                out!("  cluster-agent --cluster {} --context KUBE_CONTEXT --server {}", cluster.name, self.xds);
+            }
+            out!("");
+        }
+        out!("{note}\nTokens and logs are in {}. Press Ctrl-C to stop.", self.state_dir.display());
+    }
+
+    /// The start of a command that reaches this fleet from the user's shell, and the reason for its flags.
+    fn command(&self, session: &Session<'_>, context: Option<&DevContext>) -> (String, String) {
+        let global = session.global;
+        let is_overridden = !global.server.is_empty() || global.token_file.is_some();
+        let Some(DevContext { name, current }) = context.filter(|_| !is_overridden) else {
+            let token = shell_word(&self.admin_token_file.display().to_string());
+            let note = match context {
+                Some(_) => "The flags are needed while TIDEGATE_SERVER or TIDEGATE_TOKEN_FILE is set.",
+                None => "The flags are needed because no context could be saved.",
+            };
+            return (format!("tidegate --server {} --token-file {token}", self.api), note.to_owned());
+        };
+        let note = match crate::context::named(global) {
+            Some(other) if other != name => format!("TIDEGATE_CONTEXT selects `{other}`, so --context is needed."),
+            None if current != name => {
+                format!("The current context stays `{current}`. To switch, run `tidegate context use {name}`.")
+            }
+            Some(_) | None => return ("tidegate".to_owned(), format!("The current context is `{name}`.")),
+        };
+        (format!("tidegate --context {name}"), note)
+    }
+
+    fn curl(&self, service: &Service, group: &str) -> Option<String> {
+        let address = self.listeners.get(group)?.get(service.listener.name.as_str())?;
+        let url = if service.listener.settings.tls.is_some() { "--insecure https" } else { "http" };
+        let domain = service.domains.first().filter(|domain| *domain != "*");
+        let host = domain.map(|domain| format!("-H 'Host: {}' ", domain.replace('*', "www"))).unwrap_or_default();
+        (!service.listener.settings.tcp).then(|| format!("curl {host}{url}://{address}/"))
+    }
+}

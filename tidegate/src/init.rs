@@ -1,0 +1,231 @@
+//! `tidegate init`: writes a first fleet from flags, answers and Kubernetes clusters.
+
+mod kubernetes;
+mod prompt;
+mod template;
+
+use crate::args::Output;
+use crate::failure::Failure;
+use crate::output::shell_word;
+use crate::ui::{out, show};
+use clap::Args;
+use prompt::Prompt;
+use serde_json::json;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use template::{Backends, Draft, HealthCheck, Region};
+use tidegate_domain::{Name, RegionName};
+
+const FILE: &str = "fleet.yaml";
+const SAMPLE_REGIONS: [(&str, &str); 3] =
+    [("aws/eu-central-1", "DE"), ("gcp/europe-west4", "NL"), ("azure/northeurope", "IE")];
+/// Failover needs two regions, and more than four would not fit in 30 lines.
+const REGION_COUNT: RangeInclusive<usize> = 2..=4;
+const FIRST_PORT: u16 = 10_000;
+
+#[derive(Debug, Args)]
+pub(crate) struct Init {
+    /// Directory for the fleet. Created if missing.
+    dir: PathBuf,
+    /// Ask nothing: take the flags, and defaults for the rest.
+    #[arg(short, long)]
+    yes: bool,
+    /// Name of the service.
+    #[arg(long, value_name = "NAME", value_parser = Name::new)]
+    service: Option<Name>,
+    /// A region that serves traffic. Repeatable. With --from-kube-context, give one per context, in the same order, if
+    /// the nodes do not name theirs.
+    #[arg(long, value_name = "PROVIDER/REGION", value_delimiter = ',', value_parser = RegionName::new)]
+    region: Vec<RegionName>,
+    /// The country of a region, such as `aws/eu-west-2=GB`. Repeatable. It is never guessed.
+    #[arg(long, value_name = "PROVIDER/REGION=CODE", value_delimiter = ',', value_parser = region_country)]
+    country: Vec<(RegionName, String)>,
+    /// Port of the edge. Backends and probers get the next free ports. Defaults to the first free one from 10000.
+    #[arg(long, value_parser = port)]
+    port: Option<u16>,
+    /// Read the region, workload and health check from this context of your kubeconfig. Repeat it for each cluster.
+    /// Nothing in a cluster is changed.
+    #[arg(long, value_name = "NAME")]
+    from_kube_context: Vec<String>,
+    /// The Deployment to route to, if the clusters have several.
+    #[arg(long, value_name = "NAMESPACE/NAME", requires = "from_kube_context", value_parser = kubernetes::workload_name)]
+    workload: Option<String>,
+}
+
+pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
+    check_unused(&args.dir)?;
+    let mut prompt = Prompt::new(args.yes)?;
+    let draft = if args.from_kube_context.is_empty() {
+        from_answers(args, &mut prompt)?
+    } else {
+        kubernetes::from_clusters(args, &mut prompt).await?
+    };
+    let port = match args.port {
+        Some(port) => port,
+        None => prompt.ask("Port of the edge", Some(&free_ports(FIRST_PORT, 1)?[0].to_string()), "--port", port)?,
+    };
+    let text = draft.render(port, &free_ports(port + 1, 2 * draft.regions.len())?);
+    let loaded = tidegate_config::load_documents(vec![(FILE.to_owned(), text.clone())]);
+    loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
+    let path = args.dir.join(FILE);
+    create(&args.dir, &path, &text).map_err(|error| unwritable(&path, &error))?;
+    show(output, &json!({ "api_version": tidegate_api::VERSION, "file": path.to_string_lossy() }), |_| {
+        let regions: Vec<String> = draft.regions.iter().map(|r| format!("{} ({})", r.name, r.country)).collect();
+        let dir = shell_word(&args.dir.display().to_string());
+        out!("Wrote {}: service {} in {}.", path.display(), draft.service, regions.join(", "));
+        out!("\nCheck it, and run it on this machine:\n\n  tidegate config check {dir}\n  tidegate dev {dir}");
+    })
+}
+
+fn from_answers(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {
+    let service = service(args, "shop", prompt)?;
+    let names = if args.region.is_empty() {
+        let samples = SAMPLE_REGIONS.map(|(name, _)| name).join(", ");
+        prompt.ask("Regions, the preferred one first", Some(&samples), "--region", region_list)?
+    } else {
+        check_regions(args.region.clone()).map_err(|why| Failure::usage(why, "correct --region"))?
+    };
+    let regions = countries(names, &SAMPLE_REGIONS, args, prompt)?;
+    let path = prompt.ask("Path of the health check", Some("/healthz"), "", http_path)?;
+    Ok(Draft { service, regions, check: HealthCheck::Http { path, tls: false }, backends: Backends::Local })
+}
+
+fn service(args: &Init, default: &str, prompt: &mut Prompt) -> Result<Name, Failure> {
+    let parse = |text: &str| Name::new(text).map_err(|error| error.to_string());
+    args.service.clone().map_or_else(|| prompt.ask("Name of the service", Some(default), "--service NAME", parse), Ok)
+}
+
+/// Finds each region's country. Residency depends on it, so only the regions in `known` have a default.
+fn countries(
+    names: Vec<RegionName>,
+    known: &[(&str, &str)],
+    args: &Init,
+    prompt: &mut Prompt,
+) -> Result<Vec<Region>, Failure> {
+    for (region, code) in &args.country {
+        if !names.contains(region) {
+            let all: Vec<String> = names.iter().map(ToString::to_string).collect();
+            let what = format!("--country names {region}, which is not one of the fleet's regions");
+            return Err(Failure::usage(what, format!("use one of {}", all.join(", "))));
+        }
+        if args.country.iter().any(|other| other.0 == *region && other.1 != *code) {
+            return Err(Failure::usage(format!("--country gives {region} two countries"), "keep one"));
+        }
+    }
+    let find = |name: RegionName| {
+        let default = known.iter().find(|(known, _)| *known == name.to_string()).map(|(_, code)| *code);
+        let country = match args.country.iter().find(|(region, _)| *region == name) {
+            Some((_, code)) => code.clone(),
+            None => prompt.ask(&format!("Country of {name}"), default, &format!("--country {name}=CODE"), country)?,
+        };
+        Ok(Region { name, country })
+    };
+    names.into_iter().map(find).collect()
+}
+
+fn region_name(text: &str) -> Result<RegionName, String> {
+    RegionName::new(text).map_err(|error| error.to_string())
+}
+
+fn region_list(text: &str) -> Result<Vec<RegionName>, String> {
+    let names = text.split([',', ';', ' ', '\t']).filter(|name| !name.is_empty());
+    check_regions(names.map(region_name).collect::<Result<_, _>>()?)
+}
+
+fn check_regions(names: Vec<RegionName>) -> Result<Vec<RegionName>, String> {
+    if let Some((_, name)) = names.iter().enumerate().find(|(i, name)| names[..*i].contains(name)) {
+        return Err(format!("{name} is listed twice"));
+    }
+    if !REGION_COUNT.contains(&names.len()) {
+        let (least, most) = REGION_COUNT.into_inner();
+        return Err(format!("name {least} to {most} regions; you can add more to the file later"));
+    }
+    Ok(names)
+}
+
+fn country(text: &str) -> Result<String, String> {
+    let code = text.to_ascii_uppercase();
+    tidegate_config::check_country(&code).map_err(|hint| format!("`{text}` is not a country code; {hint}"))?;
+    Ok(code)
+}
+
+fn region_country(text: &str) -> Result<(RegionName, String), String> {
+    let (region, code) = text.split_once('=').ok_or("write PROVIDER/REGION=CODE, such as `aws/eu-west-2=GB`")?;
+    Ok((region_name(region)?, country(code)?))
+}
+
+fn port(text: &str) -> Result<u16, String> {
+    let port = text.parse().ok().filter(|port| (1024..=65_000).contains(port));
+    port.ok_or_else(|| format!("`{text}` is not a port from 1024 to 65000"))
+}
+
+fn http_path(text: &str) -> Result<String, String> {
+    if text.starts_with('/') && tidegate_domain::HealthCheck::is_sendable(text) {
+        return Ok(text.to_owned());
+    }
+    Err("write a path that starts with `/` and has no spaces".to_owned())
+}
+
+/// Skipping taken ports keeps the fleet from pointing at another program.
+fn free_ports(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
+    let is_free = |at| TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok();
+    let ports: Vec<u16> = (first..=u16::MAX).filter(|port| is_free((Ipv4Addr::LOCALHOST, *port))).take(count).collect();
+    let too_few = || Failure::new(format!("too few ports above {first} are free"), "pass a lower --port");
+    (ports.len() == count).then_some(ports).ok_or_else(too_few)
+}
+
+/// Refuses a directory with files that would be read together with the new one.
+fn check_unused(dir: &Path) -> Result<(), Failure> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(|error| unwritable(dir, &error))?,
+    };
+    let is_document = |name: &str| !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml"));
+    match entries.flatten().find(|entry| is_document(&entry.file_name().to_string_lossy().to_lowercase())) {
+        Some(entry) => {
+            let what = format!("{} already exists; nothing was written", entry.path().display());
+            Err(Failure::usage(what, "choose a new or empty directory"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn create(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    File::create_new(path)?.write_all(text.as_bytes()).inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::usage(format!("cannot write to {}: {error}", path.display()), "choose another directory")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::{Cli, Verb};
+    use clap::Parser;
+
+    fn answer(typed: &'static str) -> Result<Draft, Failure> {
+        let Verb::Init(args) = Cli::parse_from(["tidegate", "init", "fleet"]).verb else { unreachable!() };
+        from_answers(&args, &mut Prompt::reading(typed.as_bytes()))
+    }
+
+    #[test]
+    fn invalid_answers_are_asked_again() {
+        let typed = "My Shop\nnull\r\naws\naws/a aws/a\naws/a\naws/a, gcp/europe-west4\n\nUK\nno\n\nup\n/up?a=[1]#b\n";
+        let text = answer(typed).unwrap().render(2000, &[2001, 2002, 2003, 2004]);
+        let fleet = tidegate_config::load_documents(vec![(FILE.to_owned(), text)]).unwrap().fleet;
+        let countries: Vec<&str> = fleet.regions.iter().map(|region| region.jurisdiction.as_str()).collect();
+        assert_eq!((fleet.services[0].name.as_str(), countries), ("null", vec!["NO", "NL"]));
+        let path = "/up?a=[1]#b".to_owned();
+        assert_eq!(fleet.services[0].check.kind, tidegate_domain::CheckKind::Http { path, tls: false, host: None });
+    }
+
+    #[test]
+    fn end_of_input_is_an_error_and_not_a_default() {
+        assert!(answer("shop\n").is_err_and(|failure| failure.message.contains("the input ended")));
+    }
+}
