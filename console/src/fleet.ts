@@ -24,7 +24,7 @@ export function locations(regions: Api["RegionLine"][]): string[] {
 
 // prettier-ignore
 const PALETTE = [
-  "#4f8fe6", "#f0a23c", "#8e6fe0", "#2fb5a3", "#e2739f", "#8fb63f", "#3fb6dc", "#c98358", "#6577c9", "#d4bd3f", "#b667c4", "#7d9aa8",
+  "#4f8fe6", "#f0a23c", "#8e6fe0", "#2fb5a3", "#e2739f", "#8fb63f", "#3fb6dc", "#c98358", "#d9c545", "#5a68b8", "#b667c4", "#7d9aa8",
 ];
 
 /** A region has the same colour in every bar and chart. */

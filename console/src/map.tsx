@@ -19,7 +19,7 @@ interface Site {
   forbidden: number;
 }
 
-const HEIGHT = 440;
+const HEIGHT = 460;
 const ROWS_MAX = 5;
 const ROW_HEIGHT = 19;
 let cachedWorld: World | undefined;
@@ -68,7 +68,7 @@ function layOut(world: World, sites: Site[], traffic: Api["Regions"], width: num
 
 function siteTone({ regions }: Site): Tone {
   const tones = regions.map((region) => toneOf(region.health));
-  return tones.includes("bad") ? "bad" : tones.includes("warn") ? "warn" : "good";
+  return tones.includes("bad") ? "bad" : tones.includes("warn") ? "warn" : tones.includes("good") ? "good" : "plain";
 }
 
 function Label({ site, box, classes }: { site: Site; box: Box; classes: number }) {

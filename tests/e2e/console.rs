@@ -1,1 +1,115 @@
-//! The web console in a real browser.
+//! The web console in a real browser. The browser's steps are in `console/tests`, and ask this side to inject faults.
+
+use anyhow::{Context, Result, bail, ensure};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tidegate_e2e::testbed::client;
+use tidegate_e2e::{TestEtcd, Testbed, program, skip};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+/// Runs `console/tests/SCRIPT.js` against the server at `api`.
+async fn browse(testbed: &mut Testbed, api: SocketAddr, script: &str) -> Result<()> {
+    let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
+    let programs = program("tidegate")?.parent().context("no directory")?.to_owned();
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let own = [programs.join("../tools/node/bin"), programs];
+    let dirs: Vec<PathBuf> = own.into_iter().chain(std::env::split_paths(&path)).collect();
+    let find = |name: &str| dirs.iter().map(|dir| dir.join(name)).find(|file| file.is_file());
+    let (Some(node), Some(chromium), true) = (find("node"), find("chromium"), console.join("node_modules").is_dir())
+    else {
+        return skip("Node.js, Chromium or the console's npm packages are missing: run `cargo xtask setup`");
+    };
+    let cli = testbed.command("token-operator")?;
+    let mut browser = tokio::process::Command::new(node)
+        .arg(console.join(format!("tests/{script}.js")))
+        .envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .env("PATH", std::env::join_paths(&dirs)?)
+        .env("CHROMIUM", chromium)
+        .env("CONSOLE_SERVER", format!("http://{api}"))
+        .env("TOKEN_DIR", testbed.file(""))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let (mut replies, output) = browser.stdin.take().zip(browser.stdout.take()).context("no pipes")?;
+    let mut lines = BufReader::new(output).lines();
+    while let Some(line) = lines.next_line().await? {
+        println!("{line}");
+        match line.strip_prefix("request: ") {
+            None => continue,
+            Some("kill one/a") => testbed.one.clear(),
+            Some("kill the server") => testbed.server.sigkill()?,
+            Some("restart the server") => testbed.restart_server()?,
+            Some(other) => bail!("unknown request `{other}`"),
+        }
+        replies.write_all(b"done\n").await?;
+    }
+    ensure!(browser.wait().await?.success(), "console/tests/{script}.js failed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operator_drains_restores_and_watches_an_outage() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let _edge = testbed.edge().await?;
+    let api = testbed.api;
+    browse(&mut testbed, api, "operate").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follower_refuses_a_drain_and_links_to_the_leader() -> Result<()> {
+    let Some(etcd) = TestEtcd::start().await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&etcd).await?;
+    let follower = testbed.others[0].api;
+    browse(&mut testbed, follower, "follower").await?;
+    ensure!(testbed.status().await?.drains.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn thousand_services_can_be_paged_and_searched() -> Result<()> {
+    let mut testbed = Testbed::edited(false, None, |dir, at| {
+        let (listener, backend) = (at.listener, at.two[0]);
+        let service = |i: u32| {
+            format!(
+                "apiVersion: tidegate/v1\nkind: Service\nname: app-{i:03}\nspec:
+  listener: {{ name: public, address: {}, port: {} }}
+  domains: [host-{i:03}.test]
+  routes: [{{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}]
+  healthCheck: {{ http: {{ path: /healthz }}, interval: 60s, timeout: 1s, unhealthyAfter: 2, healthyAfter: 1 }}
+  classes:
+    - {{ name: nl, permitted: [NL], match: {{ header: {{ name: x-class, value: nl }} }}, clientCanSet: false }}
+  endpoints: [{{ region: two/b, host: {}, port: {} }}]\n",
+                listener.ip(),
+                listener.port(),
+                backend.ip(),
+                backend.port()
+            )
+        };
+        Ok(std::fs::write(dir.join("apps.yaml"), (1..1_000).map(service).collect::<Vec<_>>().join("---\n"))?)
+    })
+    .await?;
+    let api = testbed.api;
+    browse(&mut testbed, api, "large-fleet").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_are_public_and_revalidated_but_data_needs_a_token() -> Result<()> {
+    let testbed = Testbed::edited(false, None, |_, _| Ok(())).await?;
+    let (client, url) = (client()?, |path: &str| format!("http://{}{path}", testbed.api));
+    let page = client.get(url("/")).send().await?.error_for_status()?;
+    let policy = page.headers()["content-security-policy"].to_str()?;
+    assert_eq!(page.url().path(), "/console/");
+    for directive in ["default-src 'none';", "script-src 'self';", "frame-ancestors 'none';"] {
+        assert!(policy.contains(directive), "{policy}");
+    }
+    assert_eq!(page.headers()["x-content-type-options"], "nosniff");
+    let again = client.get(url("/console/")).header("if-none-match", &page.headers()["etag"]).send().await?;
+    assert_eq!(again.status(), 304);
+    assert_eq!(client.get(url("/console/missing.js")).send().await?.status(), 404);
+    for path in ["/v1/whoami", "/v1/regions", "/v1/services", "/v1/services/shop/history"] {
+        assert_eq!(client.get(url(path)).send().await?.status(), 401, "{path}");
+    }
+    Ok(())
+}

@@ -4,12 +4,15 @@ import { command, counted, day, time } from "../format";
 import { useLive } from "../live";
 import { route, setQuery } from "../session";
 import { useStore } from "../store";
-import { Badge, Card, Empty, Loaded, Notice, Page, Search, Select, usePaged } from "../ui";
+import { Badge, Card, Empty, Loaded, Notice, Page, Search, Select, toneOf, usePaged } from "../ui";
 
 /** Journal entries per request, which is the API's limit. */
 const SLICE = 1_000;
 /** A search for older actions pauses after this many requests without a result. */
 const SLICES_MAX = 20;
+
+/** A verdict takes the colour of the health that it announces. */
+const outcome = ({ kind, text }: Api["EventLine"]) => (kind === "verdict" && / to (\w+)/.exec(text)?.[1]) || kind;
 
 export function Timeline({ events }: { events: Api["EventLine"][] }) {
   const [page, pager] = usePaged(events, 40);
@@ -22,7 +25,7 @@ export function Timeline({ events }: { events: Api["EventLine"][] }) {
               {time(event.at_ms)} <small>{day(event.at_ms)}</small>
             </time>
             <span>
-              <Badge state={event.kind} />
+              <Badge state={event.kind} tone={toneOf(outcome(event))} />
             </span>
             <p>{event.text}</p>
           </li>

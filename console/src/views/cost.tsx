@@ -10,7 +10,9 @@ const sum = <T,>(rows: T[], value: (row: T) => number) => rows.reduce((total, ro
 const clients = (line: { class: string; group?: string | null }) =>
   line.class + (line.group ? ` at ${line.group}` : "");
 const excess = (value: number, best: number) =>
-  best > 0 ? `${value < best ? "−" : "+"}${percent((Math.abs(value - best) / best) * 10_000)}` : "–";
+  best > 0
+    ? `${value < best ? "−" : value > best ? "+" : ""}${percent((Math.abs(value - best) / best) * 10_000)}`
+    : "–";
 
 function Comparison(props: {
   names: [string, string];
@@ -23,7 +25,7 @@ function Comparison(props: {
       {props.values.map((value, index) => (
         <>
           <small>{props.names[index]}</small>
-          <Meter fraction={value / props.scale} text={props.format(value)} color={index ? "var(--good)" : undefined} />
+          <Meter fraction={value / props.scale} text={props.format(value)} color={index ? "var(--best)" : undefined} />
         </>
       ))}
     </div>
@@ -49,7 +51,7 @@ const REGION_COLUMNS: Column<Api["RegionCost"]>[] = [
   ["Cost per hour", (r) => money(r.hourly.total_micros), "number"],
   ["CO₂e per hour", (r) => mass(r.carbon_mg), "number"],
   ["Cost to move", (r) => money(r.moving.total_micros), "number"],
-  ["Limit", (r) => <span class="muted">{r.barred ?? `Can take ${percent(r.room_bps)}`}</span>, "wide"],
+  ["Limit", (r) => <span class="muted">{r.barred ?? `Can take up to ${percent(r.room_bps)}`}</span>, "wide"],
 ];
 
 function Breakdowns({ service, breakdowns }: { service: string; breakdowns: Api["CostSheet"][] }) {

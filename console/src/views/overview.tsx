@@ -7,14 +7,29 @@ import { MapLegend, RegionMap } from "../map";
 import { route, setQuery, withQuery } from "../session";
 import { Region, Share } from "../shares";
 import { useStore } from "../store";
-import { Badge, Card, Empty, List, Loaded, Page, Search, Select, Table, Tile, toneOf, type Column } from "../ui";
+import {
+  Badge,
+  Card,
+  Empty,
+  List,
+  Loaded,
+  Page,
+  Search,
+  Select,
+  Table,
+  Tile,
+  toneOf,
+  type Column,
+  type Tone,
+} from "../ui";
 import { DrainButton } from "./drain-dialog";
 
 const PICKER_SERVICES = 30;
 
 function Tiles() {
   const { status, regions } = useFleet();
-  const healthy = regions.filter((region) => region.health === "healthy").length;
+  const used = regions.filter((region) => region.health !== "empty");
+  const healthy = used.filter((region) => region.health === "healthy").length;
   const load = regions.reduce((sum, region) => sum + region.milli_rps, 0);
   return (
     <div class="tiles">
@@ -25,7 +40,7 @@ function Tiles() {
       >
         {status.decision ? `Last decision at ${time(status.decision.at_ms)}` : "No plan yet"}
       </Tile>
-      <Tile name="Regions" value={`${healthy} of ${regions.length}`}>
+      <Tile name="Regions" value={`${healthy} of ${used.length}`}>
         are healthy
       </Tile>
       <Tile name="Probers" value={`${status.vantages_eligible} of ${status.vantages_configured}`}>
@@ -41,10 +56,10 @@ function Tiles() {
   );
 }
 
-function item(state: string, title: string, detail?: string) {
+function item(state: string, title: string, detail?: string, tone?: Tone) {
   return (
     <>
-      <Badge state={state} /> <strong>{title}</strong>
+      <Badge state={state} tone={tone} /> <strong>{title}</strong>
       {detail && <p class="muted">{detail}</p>}
     </>
   );
@@ -56,7 +71,12 @@ function problems(status: Api["Status"]) {
     ...(status.store === "ok" ? [] : [item("alarm", "Store", status.store)]),
     ...(leaderless ? [item("alarm", "No server is the leader")] : []),
     ...status.unwell.map((s) =>
-      item(s.health, s.what.replace(/^place /, ""), `For ${duration(s.for_ms)}: ${s.evidence}`),
+      item(
+        s.health,
+        s.what.replace(/^place /, ""),
+        `For ${duration(s.for_ms)}: ${s.evidence}`,
+        s.health === "down" ? "bad" : "warn",
+      ),
     ),
     ...status.alarms.map((alarm) => (
       <>
@@ -95,7 +115,7 @@ function gap(text: string) {
   return (
     <>
       <a href={withQuery("#/what-if", { lose: lost })}>Losing {lost}</a>
-      <p class="muted clamp">{rest}</p>
+      <p class="muted">{rest}</p>
     </>
   );
 }
@@ -167,13 +187,13 @@ export function Overview() {
             tools={wrong.length > 0 && <Badge state={counted(wrong.length, "problem")} tone="bad" />}
           >
             {wrong.length ? (
-              <List items={wrong} size={4} />
+              <List items={wrong} size={20} />
             ) : (
               <Empty title="Nothing">Nothing is down or degraded, and there are no alarms.</Empty>
             )}
           </Card>
           <Card title="What is unprotected">
-            <List items={status.unprotected.map(gap)} size={3} />
+            <List items={status.unprotected.map(gap)} size={20} />
             {!status.unprotected.length && (
               <Empty title="Nothing">The fleet can lose any one provider or region.</Empty>
             )}

@@ -127,30 +127,30 @@ function Result({ path }: { path: string }) {
 function Losses({ names, lose, onChange }: { names: string[]; lose: string[]; onChange: (lose: string[]) => void }) {
   const toggle = (name: string) =>
     onChange(lose.includes(name) ? lose.filter((other) => other !== name) : [...lose, name]);
-return (
-        <fieldset>
-          <legend>Lose providers or regions</legend>
-          {names
-            .filter((name) => !name.includes("/"))
-            .map((provider) => (
-              <div class="chips">
-                {names
-                  .filter((name) => `${name}/`.startsWith(`${provider}/`))
-                  .map((name) => (
-                    <label>
-                      <input
-                        type="checkbox"
-                        aria-label={name}
-                        checked={lose.includes(name)}
-                        onChange={() => toggle(name)}
-                      />
-                      {name === provider ? <strong>{name}</strong> : name.slice(provider.length + 1)}
-                    </label>
-                  ))}
-              </div>
-            ))}
-        </fieldset>
-);
+  return (
+    <fieldset>
+      <legend>Lose providers or regions</legend>
+      {names
+        .filter((name) => !name.includes("/"))
+        .map((provider) => (
+          <div class="chips">
+            {names
+              .filter((name) => `${name}/`.startsWith(`${provider}/`))
+              .map((name) => (
+                <label>
+                  <input
+                    type="checkbox"
+                    aria-label={name}
+                    checked={lose.includes(name)}
+                    onChange={() => toggle(name)}
+                  />
+                  {name === provider ? <strong>{name}</strong> : name.slice(provider.length + 1)}
+                </label>
+              ))}
+          </div>
+        ))}
+    </fieldset>
+  );
 }
 
 export function WhatIf() {
@@ -171,7 +171,7 @@ export function WhatIf() {
   return (
     <Page title="What-if" command={command(["plan"], { lose, price })}>
       <form class="card scenario" onSubmit={submit}>
-<Losses names={names} lose={lose} onChange={setLose} />
+        <Losses names={names} lose={lose} onChange={setLose} />
         <fieldset>
           <legend>Change a price</legend>
           <div class="chips">

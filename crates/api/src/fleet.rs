@@ -37,7 +37,8 @@ pub struct RegionLine {
     pub name: String,
     /// The region's country.
     pub jurisdiction: String,
-    /// `healthy`, `degraded`, `down` or `unknown`; `unreachable` if clients cannot reach it but there is no quorum.
+    /// `healthy`, `degraded`, `down` or `unknown`; `unreachable` if clients cannot reach it but there is no quorum;
+    /// `empty` if it has no endpoints.
     pub health: String,
     /// Planned share of the selected traffic in basis points, weighted by demand.
     pub share_bps: u16,
@@ -59,7 +60,7 @@ pub struct GroupLine {
     pub shares: Vec<RegionShare>,
 }
 
-/// `GET /v1/services`: one page of services. Those with problems come first, and the rest are in configuration order.
+/// `GET /v1/services`: one page of services. Those with unhealthy endpoints come first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Services {
     /// `tidegate/v1`.

@@ -482,6 +482,10 @@ async fn stay(runner: &ScenarioRunner<'_>, timeline: &Timeline) {
             timeline.always(&format!("  kill -9 {pid}     # kills {}; the proxies keep serving", server.name));
         }
     }
+    timeline.always("\nOpen the console in a browser on this machine:\n");
+    for api in &apis {
+        timeline.always(&format!("  {api}/console/#token={}", deployment.secrets.token.trim()));
+    }
     timeline.always(&format!("\nLogs are in {}", deployment.paths.work.join("logs").display()));
     std::future::pending::<()>().await;
 }

@@ -62,7 +62,11 @@ fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare])
             model.mask.answers.get(&(class, region.jurisdiction, kind)).is_some_and(|answer| !answer.allow)
         };
         let forbids = |class: ClassIx| !fleet.permits(class, ix) || MoveKind::ALL.iter().all(|k| denies(class, *k));
-        let health = if unreachable.contains(&ix) { "unreachable" } else { outages::region_health(model, ix).as_str() };
+        let health = match outages::region_health(model, ix) {
+            _ if unreachable.contains(&ix) => "unreachable",
+            _ if !fleet.has_endpoints(ix) => "empty",
+            health => health.as_str(),
+        };
         api::RegionLine {
             jurisdiction: region.jurisdiction.to_string(),
             health: health.to_owned(),

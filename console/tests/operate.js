@@ -1,0 +1,193 @@
+// The console on the small fleet: the service `shop` in one/a (Germany) and two/b (the Netherlands).
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { activate, api, card, connection, inject, run, server, token } from "./browser.js";
+
+const REASON = `-it's <script>alert(1)</script> <img src=x> "$HOME" \`pwd\``;
+const shell = (line) => spawnSync("sh", ["-c", line], { encoding: "utf8" });
+const drains = async () => (await (await api("drains")).json()).drains;
+const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+const regionRow = (page, name) => card(page, "Regions").getByRole("row").filter({ hasText: name });
+const isFocused = (target) => target.evaluate((element) => element === document.activeElement);
+
+async function go(page, name) {
+  await page.getByRole("link", { name, exact: true }).press("Enter");
+  await page.locator("h1:focus").getByText(name).waitFor();
+}
+
+/** Types a reason into the open dialog and previews the request. */
+async function preview(page, reason) {
+  await page.locator("[name=reason]:focus").waitFor();
+  await page.keyboard.insertText(reason);
+  await page.keyboard.press("Enter");
+  await page.getByText("Preview. Nothing has changed yet.").waitFor();
+}
+
+async function viewerSignsInAndIsRefusedADrain(page) {
+  await page.goto(server);
+  await page.getByLabel("Access token").fill("tg_wrong");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").getByText("The token was refused").waitFor();
+  await page.getByLabel("Access token").fill(token("viewer"));
+  await page.keyboard.press("Enter");
+  await button(page, "Drain one/a").click();
+  await preview(page, "only looking");
+  await button(page, "Confirm drain").click();
+  await page.getByRole("alert").getByText("needs the role operator").waitFor();
+  assert.deepEqual(await drains(), []);
+  await page.keyboard.press("Escape");
+  assert.ok(await isFocused(button(page, "Drain one/a")));
+  await button(page, "Sign out").click();
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+}
+
+async function linkSignsInAndLeavesNoTokenInTheAddress(page) {
+  await page.goto("about:blank");
+  await page.goto(`${server}/console/#token=${token("operator")}`);
+  await connection(page, "Live");
+  await page.getByText("operator-person").waitFor();
+  assert.equal(page.url(), `${server}/console/#/`);
+}
+
+async function mapShowsForbiddenCountriesInBothThemes(page) {
+  await page.locator('.land.forbidden[data-country="FR"]').waitFor();
+  await page.locator('.land.permitted[data-country="NL"]').waitFor();
+  await page.locator(".map-label", { hasText: "Germany" }).getByText("60%").waitFor();
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await background();
+  await button(page, "Dark theme").click();
+  assert.notEqual(await background(), light);
+}
+
+async function everyViewShowsACommandThatTheCliAccepts(page) {
+  const views = {
+    Services: "shop.test",
+    Databases: "No databases",
+    "Cost and carbon": "No prices",
+    Audit: "only looking",
+    Drains: "Nothing is drained",
+  };
+  for (const [name, text] of Object.entries(views)) {
+    await go(page, name);
+    await page.getByText(text).first().waitFor();
+    const { status, stderr } = shell(await page.locator(".page-head code").innerText());
+    assert.ok(status === 0 || stderr.includes("cost evaluation is not configured"), `${name}: ${stderr}`);
+  }
+}
+
+async function whatIfShowsTheLossOfAProvider(page) {
+  await go(page, "What-if");
+  await page.getByRole("checkbox", { name: "one", exact: true }).press("Space");
+  await activate(page, button(page, "Show the plan"));
+  await card(page, "Traffic that would move").getByText("two/b 100%").waitFor();
+  assert.equal(await page.locator(".page-head code").innerText(), "tidegate plan --lose one");
+}
+
+async function operatorDrainsByKeyboard(page) {
+  await go(page, "Overview");
+  await activate(page, button(page, "Drain one/a"));
+  await preview(page, REASON);
+  await page.getByRole("dialog").getByText("two/b 100%").waitFor();
+  const command = await page.locator("dialog code").innerText();
+  assert.equal(shell(`printf '%s|' ${command}`).stdout, `tidegate|drain|one/a|--reason=${REASON}|`);
+  assert.equal(shell(`${command} --dry-run`).status, 0);
+  assert.deepEqual(await drains(), []);
+  await activate(page, button(page, "Confirm drain"));
+  await page.getByText("The drain has started.").waitFor();
+  await page.keyboard.press("Escape");
+  assert.deepEqual(
+    (await drains()).map((d) => [d.place, d.by, d.reason]),
+    [["one/a", "operator-person", REASON]],
+  );
+  await regionRow(page, "one/a").getByText("0%", { exact: true }).waitFor();
+}
+
+async function reasonIsShownAsText(page) {
+  for (const view of ["Overview", "Audit", "Drains"]) {
+    await page.getByRole("link", { name: view, exact: true }).click();
+    await page.getByRole("heading", { name: view, exact: true }).waitFor();
+    await page.getByText(REASON).first().waitFor();
+    assert.equal(await page.locator("main script, main img").count(), 0);
+  }
+}
+
+async function serviceHistorySurvivesAReload(page) {
+  await page.goto(`${server}/console/#/services/shop`);
+  await page.reload();
+  await card(page, "Why each region is or is not used")
+    .getByRole("row", { name: /one\/a.*drained by/ })
+    .waitFor();
+  // Only an earlier sample can put the drained region into the legend.
+  await page.getByRole("figure", { name: "Shares over time" }).getByText("one/a").waitFor();
+}
+
+async function operatorRestoresByKeyboard(page) {
+  await go(page, "Drains");
+  await activate(page, button(page, "Restore one/a"));
+  await preview(page, "done");
+  await page.locator("[name=reason]").fill("maintenance is over");
+  await button(page, "Confirm restore").waitFor({ state: "detached" });
+  await page.keyboard.press("Enter");
+  await activate(page, button(page, "Confirm restore"));
+  await page.getByText("Nothing is drained").waitFor();
+  await activate(page, button(page, "Close"));
+  await page.locator("h1:focus").waitFor();
+  assert.deepEqual(await drains(), []);
+  await go(page, "Overview");
+  await regionRow(page, "one/a").getByText("60%").waitFor();
+}
+
+async function outageIsPushedToThePage(page) {
+  // Polling waits for seconds. Without such timers, only the event stream can update the page.
+  await page.addInitScript(() => {
+    const original = window.setTimeout;
+    window.droppedTimers = 0;
+    window.setTimeout = (callback, ms) => (ms >= 2_000 ? -++window.droppedTimers : original(callback, ms));
+  });
+  await page.reload();
+  await regionRow(page, "one/a").getByText("healthy").waitFor();
+  assert.ok(await page.evaluate(() => window.droppedTimers > 0));
+  await page.evaluate(() => {
+    const shown = () =>
+      document.querySelector(".marker.bad") &&
+      /down\s*(provider|region) one/.test(document.querySelector('[aria-label="What is wrong"]').textContent);
+    const observer = new MutationObserver(() => shown() && (window.shownAt ??= Date.now()));
+    observer.observe(document.body, { subtree: true, childList: true, attributes: true, characterData: true });
+  });
+  const killedAt = Date.now();
+  await inject("kill one/a");
+  const shownAt = await (await page.waitForFunction(() => window.shownAt)).jsonValue();
+  await regionRow(page, "two/b").getByText("100%").waitFor();
+  const events = (await (await api("events")).text())
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line));
+  const verdict = events.find((e) => e.kind === "verdict" && e.about === "one/a" && e.text.includes("to down"));
+  console.log(
+    `The outage was shown ${shownAt - verdict.at_ms} ms after the verdict, and ${shownAt - killedAt} ms after the fault.`,
+  );
+}
+
+async function lostConnectionIsShownUntilTheServerReturns(page) {
+  await inject("kill the server");
+  await page.getByRole("alert").getByText("The connection to the server is lost.").waitFor();
+  await connection(page, "Not live");
+  await page.locator(".offline .map").waitFor();
+  await inject("restart the server");
+  await connection(page, "Live");
+  assert.equal(await page.locator(".offline").count(), 0);
+}
+
+await run(
+  viewerSignsInAndIsRefusedADrain,
+  linkSignsInAndLeavesNoTokenInTheAddress,
+  mapShowsForbiddenCountriesInBothThemes,
+  everyViewShowsACommandThatTheCliAccepts,
+  whatIfShowsTheLossOfAProvider,
+  operatorDrainsByKeyboard,
+  reasonIsShownAsText,
+  serviceHistorySurvivesAReload,
+  operatorRestoresByKeyboard,
+  outageIsPushedToThePage,
+  lostConnectionIsShownUntilTheServerReturns,
+);
