@@ -156,7 +156,7 @@ pub(crate) fn ci() -> Result<()> {
     tested.and(linted.map(|()| eprintln!("clippy, rustdoc, tsc and eslint: no warnings")))
 }
 
-/// Runs clippy, rustdoc and the console's checks, and shows their output only if they fail.
+/// Runs clippy, rustdoc and the console's checks. They print only findings.
 fn lint() -> Result<()> {
     let check = |verb: &str, rest: &[&str]| {
         let cargo = ["RUSTDOCFLAGS=-D warnings", "cargo", verb, "--quiet"];
@@ -164,7 +164,7 @@ fn lint() -> Result<()> {
     };
     check("clippy", &["--all-targets", "--", "-D", "warnings"])?;
     check("doc", &["--no-deps"])?;
-    output("npm", &["run", "--prefix", "console", "check"]).map(drop)
+    run("npm", &["run", "--silent", "--prefix", "console", "check"])
 }
 
 /// Rebuilds the console's bundle, which the server embeds.

@@ -25,9 +25,9 @@ pub(crate) fn command(program: &str, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     let path = std::env::var("PATH").unwrap_or_default();
     let tools = tools().display().to_string();
-    let path = format!(
-        "{tools}:{tools}/nextest/bin:{tools}/deny/bin:{tools}/helm/bin:{tools}/node/bin:{path}:/usr/sbin:/sbin"
-    );
+    // Node.js comes with its own `openssl` and `zstd`, which no other program should find.
+    let node = if program == "npm" { format!("{tools}/node/bin:") } else { String::new() };
+    let path = format!("{node}{tools}:{tools}/nextest/bin:{tools}/deny/bin:{tools}/helm/bin:{path}:/usr/sbin:/sbin");
     command.args(args).current_dir(root()).env("PATH", path);
     // Remove cargo's package variables. Build scripts such as `ring`'s read them, which would force a rebuild on every
     // switch between `cargo build` and `cargo xtask`.
