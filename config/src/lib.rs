@@ -1,13 +1,14 @@
 //! Loads a directory of YAML, JSON and Rego files into a validated [`Fleet`], all or nothing.
 //!
 //! This crate defines the file format (`apiVersion: tidegate/v1`), validation, the revision hash, fleet comparison and
-//! the shipped example. Unknown keys and values that would need rounding are rejected. Policy files are passed on
+//! the shipped examples. Unknown keys and values that would need rounding are rejected. Policy files are passed on
 //! without being evaluated.
 
 mod canon;
 mod compare;
 mod database;
 mod diagnostic;
+mod examples;
 mod facts;
 mod lower;
 mod narrowing;
@@ -24,6 +25,7 @@ mod units;
 pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
+pub use examples::{EXAMPLE_PRICES, EXAMPLES, example_payroll};
 pub use facts::money as exact_dollars;
 pub use lower::{TariffRow, check_country, shipped_tariffs};
 pub use narrowing::Narrowing;
@@ -102,22 +104,4 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         tariffs,
         sources,
     })
-}
-
-/// `prices.yaml`, the only file that the example `payroll-priced` adds to [`example_payroll`].
-pub const EXAMPLE_PRICES: &str = include_str!("../examples/payroll-priced/prices.yaml");
-
-/// The shipped example `payroll` as (path, text), built in for programs and tests.
-#[must_use]
-pub fn example_payroll() -> Vec<(String, String)> {
-    const FILES: [(&str, &str); 7] = [
-        ("clients.yaml", include_str!("../examples/payroll/clients.yaml")),
-        ("places.yaml", include_str!("../examples/payroll/places.yaml")),
-        ("policy.yaml", include_str!("../examples/payroll/policy.yaml")),
-        ("policy/residency.rego", include_str!("../examples/payroll/policy/residency.rego")),
-        ("policy/residency_test.rego", include_str!("../examples/payroll/policy/residency_test.rego")),
-        ("senses.yaml", include_str!("../examples/payroll/senses.yaml")),
-        ("service.yaml", include_str!("../examples/payroll/service.yaml")),
-    ];
-    FILES.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect()
 }

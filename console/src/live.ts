@@ -80,22 +80,22 @@ const get = <T>(path: string) => request<T>(path, undefined, READ_TIMEOUT_MS);
 export function useLive<T>(path: string, load: (path: string) => Promise<T> = get): Live<T> {
   const [state, setState] = useState<Live<T> & { path?: string }>({});
   useEffect(() => {
-    let [ended, loading, again, poll, expiry] = [false, false, false, 0, 0];
+    let [ended, loading, again, poll] = [false, false, false, 0];
     const reload = async () => {
       again = loading;
       if (loading || ended) return;
       loading = true;
       clearTimeout(poll);
+      const expiry = setTimeout(() => ended || setState((old) => ({ ...old, stale: true })), STALE_MS - POLL_MS);
       try {
         const data = await load(path);
         if (ended) return;
         setState({ data, path, at: Date.now() });
-        clearTimeout(expiry);
-        expiry = setTimeout(() => ended || setState((old) => ({ ...old, stale: true })), STALE_MS);
       } catch (error) {
         if (ended) return;
         setState((old) => ({ ...(old.path === path && old), path, error: asRequestError(error), stale: true }));
       }
+      clearTimeout(expiry);
       loading = false;
       if (again) void reload();
       else poll = setTimeout(() => document.hidden || void reload(), POLL_MS);

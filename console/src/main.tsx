@@ -141,7 +141,7 @@ function Console() {
   useEventStream();
   const [{ view, name }, stream] = [useStore(route), useStore(streamState)];
   const me = useLive<Api["WhoAmI"]>("whoami").data;
-  const [status, regions] = [useLive<Api["Status"]>("status"), useLive<Api["Regions"]>("regions")];
+  const [status, regions] = [useLive<Api["Status"]>("status?quick=true"), useLive<Api["Regions"]>("regions")];
   const lost = stream === "lost" || [status, regions].some((live) => live.error ?? (live.at && live.stale));
   const fleet = me && status.data && regions.data && { me, status: status.data, regions: regions.data.regions };
   const View = VIEWS.find(([path]) => path === view)?.[2] ?? Overview;

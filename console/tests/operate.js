@@ -90,7 +90,7 @@ async function operatorDrainsByKeyboard(page) {
   await page.getByRole("dialog").getByText("two/b 100%").waitFor();
   const command = await page.locator("dialog code").innerText();
   assert.equal(shell(`printf '%s|' ${command}`).stdout, `tidegate|drain|one/a|--reason=${REASON}|`);
-  assert.equal(shell(`${command} --dry-run`).status, 0);
+  assert.equal(shell(`${command} --dry-run`).status, 3);
   assert.deepEqual(await drains(), []);
   await activate(page, button(page, "Confirm drain"));
   await page.getByText("The drain has started.").waitFor();
@@ -166,6 +166,7 @@ async function outageIsPushedToThePage(page) {
   console.log(
     `The outage was shown ${shownAt - verdict.at_ms} ms after the verdict, and ${shownAt - killedAt} ms after the fault.`,
   );
+  assert.ok(shownAt - verdict.at_ms < 2_000);
 }
 
 async function lostConnectionIsShownUntilTheServerReturns(page) {

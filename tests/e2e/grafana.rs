@@ -1,8 +1,5 @@
 //! The Grafana dashboards. Their queries run against a real Prometheus that scraped the demo, which `demo.rs` starts.
 
-#[path = "progress.rs"]
-mod progress;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

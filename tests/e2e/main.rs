@@ -24,6 +24,7 @@ mod outlive;
 mod package;
 mod paging;
 mod partitions;
+mod progress;
 mod references;
 mod refusals;
 mod reloads;

@@ -87,6 +87,18 @@ fn fill(global: &mut Global, context: &Context) -> Result<(), Failure> {
     if global.server.is_empty() {
         global.server.clone_from(&context.servers);
     }
+    if is_flag("context") {
+        // The shell's credentials belong to another installation.
+        let Global { token_file, tls, .. } = global;
+        for (id, file) in [
+            ("token_file", token_file),
+            ("tls_cert", &mut tls.tls_cert),
+            ("tls_key", &mut tls.tls_key),
+            ("tls_ca", &mut tls.tls_ca),
+        ] {
+            file.take_if(|_| !is_flag(id));
+        }
+    }
     global.token_file = global.token_file.take().or_else(|| path(&context.token_file));
     global.insecure_plaintext |= context.insecure_plaintext;
     let tls = &mut global.tls;

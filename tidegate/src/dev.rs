@@ -6,6 +6,8 @@ mod layout;
 mod report;
 mod state;
 
+pub(crate) use state::is_running;
+
 use crate::args::{Global, Output};
 use crate::client::Client;
 use crate::config;

@@ -17,6 +17,7 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use template::{Backends, Draft, HealthCheck, Region};
+use tidegate_config::EXAMPLES;
 use tidegate_domain::{Name, RegionName};
 
 const FILE: &str = "fleet.yaml";
@@ -53,10 +54,21 @@ pub(crate) struct Init {
     /// The Deployment to route to, if the clusters have several.
     #[arg(long, value_name = "NAMESPACE/NAME", requires = "from_kube_context", value_parser = kubernetes::workload_name)]
     workload: Option<String>,
+    /// Write one of the built-in examples instead.
+    #[arg(long, value_name = "NAME", value_parser = EXAMPLES.map(|(name, _)| name))]
+    #[arg(conflicts_with_all = ["service", "region", "country", "port", "from_kube_context"])]
+    example: Option<String>,
 }
 
 pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
     check_unused(&args.dir)?;
+    if let Some((name, files)) = EXAMPLES.iter().find(|(name, _)| args.example.as_deref() == Some(name)) {
+        create(&args.dir, files)?;
+        let dir = args.dir.to_string_lossy();
+        return show(output, &json!({ "api_version": tidegate_api::VERSION, "dir": dir }), |_| {
+            out!("Wrote the example {name} to {dir}. Check it:\n\n  tidegate config check {}", shell_word(&dir));
+        });
+    }
     let mut prompt = Prompt::new(args.yes)?;
     let draft = if args.from_kube_context.is_empty() {
         from_answers(args, &mut prompt)?
@@ -71,7 +83,7 @@ pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
     let loaded = tidegate_config::load_documents(vec![(FILE.to_owned(), text.clone())]);
     loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
     let path = args.dir.join(FILE);
-    create(&args.dir, &path, &text).map_err(|error| unwritable(&path, &error))?;
+    create(&args.dir, &[(FILE, &text)])?;
     show(output, &json!({ "api_version": tidegate_api::VERSION, "file": path.to_string_lossy() }), |_| {
         let regions: Vec<String> = draft.regions.iter().map(|r| format!("{} ({})", r.name, r.country)).collect();
         let dir = shell_word(&args.dir.display().to_string());
@@ -193,9 +205,16 @@ fn check_unused(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-fn create(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    File::create_new(path)?.write_all(text.as_bytes()).inspect_err(|_| drop(fs::remove_file(path)))
+/// Writes all of the files or none, and replaces no file.
+fn create(dir: &Path, files: &[(&str, &str)]) -> Result<(), Failure> {
+    let mut created = Vec::new();
+    let written = files.iter().try_for_each(|(name, text)| {
+        let path = dir.join(name);
+        let file = fs::create_dir_all(path.parent().unwrap_or(dir)).and_then(|()| File::create_new(&path));
+        let file = file.inspect(|_| created.push(path.clone()));
+        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| unwritable(&path, &error))
+    });
+    written.inspect_err(|_| created.iter().for_each(|path| drop(fs::remove_file(path))))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {

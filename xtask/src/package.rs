@@ -183,6 +183,8 @@ impl Staging {
             // Examples share files through symbolic links, which would break when a user copies one example.
             self.run("cp", &["-R", "--dereference", &root().join(dir).to_string_lossy(), "usr/share/tidegate"])?;
         }
+        // `tidegate dev` keeps its keys and tokens in a hidden directory of the example that it ran.
+        self.run("find", &["usr/share/tidegate", "-name", ".*", "-prune", "-exec", "rm", "-r", "{}", "+"])?;
         self.copy(&root().join("deploy/systemd/tidegate.sysusers"), "usr/lib/sysusers.d/tidegate.conf")
     }
 

@@ -120,6 +120,21 @@ function gap(text: string) {
   );
 }
 
+/** Has its own request, because planning every loss must not delay the news of an outage. */
+function Unprotected() {
+  return (
+    <Loaded live={useLive<Api["Status"]>("status")}>
+      {({ unprotected }) =>
+        unprotected.length ? (
+          <List items={unprotected.map(gap)} size={20} />
+        ) : (
+          <Empty title="Nothing">The fleet can lose any one provider or region.</Empty>
+        )
+      }
+    </Loaded>
+  );
+}
+
 function TrafficPicker({ traffic }: { traffic: string }) {
   const [search, setSearch] = useState("");
   const { data } = useLive<Api["Services"]>(withQuery("services", { search, limit: PICKER_SERVICES }));
@@ -193,10 +208,7 @@ export function Overview() {
             )}
           </Card>
           <Card title="What is unprotected">
-            <List items={status.unprotected.map(gap)} size={20} />
-            {!status.unprotected.length && (
-              <Empty title="Nothing">The fleet can lose any one provider or region.</Empty>
-            )}
+            <Unprotected />
           </Card>
         </div>
       </div>

@@ -8,7 +8,9 @@ import { Badge, Card, Empty, Loaded, Page, Pager, Search, Table, type Column } f
 
 const PAGE_SIZE = 25;
 
-function health({ endpoints, endpoints_healthy: healthy }: Api["ServiceLine"]) {
+function health({ endpoints, endpoints_healthy: healthy, endpoints_unknown: unknown }: Api["ServiceLine"]) {
+  if (unknown && healthy + unknown === endpoints)
+    return <Badge state={`${unknown} of ${endpoints} unknown`} tone="warn" />;
   return (
     <Badge
       state={`${healthy} of ${endpoints} healthy`}

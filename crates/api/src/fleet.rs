@@ -80,6 +80,8 @@ pub struct ServiceLine {
     pub endpoints: u32,
     /// Number of endpoints that are healthy.
     pub endpoints_healthy: u32,
+    /// Number of endpoints without a verdict, such as those that have not been probed yet.
+    pub endpoints_unknown: u32,
     /// Planned shares of all its classes, weighted by demand.
     pub shares: Vec<RegionShare>,
 }

@@ -27,7 +27,10 @@ pub fn parse<T: Parser>() -> T {
 fn write_manual(mut command: Command, share: &Path) -> io::Result<()> {
     let create = |dir: &str| fs::create_dir_all(share.join(dir)).map(|()| share.join(dir));
     let name = command.get_name().to_owned();
-    clap_mangen::generate_to(command.clone(), create("man/man1")?)?;
+    let mut described = command.clone().disable_help_subcommand(true);
+    described.build();
+    let source = format!("{name} {}", command.get_version().unwrap_or_default());
+    write_pages(&described, &source, &create("man/man1")?)?;
     for (shell, dir, file) in [
         (Shell::Bash, "bash-completion/completions", name.clone()),
         (Shell::Zsh, "zsh/vendor-completions", format!("_{name}")),
@@ -38,6 +41,12 @@ fn write_manual(mut command: Command, share: &Path) -> io::Result<()> {
         fs::write(create(dir)?.join(file), script)?;
     }
     Ok(())
+}
+
+/// Writes the man pages of `command` and its subcommands, with `source` in each footer.
+fn write_pages(command: &Command, source: &str, dir: &Path) -> io::Result<()> {
+    clap_mangen::Man::new(command.clone()).source(source).generate_to(dir)?;
+    command.get_subcommands().filter(|sub| !sub.is_hide_set()).try_for_each(|sub| write_pages(sub, source, dir))
 }
 
 #[cfg(test)]

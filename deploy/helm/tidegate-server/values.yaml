@@ -7,7 +7,7 @@ image:
 imagePullSecrets: []
 
 fleet:
-  # A ConfigMap with the files of the first configuration. Make later changes with `tidegate config apply`.
+  # A ConfigMap with the files of the first configuration. Make later changes with the CLI's `config apply`.
   configMap: tidegate-fleet
   # A ConfigMap for each subdirectory, such as { policy: tidegate-policy }.
   directories: {}

@@ -69,6 +69,14 @@ async fn init_reads_clusters_but_never_guesses_a_country() -> Result<()> {
         ensure!(text.contains(expected), "{expected}:\n{text}");
     }
 
+    cluster.apply(&WEB.replace("port: http }", "port: 9090 }")).await?;
+    user.run(&init("managed --country gcp/europe-west4=NL")).await?;
+    let text = user.read("managed/fleet.yaml")?;
+    ensure!(text.contains("port: 80 }") && text.contains("healthCheck: { tcp: {} }"), "{text}");
+    // A shell's proxy settings must not stop it.
+    let proxy = "HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY=127.0.0.0/8,localhost";
+    user.run(&format!("{proxy} {}", init("proxied --country gcp/europe-west4=NL"))).await?;
+
     cluster.apply(&workload_manifest("shop", "api", 80)).await?;
     cluster.kubectl_with_input(&["create", "-f", "-"], &node("c", "us-east1")).await?;
     user.expect_error(&init("two"), "default/web, shop/api").await?;

@@ -69,6 +69,7 @@ async fn dev_survives_edits_and_crashes_and_leaves_no_child() -> Result<()> {
     ensure!(children.len() == 8 && !children.iter().copied().any(has_exited), "{}", dev.printed());
     dev.sigkill()?;
     until_true("the children exit", || children.iter().copied().all(has_exited)).await?;
+    user.expect_error("tidegate --context dev status", "there is no context `dev`").await?;
 
     let edited = user.read(FLEET)?.replace("permitted: [DE, NL, IE]", "permitted: [NL, IE]");
     let edited = edited.replace("    edge: {", "    second: { area: main, jurisdiction: NL }\n    edge: {");

@@ -45,8 +45,15 @@ impl Context {
 }
 
 impl Contexts {
-    /// Reads the file. A missing one holds no contexts.
+    /// Reads the file, without the contexts that a killed `dev` left in it.
     pub(crate) fn load() -> Result<Self, Failure> {
+        let mut contexts = Self::read()?;
+        contexts.remove_dev(|dir| !crate::dev::is_running(dir));
+        Ok(contexts)
+    }
+
+    /// A missing file holds no contexts.
+    fn read() -> Result<Self, Failure> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let unusable = |why: String| {
             let what = format!("cannot read the contexts in {}: {why}", path.display());
@@ -99,6 +106,14 @@ impl Contexts {
     pub(crate) fn remove(&mut self, name: &str) -> bool {
         self.contexts.remove(name);
         self.current.take_if(|current| current == name).is_some()
+    }
+
+    /// Removes the contexts that `dev` added, chosen by their state directory.
+    pub(crate) fn remove_dev(&mut self, is_chosen: impl Fn(&Path) -> bool) {
+        let chosen = self.contexts.iter().filter(|(_, context)| context.dev_state.as_deref().is_some_and(&is_chosen));
+        for name in chosen.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.remove(&name);
+        }
     }
 }
 

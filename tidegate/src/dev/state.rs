@@ -106,8 +106,8 @@ impl State {
     /// Adds a context under an unused name. It becomes the current one only if there is none.
     pub(super) fn register(&self, api: SocketAddr) -> Result<DevContext, Failure> {
         Contexts::update(|contexts| {
-            // A session that was killed could not remove its context.
-            remove_contexts(contexts, |dir| dir == self.dir || !is_locked(dir));
+            // A run that was killed could not remove its context.
+            contexts.remove_dev(|dir| dir == self.dir);
             let mut names = std::iter::once("dev".to_owned()).chain((2..u32::MAX).map(|n| format!("dev-{n}")));
             let name = names.find(|name| !contexts.contexts.contains_key(name)).unwrap_or_default();
             let context = Context {
@@ -127,7 +127,7 @@ impl State {
         let is_own = |context: &Context| context.dev_state.as_ref() == Some(&self.dir);
         if Contexts::load().is_ok_and(|contexts| contexts.contexts.values().any(is_own)) {
             let removed = Contexts::update(|contexts| {
-                remove_contexts(contexts, |dir| dir == self.dir);
+                contexts.remove_dev(|dir| dir == self.dir);
                 Ok(())
             });
             removed.unwrap_or_else(|failure| failure.print());
@@ -147,14 +147,7 @@ fn check_dedicated(dir: &Path, fleet: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn is_locked(dir: &Path) -> bool {
+/// Whether a `dev` process uses the state directory `dir`.
+pub(crate) fn is_running(dir: &Path) -> bool {
     File::open(dir.join(LOCK)).is_ok_and(|file| file.try_lock_shared().is_err())
-}
-
-/// Removes the contexts of `dev` sessions, chosen by their state directory.
-fn remove_contexts(contexts: &mut Contexts, is_chosen: impl Fn(&Path) -> bool) {
-    let chosen = contexts.contexts.iter().filter(|(_, context)| context.dev_state.as_deref().is_some_and(&is_chosen));
-    for name in chosen.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        contexts.remove(&name);
-    }
 }

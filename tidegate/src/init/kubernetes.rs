@@ -70,6 +70,9 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
         let (name, pods_max) = (cluster_name(context, &clusters), pods_max(&survey.nodes));
         clusters.push(Cluster { name, region, pods_max, has_load_balancer: workload.has_load_balancer });
     }
+    if let Target { service, port: Some(port), .. } = target {
+        eprintln!("warning: Service {service} has several ports; traffic goes to {port} unless you change `port`");
+    }
     if check.is_none() {
         eprintln!("warning: {chosen} has no usable readiness probe on its Service's port, so it gets a TCP check");
     }
@@ -144,9 +147,10 @@ fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
         selector.iter().all(|(key, value)| labels.get(key) == Some(value)).then_some(())?;
         let all = spec.ports.as_ref()?;
         let tcp = all.iter().filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
-        let checked = tcp.map(|port| (port.port, containers.iter().find_map(|container| check(container, port))));
-        let (port, check) = checked.min_by_key(|(_, check)| check.is_none())?;
-        let port = (all.len() > 1).then_some(port);
+        let checked = tcp.map(|port| (port, containers.iter().find_map(|container| check(container, port))));
+        // A readiness probe is often on a management port, so it only breaks ties.
+        let (port, check) = checked.min_by_key(|(port, check)| (!is_for_users(port), check.is_none()))?;
+        let port = (all.len() > 1).then_some(port.port);
         let target =
             Target { namespace: namespace.clone(), deployment: name.clone(), service: service.name_any(), port };
         let has_external_ips = spec.external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
@@ -154,6 +158,10 @@ fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
         Some(Workload { target, check, has_load_balancer })
     });
     candidates.min_by_key(|found| (!found.has_load_balancer, found.target.service != name))
+}
+
+fn is_for_users(port: &ServicePort) -> bool {
+    [80, 443].contains(&port.port) || matches!(port.name.as_deref(), Some("http" | "https" | "http2" | "grpc" | "web"))
 }
 
 /// The container's readiness probe, if it is on the port behind `served`, which is the one that probers reach.

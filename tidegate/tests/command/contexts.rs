@@ -48,6 +48,8 @@ fn token_of_a_context_goes_only_to_its_own_server() {
         ("TIDEGATE_CONTEXT=b verdicts".to_owned(), &at_b, "b"),
         ("TIDEGATE_CONTEXT=b --context a verdicts".to_owned(), &at_a, "a"),
         ("TIDEGATE_TOKEN_FILE=b verdicts".to_owned(), &at_a, "b"),
+        ("TIDEGATE_TOKEN_FILE=a verdicts --context b".to_owned(), &at_b, "b"),
+        ("verdicts --context b --token-file a".to_owned(), &at_b, "a"),
         (format!("verdicts --context a --server {a}"), &at_a, "a"),
         (format!("verdicts --server {b}"), &at_b, ""),
         (format!("TIDEGATE_SERVER={b} verdicts"), &at_b, ""),

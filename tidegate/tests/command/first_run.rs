@@ -27,6 +27,28 @@ fn init_writes_a_short_fleet_that_passes_the_check() {
 }
 
 #[test]
+fn every_shipped_example_is_built_in() {
+    let home = tempfile::tempdir().expect("temporary folder");
+    for shipped in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../config/examples")).expect("the examples") {
+        let shipped = shipped.expect("an example");
+        let dir = home.path().join(shipped.file_name());
+        assert_exit(&init(&dir, &format!("--example {}", shipped.file_name().display())), 0, "");
+        let diff = std::process::Command::new("diff").args(["-r", "-x", ".*"]).args([shipped.path(), dir]).output();
+        assert_exit(&diff.expect("diff runs"), 0, "");
+    }
+}
+
+#[test]
+fn example_that_would_replace_a_file_writes_nothing() {
+    let home = tempfile::tempdir().expect("temporary folder");
+    fs::create_dir(home.path().join("policy")).expect("a folder");
+    fs::write(home.path().join("policy/residency.rego"), "mine").expect("a file");
+    assert_exit(&init(home.path(), "--example payroll"), 2, "residency.rego");
+    assert_eq!(fs::read_dir(home.path()).expect("the folder").count(), 1);
+    assert_eq!(fs::read_to_string(home.path().join("policy/residency.rego")).expect("the file"), "mine");
+}
+
+#[test]
 fn init_writes_nothing_after_bad_input() {
     let home = tempfile::tempdir().expect("temporary folder");
     let dir = home.path().join("fleet");

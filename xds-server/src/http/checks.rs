@@ -14,7 +14,7 @@ use tidegate_planner::health::unhandled_losses;
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let model = app.model()?;
     let unwatched_losses = outages::unwatched_losses(&model, clock::mono());
-    let status = render::status(&app, &model).await;
+    let status = render::status(&app, &model, true).await;
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
     let down = model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count();
     let regions = outages::unreachable_regions(&model);

@@ -126,24 +126,28 @@ pub(super) struct ServiceQuery {
 pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQuery>) -> JsonResult<api::Services> {
     let (model, ServiceQuery { search, offset, limit }) = (app.model()?, query.0);
     let (fleet, shares, search) = (&model.fleet, Shares::new(&model), search.unwrap_or_default().to_lowercase());
-    let mut endpoints: BTreeMap<usize, (u32, u32)> = BTreeMap::new();
+    let mut endpoints: BTreeMap<usize, (u32, u32, u32)> = BTreeMap::new();
     for (i, endpoint) in fleet.endpoints.iter().enumerate() {
-        let (all, healthy) = endpoints.entry(endpoint.service.at()).or_default();
+        let (all, healthy, unknown) = endpoints.entry(endpoint.service.at()).or_default();
         *all += 1;
-        *healthy += u32::from(model.state.endpoints.get(i).is_some_and(|state| state.health == Health::Healthy));
+        let health = model.state.endpoints.get(i).map_or(Health::Unknown, |state| state.health);
+        *healthy += u32::from(health == Health::Healthy);
+        *unknown += u32::from(health == Health::Unknown);
     }
     let matches = |s: &Service| s.name.as_str().contains(&search) || s.domains.iter().any(|d| d.contains(&search));
     let found = fleet.services.iter().enumerate().filter(|(_, service)| matches(service));
     let mut found: Vec<_> = found.map(|(i, s)| (s, endpoints.get(&i).copied().unwrap_or_default())).collect();
-    found.sort_by_key(|(service, (all, healthy))| (service.name.as_str() != search, all == healthy));
+    found
+        .sort_by_key(|(service, (all, healthy, unknown))| (service.name.as_str() != search, *all == healthy + unknown));
     let page = found.iter().skip(offset.unwrap_or(0)).take(limit.map_or(PAGE_MAX, |limit| limit.min(PAGE_MAX)));
     let class = |c: &ClassIx| api::ClassLine { name: fleet.class_name(*c), permitted: permitted(fleet, &[*c]) };
-    let lines = page.map(|(service, (all, healthy))| api::ServiceLine {
+    let lines = page.map(|(service, (all, healthy, unknown))| api::ServiceLine {
         name: service.name.to_string(),
         domains: service.domains.clone(),
         classes: service.classes.iter().map(class).collect(),
         endpoints: *all,
         endpoints_healthy: *healthy,
+        endpoints_unknown: *unknown,
         shares: shares.of(&service.classes, None),
     });
     let services = lines.collect();

@@ -14,9 +14,17 @@ use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
 use tidegate_domain::{Endpoint, Fleet, SplitReport, Subject, Verdict};
 
-#[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
-pub(super) async fn status(_: Caller, app: Shared) -> JsonResult<api::Status> {
-    Ok(Json(render::status(&app, &app.model()?).await))
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct StatusQuery {
+    /// Do not plan the loss of each provider and region, which can take seconds. `unprotected` is then incomplete.
+    #[serde(default)]
+    quick: bool,
+}
+
+#[utoipa::path(get, path = "/v1/status", params(StatusQuery), responses((status = 200, body = api::Status)))]
+pub(super) async fn status(_: Caller, app: Shared, query: QueryParams<StatusQuery>) -> JsonResult<api::Status> {
+    Ok(Json(render::status(&app, &app.model()?, !query.0.quick).await))
 }
 
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]

@@ -19,12 +19,14 @@ pub(super) fn store(state: &StoreState) -> String {
     }
 }
 
-pub(super) async fn status(app: &App, model: &Arc<Model>) -> api::Status {
+pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> api::Status {
     // Judge the reports first, because they age while the losses are planned.
     let unwatched = outages::unwatched_losses(model, clock::mono());
     let is_watched = unwatched.is_empty();
     let mut unprotected: Vec<String> = unhandled_losses(&model.fleet).chain(unwatched).collect();
-    unprotected.extend(super::protection::unprotected(app, model).await);
+    if plan_losses {
+        unprotected.extend(super::protection::unprotected(app, model).await);
+    }
     let (fleet, now, wall) = (&model.fleet, clock::mono(), clock::wall());
     let mut unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     unhealthy.extend(outages::failing_endpoints(model, now));

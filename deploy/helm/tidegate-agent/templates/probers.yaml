@@ -18,7 +18,7 @@ metadata:
   {{- include "tidegate.metadata" (list $ $name) | nindent 2 }}
 spec:
   replicas: 1
-  # Two processes must not gossip under one name.
+  # The old pod must stop first, because both would gossip under one name.
   strategy:
     type: Recreate
   selector:

@@ -63,6 +63,12 @@ spec:
             - { name: xds, containerPort: 8401 }
             - { name: gossip-udp, containerPort: 8402, protocol: UDP }
             - { name: gossip-tcp, containerPort: 8402, protocol: TCP }
+          # /healthz fails until the store is open, and a restart would not make etcd or a migration faster.
+          startupProbe:
+            httpGet: { port: api, scheme: HTTPS, path: /healthz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 43200
           {{- include "tidegate.probes" (list "api" "HTTPS" "/readyz") | nindent 10 }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
