@@ -8,7 +8,8 @@ export const counted = (count: number, noun: string) => `${number(count)} ${noun
 export const time = (ms: number) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23" });
 export const day = (ms: number) => new Date(ms).toLocaleDateString([], { dateStyle: "medium" });
 export const dateTime = (ms: number) => `${day(ms)}, ${time(ms)}`;
-export const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Starts a sentence with a capital, unless its first word is a name such as `payroll/eu`. */
+export const capital = (text: string) => (/^\S*\//.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1));
 
 export function money(micros: number): string {
   const maximumFractionDigits = Math.abs(micros) < 100_000 ? 4 : 2;

@@ -78,6 +78,7 @@ async function everyViewShowsACommandThatTheCliAccepts(page) {
 async function whatIfShowsTheLossOfAProvider(page) {
   await go(page, "What-if");
   await page.getByRole("checkbox", { name: "one", exact: true }).press("Space");
+  await page.locator("fieldset:disabled").getByText("Change a price").waitFor();
   await activate(page, button(page, "Show the plan"));
   await card(page, "Traffic that would move").getByText("two/b 100%").waitFor();
   assert.equal(await page.locator(".page-head code").innerText(), "tidegate plan --lose one");

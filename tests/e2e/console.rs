@@ -1,11 +1,13 @@
 //! The web console in a real browser. The browser's steps are in `console/tests`, and ask this side to inject faults.
 
 use anyhow::{Context, Result, bail, ensure};
-use std::net::SocketAddr;
+use serde_json::Value;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 use tidegate_e2e::testbed::client;
-use tidegate_e2e::{TestEtcd, Testbed, program, skip};
+use tidegate_e2e::{TestEtcd, Testbed, program, skip, until};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 /// Runs `console/tests/SCRIPT.js` against the server at `api`.
@@ -49,6 +51,24 @@ async fn browse(testbed: &mut Testbed, api: SocketAddr, script: &str) -> Result<
     Ok(())
 }
 
+/// A service with one endpoint in two/b, which only the Netherlands may serve.
+fn service(i: u32, listener: SocketAddr, backend: SocketAddr, interval: &str) -> String {
+    format!(
+        "apiVersion: tidegate/v1\nkind: Service\nname: app-{i:03}\nspec:
+  listener: {{ name: public, address: {}, port: {} }}
+  domains: [host-{i:03}.test]
+  routes: [{{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}]
+  healthCheck: {{ http: {{ path: /healthz }}, interval: {interval}, timeout: 1s, unhealthyAfter: 2, healthyAfter: 1 }}
+  classes:
+    - {{ name: nl, permitted: [NL], match: {{ header: {{ name: x-class, value: nl }} }}, clientCanSet: false }}
+  endpoints: [{{ region: two/b, host: {}, port: {} }}]\n",
+        listener.ip(),
+        listener.port(),
+        backend.ip(),
+        backend.port()
+    )
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn operator_drains_restores_and_watches_an_outage() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -70,28 +90,31 @@ async fn follower_refuses_a_drain_and_links_to_the_leader() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn thousand_services_can_be_paged_and_searched() -> Result<()> {
     let mut testbed = Testbed::edited(false, None, |dir, at| {
-        let (listener, backend) = (at.listener, at.two[0]);
-        let service = |i: u32| {
-            format!(
-                "apiVersion: tidegate/v1\nkind: Service\nname: app-{i:03}\nspec:
-  listener: {{ name: public, address: {}, port: {} }}
-  domains: [host-{i:03}.test]
-  routes: [{{ prefix: /, timeout: 2s, perTryTimeout: 250ms, retries: 2 }}]
-  healthCheck: {{ http: {{ path: /healthz }}, interval: 60s, timeout: 1s, unhealthyAfter: 2, healthyAfter: 1 }}
-  classes:
-    - {{ name: nl, permitted: [NL], match: {{ header: {{ name: x-class, value: nl }} }}, clientCanSet: false }}
-  endpoints: [{{ region: two/b, host: {}, port: {} }}]\n",
-                listener.ip(),
-                listener.port(),
-                backend.ip(),
-                backend.port()
-            )
-        };
+        let service = |i| service(i, at.listener, at.two[0], "60s");
         Ok(std::fs::write(dir.join("apps.yaml"), (1..1_000).map(service).collect::<Vec<_>>().join("---\n"))?)
     })
     .await?;
     let api = testbed.api;
     browse(&mut testbed, api, "large-fleet").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn healthy_region_is_down_for_a_service_that_fails_there() -> Result<()> {
+    let closed = tidegate_harness::ports::reserve(Ipv4Addr::LOCALHOST.into())?;
+    let testbed = Testbed::edited(false, None, |dir, at| {
+        Ok(std::fs::write(dir.join("app.yaml"), service(1, at.listener, closed, "1s"))?)
+    })
+    .await?;
+    let health = async |query: &str| -> Result<Value> {
+        let regions: Value = testbed.json(&format!("/v1/regions{query}")).await?;
+        Ok(regions["regions"][1]["health"].clone())
+    };
+    until("two/b is down for app-001 alone", Duration::from_secs(60), || async {
+        let seen = [health("?traffic=app-001").await?, health("?traffic=shop").await?, health("").await?];
+        ensure!(seen == ["down", "healthy", "healthy"], "{seen:?}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,7 +25,7 @@ pub(crate) struct Cli {
 }
 
 #[derive(Debug, Args, Clone)]
-#[command(mut_args(|arg| arg.global(true)))]
+#[command(mut_args(|arg| arg.global(true).help_heading("Global options")))]
 pub(crate) struct Global {
     /// Comma-separated operator API URLs. The first reachable server is used, and a follower redirects to the leader.
     /// Read-only requests try the next server after 3 s without a response. Defaults to the context's servers, or else

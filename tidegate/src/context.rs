@@ -213,6 +213,9 @@ fn set(context: &mut Context, global: &Global) -> Result<(), Failure> {
 }
 
 fn server_url(text: &str) -> Result<String, Failure> {
+    if let Some((server, _)) = text.split_once("/console/") {
+        return Err(Failure::usage("that is the console's address", format!("pass --server {server}")));
+    }
     if reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
         return Ok(text.trim().trim_end_matches('/').to_owned());
     }

@@ -4,6 +4,7 @@ import { asRequestError, request, type Api, type RequestError } from "../api";
 import { locations, useFleet } from "../fleet";
 import { capital, command } from "../format";
 import { reloadAll } from "../live";
+import { route } from "../session";
 import { Split } from "../shares";
 import { Store, useStore } from "../store";
 import { Command, ErrorNotice, List, Notice, Select, Table, type Column } from "../ui";
@@ -180,6 +181,8 @@ function DrainForm({ target, close }: { target: Target; close: () => void }) {
 export function DrainDialog() {
   const target = useStore(opened);
   const dialog = useRef<HTMLDialogElement>(null);
+  const { view, name } = useStore(route);
+  useLayoutEffect(() => () => dialog.current?.close(), [view, name]);
   useLayoutEffect(() => () => opened.set(null), []);
   useLayoutEffect(() => {
     if (!target) return;

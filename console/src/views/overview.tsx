@@ -70,6 +70,12 @@ function problems(status: Api["Status"]) {
   return [
     ...(status.store === "ok" ? [] : [item("alarm", "Store", status.store)]),
     ...(leaderless ? [item("alarm", "No server is the leader")] : []),
+    ...status.alarms.map((alarm) => (
+      <>
+        <Badge state="alarm" /> {alarm}
+      </>
+    )),
+    ...status.shed.map((shed) => item("shedding", `${percent(shed.share_bps)} of ${shed.class} at ${shed.group}`)),
     ...status.unwell.map((s) =>
       item(
         s.health,
@@ -78,12 +84,6 @@ function problems(status: Api["Status"]) {
         s.health === "down" ? "bad" : "warn",
       ),
     ),
-    ...status.alarms.map((alarm) => (
-      <>
-        <Badge state="alarm" /> {alarm}
-      </>
-    )),
-    ...status.shed.map((shed) => item("shedding", `${percent(shed.share_bps)} of ${shed.class} at ${shed.group}`)),
   ];
 }
 
@@ -114,7 +114,7 @@ function gap(text: string) {
   if (!lost) return capital(text);
   return (
     <>
-      <a href={withQuery("#/what-if", { lose: lost })}>Losing {lost}</a>
+      <a href={withQuery("#/what-if", { lose: lost })}>If {lost} is lost</a>
       <p class="muted">{rest}</p>
     </>
   );

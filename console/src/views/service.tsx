@@ -7,11 +7,12 @@ import { useLive } from "../live";
 import { route, setQuery, withQuery } from "../session";
 import { Region, Share } from "../shares";
 import { useStore } from "../store";
-import { Badge, Card, Empty, List, Loaded, Page, Select, Table, type Column } from "../ui";
+import { Badge, Card, Empty, List, Loaded, Notice, Page, Select, Table, type Column } from "../ui";
 import { DrainButton } from "./drain-dialog";
 
 type Sample = Api["ServiceSample"];
 
+const ALARM = "alarm: ";
 const RANGES: [string, string][] = [
   ["900000", "Last 15 minutes"],
   ["3600000", "Last hour"],
@@ -88,20 +89,30 @@ function Workloads({ service }: { service: string }) {
   );
 }
 
+/** An explanation lists the whole fleet's alarms. These are the ones about a class of `service`. */
+const alarms = (service: string, explanation?: Api["Explanation"]) =>
+  explanation?.sentences
+    .filter((text) => text.startsWith(`${ALARM}${service}/`))
+    .map((text) => text.slice(ALARM.length)) ?? [];
+
 function Reasons({ service, explanation }: { service: string; explanation: Api["Explanation"] }) {
   const { query } = useStore(route);
   const classes = [...new Set(explanation.places.map((line) => line.class))];
-  const name = classes.find((c) => c === query.get("class")) ?? classes[0] ?? "";
+  const alarmed = classes.find((c) => alarms(service, explanation).some((text) => text.startsWith(`${c}:`)));
+  const name = classes.find((c) => c === query.get("class")) ?? alarmed ?? classes[0] ?? "";
   const lines = explanation.places.filter((line) => line.class === name);
   const groups = [...new Set(lines.map((line) => line.group))];
   const group =
     groups.find((g) => g === query.get("group")) ?? lines.find((line) => line.share_bps)?.group ?? groups[0] ?? "";
   const order = (line: Api["PlaceLine"]) => ["carries", "idle", "excluded"].indexOf(line.disposition);
   const rows = lines.filter((line) => line.group === group).sort((a, b) => order(a) - order(b));
+  const regions = useLive<Api["Regions"]>(withQuery("regions", { traffic: name })).data?.regions;
+  const use = ({ region, disposition }: Api["PlaceLine"]) =>
+    disposition !== "excluded" && regions?.some((r) => r.name === region && r.health === "down") ? "down" : disposition;
   const columns: Column<Api["PlaceLine"]>[] = [
     ["Region", (line) => <Region name={line.region} />, "name"],
     ["Country", (line) => country(line.jurisdiction), "name"],
-    ["Use", (line) => <Badge state={line.disposition} tone={line.disposition === "idle" ? "info" : undefined} />],
+    ["Use", (line) => <Badge state={use(line)} tone={use(line) === "idle" ? "info" : undefined} />],
     ["Share", (line) => <Share region={line.region} bps={line.share_bps} />],
     ["Why", (line) => line.reasons.map((reason, index) => <p class={index ? "muted" : ""}>{reason}</p>), "wide"],
     ["Action", (line) => <DrainButton action="drain" place={line.region} service={service} />, "number"],
@@ -132,6 +143,11 @@ export function Service({ name }: { name: string }) {
   const hasPods = history.data?.samples.some((sample) => sample.pods.length);
   return (
     <Page title={name} command={command(["explain", "service", name])}>
+      {alarms(name, explanation.data).map((text) => (
+        <Notice tone="bad" title="Alarm.">
+          {text}
+        </Notice>
+      ))}
       <Loaded live={history}>
         {(data) => (
           <div class={hasPods ? "pair" : "pair uneven"}>

@@ -2,6 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import { asRequestError, request, type Api, type RequestError } from "../api";
 import { locations, useFleet } from "../fleet";
 import { capital, command, counted, duration, money, time } from "../format";
+import { useLive } from "../live";
 import { route, setQuery, withQuery } from "../session";
 import { Split } from "../shares";
 import { useStore } from "../store";
@@ -161,6 +162,7 @@ export function WhatIf() {
   const [place, setPlace] = useState(asked.price.split("=")[0] ?? "");
   const [factor, setFactor] = useState(/=(.*)x$/.exec(asked.price)?.[1] ?? "3");
   const [run, setRun] = useState(0);
+  const hasPrices = useLive<Api["Regions"]>("regions").data?.has_prices ?? true;
   const price = place && `${place}=${Number(factor)}x`;
   const submit = (event: Event) => {
     event.preventDefault();
@@ -172,8 +174,8 @@ export function WhatIf() {
     <Page title="What-if" command={command(["plan"], { lose, price })}>
       <form class="card scenario" onSubmit={submit}>
         <Losses names={names} lose={lose} onChange={setLose} />
-        <fieldset>
-          <legend>Change a price</legend>
+        <fieldset disabled={!hasPrices}>
+          <legend>{hasPrices ? "Change a price" : "Change a price (needs Economics in the fleet)"}</legend>
           <div class="chips">
             <Select
               name="Location of the price change"

@@ -28,6 +28,8 @@ pub struct Regions {
     pub regions: Vec<RegionLine>,
     /// The client groups that send any of the selected traffic.
     pub groups: Vec<GroupLine>,
+    /// Whether the fleet has prices that a what-if can change.
+    pub has_prices: bool,
 }
 
 /// One region.
@@ -38,7 +40,7 @@ pub struct RegionLine {
     /// The region's country.
     pub jurisdiction: String,
     /// `healthy`, `degraded`, `down` or `unknown`; `unreachable` if clients cannot reach it but there is no quorum;
-    /// `empty` if it has no endpoints.
+    /// `empty` if it has no endpoints. With one service selected, `down` if all of its endpoints there are.
     pub health: String,
     /// Planned share of the selected traffic in basis points, weighted by demand.
     pub share_bps: u16,

@@ -5,6 +5,8 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+# The name of the objects. Default: the release's name, followed by the chart's unless it contains that.
+fullnameOverride: ""
 
 # Required: the name of these proxies' ClientGroup.
 group: ""

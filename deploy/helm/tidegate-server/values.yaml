@@ -5,6 +5,8 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+# The name of the objects. Default: the release's name, followed by the chart's unless it contains that.
+fullnameOverride: ""
 
 fleet:
   # A ConfigMap with the files of the first configuration. Make later changes with the CLI's `config apply`.

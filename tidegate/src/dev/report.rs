@@ -8,11 +8,12 @@ use crate::failure::Failure;
 use crate::output::shell_word;
 use crate::ui::{out, table};
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tidegate_api::Splits;
-use tidegate_domain::Service;
+use tidegate_domain::{ClassIx, Service};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -57,13 +58,24 @@ impl Report {
 
     pub(super) fn print(&self, session: &Session<'_>, splits: &Splits, context: Option<&DevContext>) {
         let rows = self.processes.iter().map(|ProcessLine { role, name, address, pid, .. }| {
-            let address = address.map(|address| address.to_string()).unwrap_or_default();
+            let address = match self.listeners.get(name).filter(|all| *role == Role::Edge && all.len() > 1) {
+                Some(all) => all.iter().map(|(name, at)| format!("{at} ({name})")).collect::<Vec<_>>().join(", "),
+                None => address.map(|address| address.to_string()).unwrap_or_default(),
+            };
             vec![role.program().to_owned(), name.clone(), address, pid.to_string()]
         });
         out!("\n{}", table(&["PROGRAM", "NAME", "ADDRESS", "PID"], rows));
         out!("\nReady. Open the console:\n\n  {}\n\nIn another terminal, try:\n", self.console);
         let (command, note) = self.command(session, context);
-        let served = splits.splits.iter().find(|split| split.weights.iter().any(|weight| weight.share_bps > 0));
+        // The class with the most regions to choose from makes the best example of a failover.
+        let fleet = session.fleet();
+        let choices = |name: &str| {
+            let class = (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == name)?;
+            let own = fleet.endpoints.iter().filter(|endpoint| endpoint.service == fleet.classes[class.at()].service);
+            Some(own.filter(|endpoint| fleet.permits(class, endpoint.region)).count())
+        };
+        let served = splits.splits.iter().filter(|split| split.weights.iter().any(|weight| weight.share_bps > 0));
+        let served = served.min_by_key(|split| Reverse(choices(&split.class)));
         let region = served.and_then(|split| split.weights.iter().max_by_key(|weight| weight.share_bps));
         let service = served.and_then(|split| {
             let name = split.class.split('/').next()?;
@@ -74,8 +86,15 @@ impl Report {
         }
         out!("  {command} status");
         if let Some(region) = region.map(|weight| &weight.region) {
-            out!("  {command} drain {region} --reason test --wait\n  {command} restore {region} --reason test");
-            if let Some(backend) = self.processes.iter().find(|p| p.role == Role::Backend && p.name == *region) {
+            let only = service.filter(|_| fleet.services.len() > 1).map(|(s, _)| format!(" --service {}", s.name));
+            let what = format!("{region}{} --reason test", only.unwrap_or_default());
+            out!("  {command} drain {what} --wait\n  {command} restore {what}");
+            let serves = |address: SocketAddr| {
+                let mut endpoints = fleet.endpoints.iter().filter(|endpoint| endpoint.port == address.port());
+                endpoints.any(|e| service.is_some_and(|(own, _)| own.name == fleet.services[e.service.at()].name))
+            };
+            let mut backends = self.processes.iter().filter(|p| p.role == Role::Backend && p.name == *region);
+            if let Some(backend) = backends.find(|backend| backend.address.is_some_and(serves)) {
                 out!("  kill {}   # the backend in {region}; traffic fails over", backend.pid);
             }
         }

@@ -78,6 +78,7 @@ fn bad_input_leaves_the_contexts_file_unchanged() {
         ("verdicts --context b", "no context `b`"),
         ("context set b", "needs a server"),
         ("context set b --server localhost:1", "not a server URL"),
+        ("context set b --server http://127.0.0.1:1/console/#token=t", "pass --server http://127.0.0.1:1\n"),
         ("context set B/c", "is not a name"),
     ] {
         assert_exit(&run(&home, line), 2, error);

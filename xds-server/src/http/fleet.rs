@@ -48,12 +48,21 @@ pub(super) async fn regions(_: Caller, app: Shared, query: QueryParams<RegionQue
         permitted: permitted(fleet, &classes),
         regions: region_lines(&model, &classes, &shares.of(&classes, None)),
         groups: groups.filter(|group| !group.shares.is_empty()).collect(),
+        has_prices: fleet.economics.is_some(),
     }))
 }
 
 fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare]) -> Vec<api::RegionLine> {
     let fleet = &model.fleet;
     let (loads, unreachable) = (model.loads.by_region(clock::mono()), outages::unreachable_regions(model));
+    // A region is healthy while any service works there, which says too little about one selected service.
+    let services: BTreeSet<_> = classes.iter().map(|class| fleet.classes[class.at()].service).collect();
+    let mut is_down: BTreeMap<RegionIx, bool> = BTreeMap::new();
+    for (endpoint, state) in fleet.endpoints.iter().zip(&model.state.endpoints) {
+        if services.len() == 1 && services.contains(&endpoint.service) {
+            *is_down.entry(endpoint.region).or_insert(true) &= state.health == Health::Down;
+        }
+    }
     let serving = fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only);
     let lines = serving.map(|(i, region)| {
         let (ix, name) = (RegionIx::from(i), region.name.to_string());
@@ -63,6 +72,7 @@ fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare])
         };
         let forbids = |class: ClassIx| !fleet.permits(class, ix) || MoveKind::ALL.iter().all(|k| denies(class, *k));
         let health = match outages::region_health(model, ix) {
+            _ if is_down.get(&ix) == Some(&true) => Health::Down.as_str(),
             _ if unreachable.contains(&ix) => "unreachable",
             _ if !fleet.has_endpoints(ix) => "empty",
             health => health.as_str(),

@@ -2,8 +2,9 @@
 
 {{- define "tidegate.name" -}}
 {{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}
+{{- $name = default $name .Values.fullnameOverride -}}
 {{- if or (gt (len $name) 52) (not (regexMatch "^[a-z][-a-z0-9]*$" $name)) -}}
-{{- fail (printf "the release name gives the object name %s: use a letter first, no dots and at most 52 characters" $name) -}}
+{{- fail (printf "objects cannot be named %s: set fullnameOverride to a letter first, no dots and at most 52 characters" $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end }}
@@ -73,6 +74,9 @@ topologySpreadConstraints:
 {{- define "tidegate.container" -}}
 {{- $image := .Values.image -}}
 {{- $repository := required "set image.repository to where you pushed Tidegate's image, such as registry.example/tidegate" $image.repository -}}
+{{- if contains ":" (base $repository) }}
+{{- fail "image.repository ends in a tag: move the tag to image.tag" }}
+{{- end -}}
 image: {{ printf "%s:%s" $repository (default .Chart.AppVersion $image.tag) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError

@@ -36,7 +36,7 @@ apiVersion: tidegate/v1
 kind: Placement
 name: mailer
 spec:
-  class: shop/all
+  class: shop/default
   target: { namespace: payroll, deployment: mailer }
   replicas: 1
   safeToRunTwice: true
@@ -142,12 +142,10 @@ impl RealFleet {
     async fn until_serving(&self, flag: &str, backend: &str) -> Result<Vec<Value>> {
         let pods = eventually(async || {
             let pods = list(&self.cluster.control_plane, "pods").await?;
-            for pod in &pods {
-                let (status, args) = (&pod["status"], pod["spec"]["containers"][0]["args"].to_string());
-                let is_ready = status["containerStatuses"][0]["ready"] == true;
-                ensure!(is_ready && args.contains(flag), "{}: {status}", pod["metadata"]["name"]);
-            }
-            ensure!(pods.len() == super::PODS, "{} pods", pods.len());
+            let status = |pod: &Value| pod["status"]["containerStatuses"][0].clone();
+            let is_ready = |pod: &Value| status(pod)["ready"] == true && pod["spec"].to_string().contains(flag);
+            let statuses: Value = pods.iter().map(status).collect();
+            ensure!(pods.len() == super::PODS && pods.iter().all(is_ready), "{statuses:#}");
             Ok(pods)
         });
         let pods = pods.await?;

@@ -209,13 +209,12 @@ fn api_server_flags(dir: &Path, address: SocketAddr, etcd: SocketAddr) -> Vec<St
         "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
         "--authorization-mode=RBAC".to_owned(),
         // The reconciler refuses to publish a loopback address.
-        format!("--endpoint-reconciler-type={}", if ip.is_loopback() { "none" } else { "lease" }),
+        "--endpoint-reconciler-type=none".to_owned(),
     ]
 }
 
 fn write_credentials(dir: &Path, address: SocketAddr) -> Result<()> {
-    // Pods reach the API server at the first address of the Service range.
-    let tls = rcgen::generate_simple_self_signed([address.ip().to_string(), "10.96.0.1".to_owned()])?;
+    let tls = rcgen::generate_simple_self_signed([address.ip().to_string()])?;
     std::fs::write(dir.join("tls.crt"), tls.cert.pem())?;
     write_private(&dir.join("tls.key"), &tls.signing_key.serialize_pem())?;
     let accounts = rcgen::KeyPair::generate()?;
