@@ -105,8 +105,16 @@ function Reasons({ service, explanation }: { service: string; explanation: Api["
   const group =
     groups.find((g) => g === query.get("group")) ?? lines.find((line) => line.share_bps)?.group ?? groups[0] ?? "";
   const order = (line: Api["PlaceLine"]) => ["carries", "idle", "excluded"].indexOf(line.disposition);
-  const rows = lines.filter((line) => line.group === group).sort((a, b) => order(a) - order(b));
   const regions = useLive<Api["Regions"]>(withQuery("regions", { traffic: name })).data?.regions;
+  const explained = lines.filter((line) => line.group === group).sort((a, b) => order(a) - order(b));
+  // An explanation leaves out the regions in which the class has no endpoint.
+  const absent = (regions ?? []).filter((region) => explained.every((line) => line.region !== region.name));
+  const rows = explained.concat(
+    absent.map(({ name: region, jurisdiction, forbidden_classes }) => {
+      const reason = forbidden_classes ? `${jurisdiction} is forbidden for this class` : "it has no endpoint there";
+      return { class: name, group, region, jurisdiction, disposition: "excluded", share_bps: 0, reasons: [reason] };
+    }),
+  );
   const use = ({ region, disposition }: Api["PlaceLine"]) =>
     disposition !== "excluded" && regions?.some((r) => r.name === region && r.health === "down") ? "down" : disposition;
   const columns: Column<Api["PlaceLine"]>[] = [
