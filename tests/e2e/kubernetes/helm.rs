@@ -18,7 +18,7 @@ const CHARTS: [&str; 3] = ["tidegate-server", "tidegate-agent", "tidegate-edge"]
 const NAMESPACE: &str = "tidegate";
 /// A server, an agent, two probers and an edge.
 const PODS: usize = 5;
-/// Stands for the node's address where no pod runs. RFC 5737 reserves it.
+/// A placeholder for the node's address where no pod runs. RFC 5737 reserves it.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ON_ETCD: &str =
     "--set replicas=3,externalIP=,etcd.endpoints={a.invalid:2379,b.invalid:2379},etcd.secretName=etcd";
