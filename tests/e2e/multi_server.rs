@@ -144,6 +144,8 @@ async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
     all_know_each_other(&testbed).await?;
     testbed.tidegate(&["restore", "two", "--reason", "it is empty"])?;
     testbed.await_share("two/b", |share| share >= 4_000).await?;
+    // On a busy host every region can look slow, and errors then count only once that is over.
+    until_value("no region is slow", || testbed.status(), |status| status.unhealthy.is_empty()).await?;
     // Every request fails there, while every probe succeeds.
     testbed.one.iter().for_each(Backend::fail_requests);
     let began = Instant::now();
