@@ -99,7 +99,7 @@ impl DataDir {
     }
 
     /// Prepares the directory to start as a primary. Fails if it contains no database.
-    pub fn to_primary(&self) -> io::Result<()> {
+    pub async fn to_primary(&self) -> io::Result<()> {
         if !self.exists() {
             let shown = self.data.display();
             return Err(Error::other(format!(
@@ -107,11 +107,17 @@ impl DataDir {
             )));
         }
         self.ensure_complete()?;
+        self.keep_raised_limits().await?;
         self.mark_was_primary()?;
         remove(&self.data.join(STANDBY))
     }
 
+    /// Connects a tool such as `pg_basebackup`. Under the member's own name, it would acknowledge synchronous commits.
     pub(super) fn conninfo(&self, address: &str, database: Option<&str>) -> String {
+        self.conninfo_as(&format!("replica-agent:{}", self.name), address, database)
+    }
+
+    fn conninfo_as(&self, name: &str, address: &str, database: Option<&str>) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
         let ReplicationLogin { user, passfile, sslmode, sslrootcert } = &self.login;
@@ -121,7 +127,7 @@ impl DataDir {
              keepalives_interval=1 keepalives_count=3 tcp_user_timeout=5000",
             quoted(host),
             quoted(user),
-            quoted(&self.name)
+            quoted(name)
         );
         for (key, file) in [("passfile", passfile), ("sslrootcert", sslrootcert)] {
             all.extend(file.iter().map(|file| format!(" {key}={}", quoted(&file.display().to_string()))));
@@ -135,7 +141,8 @@ impl DataDir {
         if !self.exists() {
             return Ok(false);
         }
-        let conninfo = upstream.map_or_else(String::new, |upstream| self.conninfo(&upstream.replication, None));
+        let conninfo =
+            upstream.map_or_else(String::new, |upstream| self.conninfo_as(&self.name, &upstream.replication, None));
         let text = format!(
             "# Written by replica-agent at every change.\n\
              synchronous_standby_names = {}\n\
@@ -157,18 +164,30 @@ impl DataDir {
         write_atomic(&managed, &text).map(|()| true)
     }
 
+    /// The timelines that have a history file, in ascending order.
+    pub(super) fn timelines(&self) -> io::Result<Vec<u32>> {
+        let mut all = Vec::new();
+        for file in fs::read_dir(self.data.join("pg_wal"))? {
+            let name = file?.file_name();
+            all.extend(name.to_str().and_then(|name| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok()));
+        }
+        all.sort_unstable();
+        Ok(all)
+    }
+
+    fn history(&self, timeline: u32) -> PathBuf {
+        self.data.join(format!("pg_wal/{timeline:08X}.history"))
+    }
+
+    /// The marker that a history file is `ready` for the archiver, or `done`.
+    pub(super) fn archive_status(&self, timeline: u32, status: &str) -> PathBuf {
+        self.data.join(format!("pg_wal/archive_status/{timeline:08X}.history.{status}"))
+    }
+
     /// Removes placeholder history files beyond the newest real one, left by an interrupted promotion. A standby would
     /// otherwise target the last of them and never reach it.
     pub(super) fn release_timelines(&self) -> io::Result<()> {
-        let mut all = Vec::new();
-        for file in fs::read_dir(self.data.join("pg_wal"))? {
-            let file = file?;
-            let name = file.file_name();
-            let number = name.to_str().and_then(|name| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok());
-            all.extend(number.map(|number| (number, file.path())));
-        }
-        all.sort();
-        while let Some((_, path)) = all.pop() {
+        for path in self.timelines()?.into_iter().rev().map(|timeline| self.history(timeline)) {
             if fs::read(&path)? != PLACEHOLDER_HISTORY.as_bytes() {
                 break;
             }
@@ -188,7 +207,9 @@ impl DataDir {
             )));
         }
         for timeline in current + 1..next {
-            let file = self.data.join("pg_wal").join(format!("{timeline:08X}.history"));
+            let file = self.history(timeline);
+            // A standby marks the files that it receives as archived, but their primary may have died first.
+            remove(&self.archive_status(timeline, "done"))?;
             if !file.exists() {
                 write_atomic(&file, PLACEHOLDER_HISTORY)?;
             }

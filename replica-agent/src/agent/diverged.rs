@@ -44,6 +44,10 @@ impl DivergenceTally {
                 self.commits += u64::from(!self.heartbeats.remove(transaction));
                 return Some(());
             }
+            ("LogicalMessage", _) if line.contains("prefix \"tidegate\"") => {
+                self.heartbeats.insert(transaction.to_owned());
+                return Some(());
+            }
             ("Heap", "INSERT") => (0, 1),
             ("Heap2", "MULTI_INSERT") => (0, line.split_once(" tuples")?.0.rsplit(' ').next()?.parse().ok()?),
             ("Heap", "UPDATE" | "HOT_UPDATE") => (1, 1),

@@ -327,13 +327,14 @@ impl EventLoop {
     }
 
     fn compare(&mut self, stamp: EpochStamp) {
-        let Some(upstream) = self.upstream() else { return };
+        let upstream = self.upstream();
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
             let (data_dir, sql, inputs) = (self.deps.data_dir.clone(), self.deps.sql.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE_INTERVAL / 2).await;
-                let action = tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, &upstream)).await;
+                let action =
+                    tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, upstream.as_ref())).await;
                 let _ =
                     inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
             });
@@ -350,6 +351,10 @@ impl EventLoop {
                 tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
             }
             (Ok(()), RejoinAction::Streaming | RejoinAction::Wait) => {}
+            (Ok(()), RejoinAction::Restart) => {
+                tracing::warn!("restarting this standby: it cannot replay WAL with limits below the primary's");
+                self.shut_down();
+            }
             (Ok(()), RejoinAction::Rewind | RejoinAction::Copy) => {
                 tracing::warn!(
                     ?action,
@@ -440,7 +445,7 @@ impl EventLoop {
             AgentEffect::ShutDown => self.shut_down(),
             AgentEffect::Read => self.read(),
             AgentEffect::StartStandby => self.start_standby(),
-            AgentEffect::StartPrimary => match self.deps.data_dir.to_primary() {
+            AgentEffect::StartPrimary => match self.deps.data_dir.to_primary().await {
                 Ok(()) => self.watchdog.send(WatchdogCommand::Start(Some(self.watchdog_deadline))),
                 Err(error) => {
                     tracing::error!("cannot start PostgreSQL as primary: {error}");

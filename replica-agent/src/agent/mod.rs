@@ -3,11 +3,13 @@
 //! It holds the connections to the watchdog, the store, other agents and PostgreSQL. Apart from keeping a standby
 //! following its primary, it does only what the state machine requests.
 
+mod archive;
 mod claims;
 mod data_dir;
 mod diverged;
 mod event_loop;
 mod heartbeat;
+mod limits;
 mod link;
 mod promote;
 mod rejoin;
@@ -154,6 +156,7 @@ pub async fn start(deps: AgentDeps) -> io::Result<RunningAgent> {
     let service = AgentService { me: Arc::clone(&deps.me), sql: deps.sql.clone(), inputs: inputs.clone() };
     let heartbeat_urgent = watch::Sender::new(false);
     tasks.spawn(run_heartbeat(deps.sql.clone(), heartbeat_urgent.subscribe(), inputs.clone()));
+    tasks.spawn(archive::fill_gaps(deps.sql.clone(), deps.data_dir.clone()));
     let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, (inputs, heartbeat_urgent));
     tasks.spawn(event_loop.run(effects, input_rx, link_events));
     Ok(RunningAgent { gate_state, service: DatabaseAgentServer::new(service), tasks })

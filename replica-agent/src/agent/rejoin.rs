@@ -5,10 +5,10 @@
 
 use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::diverged;
-use super::sql::{Recovery, Sql, lsn};
+use super::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
 use super::stamp_file::write_atomic;
 use crate::clock;
-use crate::watchdog::{LOCK, remove_stale_lock};
+use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
 use tokio::process::Command;
@@ -29,6 +29,8 @@ pub(crate) enum RejoinAction {
     Streaming,
     /// Nothing can be done locally.
     Wait,
+    /// Replay has paused, because the primary has a higher limit such as `max_connections`.
+    Restart,
     /// It has WAL that the primary lacks.
     Rewind,
     /// The primary no longer has the WAL that it needs.
@@ -59,8 +61,12 @@ fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<R
 
 impl DataDir {
     /// Compares the local standby with `upstream`. A rewind or copy is chosen only on the primary's own response.
-    pub(super) async fn compare(&self, sql: &Sql, upstream: &Upstream) -> Option<RejoinAction> {
+    pub(super) async fn compare(&self, sql: &Sql, upstream: Option<&Upstream>) -> Option<RejoinAction> {
         let conn = sql.connect().await.ok()?;
+        if conn.is_paused().await.ok()? && self.has_low_limit(&conn).await? {
+            return Some(RejoinAction::Restart);
+        }
+        let upstream = upstream?;
         match conn.recovery().await.ok()? {
             Recovery::Streaming => Some(RejoinAction::Streaming),
             Recovery::Replaying => None,
@@ -76,7 +82,7 @@ impl DataDir {
     pub(super) fn mark(&self, action: RejoinAction) -> io::Result<()> {
         match action {
             RejoinAction::Streaming => remove(&self.data.join(WAS_PRIMARY)),
-            RejoinAction::Wait => Ok(()),
+            RejoinAction::Wait | RejoinAction::Restart => Ok(()),
             RejoinAction::Rewind => self.mark_was_primary(),
             RejoinAction::Copy => write_atomic(&self.state.join(INCOMPLETE_MARKER), ""),
         }
@@ -98,6 +104,7 @@ impl DataDir {
             Some(_) | None => self.ensure_complete()?,
         }
         self.release_timelines()?;
+        self.raise_limits().await?;
         write_atomic(&self.data.join(STANDBY), "")
     }
 
@@ -171,7 +178,9 @@ impl DataDir {
         // Single-user mode cannot run as a standby. Anything it writes is rewound with the rest.
         remove(&self.data.join(STANDBY))?;
         remove_stale_lock(&self.data.join(LOCK));
-        run(self.program("postgres").args(["--single", "-D"]).arg(&self.data).arg("template1")).await.map(drop)
+        let mut command = self.program("postgres");
+        command.args(["--single", "-D"]).arg(&self.data).args(raised_limits(&self.data));
+        run(command.arg("template1")).await.map(drop)
     }
 
     fn clear_markers(&self) -> io::Result<()> {
@@ -191,17 +200,21 @@ impl DataDir {
     /// Builds a command for a PostgreSQL program, in the C locale because its output is parsed.
     pub(super) fn program(&self, name: &str) -> Command {
         let mut command = Command::new(self.bin.join(name));
-        command.env("LC_ALL", "C").stdin(std::process::Stdio::null()).kill_on_drop(true);
+        command
+            .env("LC_ALL", "C")
+            .env("PGOPTIONS", SESSION_SETTINGS)
+            .stdin(std::process::Stdio::null())
+            .kill_on_drop(true);
         command
     }
 }
 
-struct ProgramOutput {
-    stdout: String,
+pub(super) struct ProgramOutput {
+    pub(super) stdout: String,
     stderr: String,
 }
 
-async fn run(command: &mut Command) -> io::Result<ProgramOutput> {
+pub(super) async fn run(command: &mut Command) -> io::Result<ProgramOutput> {
     let output = command.output().await?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     if output.status.success() {

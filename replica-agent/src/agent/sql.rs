@@ -10,6 +10,7 @@ use tidegate_failover::core::ReplicaStatus;
 use tidegate_failover::core::agent::PrimaryStatus;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 /// Query timeout. It is close to the length of a lease, which is how long a PostgreSQL with a stalled disk is given.
@@ -21,9 +22,17 @@ const SETTLED_READINGS: usize = 5;
 /// Maximum number of readings before a position is accepted although it is still advancing.
 const READINGS_MAX: usize = 20;
 
-/// Heartbeats commit locally, because a primary without standbys must still prove that it is alive.
-const PREPARE: &str = "set synchronous_commit = local; set client_min_messages = warning; \
-    create schema if not exists tidegate; \
+/// Overrides the defaults that the database's owner may have set for the server, a database or a role, and that would
+/// break the sessions of the agent and its tools.
+pub(super) const SESSION_SETTINGS: &str = "-c default_transaction_isolation=read\\ committed \
+    -c default_transaction_read_only=off -c statement_timeout=0 -c idle_session_timeout=0 \
+    -c idle_in_transaction_session_timeout=0 -c client_min_messages=warning -c role=none -c lock_timeout=0";
+/// The owner may lock the heartbeat table for long, for example by restoring a dump in one transaction.
+const LOCK_TIMEOUT: &str = "-c lock_timeout=100ms";
+/// Proves that PostgreSQL can flush a commit, and needs no lock.
+const LOCK_FREE_HEARTBEAT: &str = "select pg_logical_emit_message(true, 'tidegate', '')";
+
+const PREPARE: &str = "create schema if not exists tidegate; \
     create table if not exists tidegate.heartbeat (one bool primary key default true check (one), at int8 not null)";
 const STANDBYS: &str = "select pg_is_in_recovery()::text, pg_current_wal_flush_lsn()::text, \
     pg_walfile_name(pg_current_wal_flush_lsn()), (select system_identifier::text from pg_control_system()), \
@@ -158,7 +167,7 @@ impl Sql {
     async fn connect_to(&self, database: &str) -> Result<SqlConnection, SqlError> {
         let mut config = Config::new();
         config.host_path(&self.run).user(&self.role).dbname(database).application_name("replica-agent");
-        config.connect_timeout(QUERY_TIMEOUT);
+        config.connect_timeout(QUERY_TIMEOUT).options(format!("{SESSION_SETTINGS} {LOCK_TIMEOUT}"));
         let (client, connection) = config.connect(NoTls).await.map_err(|error| describe_error(&error))?;
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -204,7 +213,9 @@ impl Sql {
             now.0
         );
         // Use separate transactions, or the second would not see the first one flushed.
-        conn.query(&heartbeat).await?;
+        if !conn.write_unless_locked(&heartbeat).await? {
+            conn.query(LOCK_FREE_HEARTBEAT).await?;
+        }
         let row = conn.query(STANDBYS).await?.ok_or("the query returned no row")?;
         if row.get(0) != Some("false") {
             return Ok(None);
@@ -265,7 +276,22 @@ impl SqlConnection {
         if row.is_none_or(|row| row.get(0) != Some("false")) {
             return Ok(false);
         }
-        self.query(PREPARE).await.map(|_| true)
+        // Heartbeats commit locally, because a primary without standbys must still prove that it is alive.
+        self.query("set synchronous_commit = local").await?;
+        self.write_unless_locked(PREPARE).await.map(|_| true)
+    }
+
+    /// Returns false if another session holds a lock that the statement needs.
+    async fn write_unless_locked(&self, statement: &str) -> Result<bool, SqlError> {
+        match self.query(statement).await {
+            Err(why) if why.starts_with(SqlState::LOCK_NOT_AVAILABLE.code()) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    pub(super) async fn is_paused(&self) -> Result<bool, SqlError> {
+        let row = self.query("select pg_is_wal_replay_paused() where pg_is_in_recovery()").await?;
+        Ok(row.is_some_and(|row| row.get(0) == Some("t")))
     }
 
     pub(super) async fn recovery(&self) -> Result<Recovery, SqlError> {

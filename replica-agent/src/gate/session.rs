@@ -93,7 +93,7 @@ impl ClientConnection<'_> {
                 (Opening::Cancel, _, client) => return Ok((client, packet, None)),
                 (Opening::Session(startup), _, mut client) => {
                     return match self.admit(matches!(client, Either::Left(_)), &startup) {
-                        Ok(session) => Ok((client, packet, Some(session))),
+                        Ok(session) => Ok((client, wire::with_warnings(&packet), Some(session))),
                         Err(refused) => Err(refuse(&mut client, refused).await),
                     };
                 }

@@ -71,9 +71,8 @@ impl GateFixture {
     async fn open_session(&self) -> (TcpStream, UnixStream) {
         let mut client = self.connect_with(STARTUP).await;
         let (mut server, _) = self.postgres.accept().await.unwrap();
-        let mut startup = vec![0; STARTUP.len() + 4];
-        server.read_exact(&mut startup).await.unwrap();
-        assert_eq!(startup, with_length(STARTUP), "PostgreSQL reads what the client wrote");
+        let startup = with_length(b"\0\x03\0\0user\0anna\0database\0payroll\0client_min_messages\0notice\0\0");
+        assert_eq!(exactly(&mut server, startup.len()).await, startup);
         server.write_all(READY).await.unwrap();
         assert_eq!(exactly(&mut client, READY.len()).await, READY);
         (client, server)

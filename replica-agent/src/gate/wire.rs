@@ -203,6 +203,26 @@ fn is_true(value: &[u8]) -> Result<bool, FatalError> {
 /// section 55.8).
 const SYNC_WAIT_CANCELLED: &[u8] = b"\0RSyncRepWaitForLSN";
 
+/// Returns a startup packet, including its length, that makes PostgreSQL warn of a cancelled wait for standbys.
+/// The last parameter overrides the server's, the database's and the role's level. A client keeps a level of its own
+/// unless that hides warnings.
+#[must_use]
+pub fn with_warnings(packet: &[u8]) -> Vec<u8> {
+    const NAME: &str = "client_min_messages";
+    // This finds it both as a parameter and inside `options`.
+    let text = String::from_utf8_lossy(packet).to_lowercase().replace('-', "_");
+    let level = match text.split_once(NAME) {
+        None => "notice",
+        Some((_, rest)) if rest.split(NAME).any(|own| own.trim_start_matches(['\0', '=']).starts_with("error")) => {
+            "warning"
+        }
+        Some(_) => return packet.to_vec(),
+    };
+    let before_terminator = packet.get(4..packet.len().saturating_sub(1)).unwrap_or_default();
+    let body = [before_terminator, format!("{NAME}\0{level}\0\0").as_bytes()].concat();
+    [&u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes()[..], &body].concat()
+}
+
 /// `AuthenticationOk`. As the server's first message, it means that no password was required.
 pub const TRUSTED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
 

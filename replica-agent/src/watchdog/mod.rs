@@ -8,7 +8,7 @@ mod protocol;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use processes::{LOCK, remove_stale_lock};
+pub(crate) use processes::{LOCK, RAISED_LIMITS, raised_limits, remove_stale_lock};
 pub use processes::{PostgresInstance, exec, reload};
 pub use protocol::{WatchdogCommand, WatchdogStatus};
 
@@ -119,6 +119,8 @@ impl WatchdogProcess {
                 }
                 Some(WatchdogStatus::Running)
             }
+            // It crossed a stop, and its expiry would kill the crash recovery before a rewind. A start has its own deadline.
+            WatchdogCommand::Allow(_) if self.postgres.is_none() => None,
             WatchdogCommand::Allow(until) => {
                 self.deadline.allow(until);
                 None

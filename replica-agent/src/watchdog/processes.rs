@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 
 /// File in the data directory that contains the postmaster's pid.
 pub(crate) const LOCK: &str = "postmaster.pid";
+/// File in the data directory with `NAME=VALUE` lines that override the configuration.
+pub(crate) const RAISED_LIMITS: &str = "tidegate.limits";
 /// Interval between scans for remaining processes.
 const SCAN_INTERVAL: Duration = Duration::from_millis(5);
 /// Time allowed for a clean shutdown when an operator stops the watchdog.
@@ -46,6 +48,7 @@ impl PostgresInstance {
             .arg(self.bin.join("postgres"))
             .arg("-D")
             .arg(&self.data);
+        command.args(raised_limits(&self.data));
         command.args(["-c", "listen_addresses=", "-c", "port=5432", "-c", "unix_socket_permissions=0700", "-k"]);
         command.arg(&self.run).stdin(Stdio::null()).spawn()
     }
@@ -76,6 +79,12 @@ impl PostgresInstance {
             sleep(SCAN_INTERVAL).await;
         }
     }
+}
+
+/// The contents of [`RAISED_LIMITS`] as arguments of `postgres`.
+pub(crate) fn raised_limits(data: &Path) -> Vec<String> {
+    let settings = std::fs::read_to_string(data.join(RAISED_LIMITS)).unwrap_or_default();
+    settings.lines().map(|setting| format!("--{setting}")).collect()
 }
 
 /// All PostgreSQL processes running in `data`.

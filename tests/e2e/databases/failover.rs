@@ -136,12 +136,9 @@ async fn failover_survives_loss_of_coordinator_and_candidate() -> Result<()> {
         ensure!(after == (new_primary, epoch), "the stale coordinator continued its failover");
 
         // PostgreSQL runs this after starting the new timeline and before accepting writes.
-        let hold =
-            "alter system set recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
+        let hold = "recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
         for i in test.standbys() {
-            let standby = test.db.members[i].superuser().await?;
-            standby.batch_execute(hold).await?;
-            standby.batch_execute("select pg_reload_conf()").await?;
+            test.configure(i, &[hold]).await?;
         }
         test.old().kill(ALL_PROCESSES).await;
         let held = || async { test.db.members.iter().position(|m| m.file("promoting").exists()).context("none") };

@@ -59,6 +59,15 @@ impl FaultTest {
         (0..self.db.members.len()).filter(|i| *i != self.primary).collect()
     }
 
+    /// Runs `ALTER SYSTEM SET` on a member, and reloads its configuration.
+    pub(crate) async fn configure(&self, member: usize, settings: &[&str]) -> Result<()> {
+        let client = self.db.members[member].superuser().await?;
+        for setting in settings {
+            client.batch_execute(&format!("alter system set {setting}")).await?;
+        }
+        Ok(client.batch_execute("select pg_reload_conf()").await?)
+    }
+
     /// Waits until another member acknowledges a write.
     pub(crate) async fn fails_over(&self) -> Result<usize> {
         let now = now_ns();

@@ -96,25 +96,33 @@ async fn gate_forwards_statements_large_results_and_cancels() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_with_cancelled_sync_wait_is_not_reported_as_success() -> Result<()> {
     let Some(fixture) = GateFixture::new().await? else { return Ok(()) };
-    let (client, watcher) = (fixture.client().await?, fixture.postgres.client().await?);
-    watcher.batch_execute("create table t (n int)").await?;
+    let watcher = fixture.postgres.client().await?;
+    watcher.batch_execute("create table t (n int); alter role postgres set client_min_messages = error").await?;
+    watcher.batch_execute("alter system set client_min_messages = error").await?;
     watcher.batch_execute("alter system set synchronous_standby_names = 'nobody'").await?;
     // The checkpointer propagates the synchronous standby setting to the backends.
     watcher.batch_execute("select pg_reload_conf(); checkpoint").await?;
-    let write = async {
-        for _ in 0..100_000 {
-            client.batch_execute("insert into t values (0)").await?;
-        }
-        Ok::<(), tokio_postgres::Error>(())
-    };
-    let cancel = async {
-        await_wait_event(&watcher, "SyncRep").await?;
-        client.cancel_token().cancel_query(NoTls).await
-    };
-    let both = async { tokio::join!(write, cancel) };
-    let (write, cancel) = tokio::time::timeout(TIMEOUT, both).await?;
-    cancel?;
-    assert_eq!(write.unwrap_err().code().context("no SQLSTATE")?.code(), "08007");
+    for (options, level) in
+        [("", "notice"), ("-c client_min_messages=ERROR", "warning"), ("--client-min-messages=log", "log")]
+    {
+        let client = connect(Config::new().host("127.0.0.1").port(fixture.port).options(options)).await?;
+        client.batch_execute("reset all").await?;
+        assert_eq!(client.query_one("show client_min_messages", &[]).await?.get::<_, &str>(0), level);
+        let write = async {
+            for _ in 0..100_000 {
+                client.batch_execute("insert into t values (0)").await?;
+            }
+            Ok::<(), tokio_postgres::Error>(())
+        };
+        let cancel = async {
+            await_wait_event(&watcher, "SyncRep").await?;
+            client.cancel_token().cancel_query(NoTls).await
+        };
+        let both = async { tokio::join!(write, cancel) };
+        let (write, cancel) = tokio::time::timeout(TIMEOUT, both).await?;
+        cancel?;
+        assert_eq!(write.unwrap_err().code().context("no SQLSTATE")?.code(), "08007");
+    }
     Ok(())
 }
 

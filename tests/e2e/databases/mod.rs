@@ -1,5 +1,6 @@
 //! Database tests with real PostgreSQL servers and real kills.
 
+mod archive;
 mod commands;
 mod failover;
 mod fault_test;
@@ -8,4 +9,5 @@ mod operations;
 mod patroni;
 mod refusals;
 mod routes;
+mod settings;
 mod watchdog;

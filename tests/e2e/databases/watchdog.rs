@@ -150,6 +150,16 @@ async fn a_stop_right_after_a_start_leaves_nothing_running() -> Result<()> {
 }
 
 #[tokio::test]
+async fn deadline_that_arrives_after_a_stop_is_ignored() -> Result<()> {
+    let Some(mut fixture) = WatchdogFixture::new().await? else { return Ok(()) };
+    fixture.send(WatchdogCommand::Allow(clock::now())).await?;
+    run_single_user(&fixture.testbed.folder().join("data"), "select pg_sleep(0.3)").await?;
+    fixture.send(WatchdogCommand::Start(None)).await?;
+    assert_eq!(fixture.next_status().await?, WatchdogStatus::Running);
+    Ok(())
+}
+
+#[tokio::test]
 async fn stale_lock_with_reused_pid_does_not_block_startup() -> Result<()> {
     let Some(mut fixture) = WatchdogFixture::new().await? else { return Ok(()) };
     fixture.send(WatchdogCommand::Start(None)).await?;

@@ -1,0 +1,99 @@
+//! Gets the history files of skipped timelines into the WAL archive.
+//!
+//! A restore finds the latest timeline by asking the archive for one history file after another. At a gap it stops, and
+//! succeeds without the later timelines' writes. PostgreSQL archives only the history files that it writes itself.
+
+use super::data_dir::{DataDir, remove};
+use super::sql::{Sql, SqlConnection};
+use anyhow::{Context, Result, anyhow};
+use std::fs::File;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between scans while archiving is off, or after an error.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A file that an otherwise working archive refuses this often is taken to be there already.
+const ATTEMPTS: usize = 3;
+const ARCHIVER: &str = "select current_setting('archive_mode') <> 'off' and not pg_is_in_recovery(), \
+    archived_count, failed_count, last_failed_wal from pg_stat_archiver";
+
+struct Archiver {
+    is_on: bool,
+    archived: String,
+    failed: String,
+    last_failed: String,
+}
+
+impl Archiver {
+    async fn read(connection: &SqlConnection) -> Result<Self> {
+        let row = connection.query(ARCHIVER).await.map_err(|why| anyhow!(why))?.context("no archiver statistics")?;
+        let [is_on, archived, failed, last_failed] = [0, 1, 2, 3].map(|i| row.get(i).unwrap_or_default().to_owned());
+        Ok(Self { is_on: is_on == "t", archived, failed, last_failed })
+    }
+}
+
+/// Runs for ever.
+pub(super) async fn fill_gaps(sql: Sql, data_dir: DataDir) {
+    loop {
+        let pause = fill_one(&sql, &data_dir).await.unwrap_or_else(|error| {
+            tracing::debug!("cannot check the WAL archive for missing timelines: {error}");
+            IDLE_INTERVAL
+        });
+        sleep(pause).await;
+    }
+}
+
+/// Archives one history file that has no archive status, and returns the time until the next scan.
+async fn fill_one(sql: &Sql, data_dir: &DataDir) -> Result<Duration> {
+    if !data_dir.exists() || data_dir.is_standby() {
+        return Ok(SCAN_INTERVAL);
+    }
+    let has = |timeline: u32, status: &str| data_dir.archive_status(timeline, status).exists();
+    // The highest goes first, so that the last timeline that a restore finds is always a real one.
+    let timelines = data_dir.timelines()?;
+    let Some(timeline) = timelines.iter().rev().copied().find(|timeline| !has(*timeline, "done")) else {
+        return Ok(SCAN_INTERVAL);
+    };
+    if timelines.last() == Some(&timeline) {
+        return Ok(SCAN_INTERVAL);
+    }
+    let connection = sql.connect().await.map_err(|why| anyhow!(why))?;
+    if !Archiver::read(&connection).await?.is_on {
+        return Ok(IDLE_INTERVAL);
+    }
+    for _ in 0..ATTEMPTS {
+        if submit(&connection, data_dir, timeline).await? {
+            return Ok(Duration::ZERO);
+        }
+    }
+    tracing::warn!(timeline, "the WAL archive refuses this timeline's history file: check that it already has one");
+    File::create(data_dir.archive_status(timeline, "done"))?;
+    Ok(Duration::ZERO)
+}
+
+/// Hands the file to PostgreSQL's archiver, and returns whether it was archived. After a failure, returns only once
+/// another file has been archived, so that an outage of the archive counts as one attempt.
+async fn submit(connection: &SqlConnection, data_dir: &DataDir, timeline: u32) -> Result<bool> {
+    let (before, ready) = (Archiver::read(connection).await?, data_dir.archive_status(timeline, "ready"));
+    File::create(&ready)?;
+    let wake_archiver = async || connection.query("select pg_reload_conf()").await.map_err(|why| anyhow!(why));
+    wake_archiver().await?;
+    let mut archived_at_failure = None;
+    while !data_dir.archive_status(timeline, "done").exists() {
+        sleep(POLL_INTERVAL).await;
+        let now = Archiver::read(connection).await?;
+        match &archived_at_failure {
+            None if now.failed != before.failed && now.last_failed == format!("{timeline:08X}.history") => {
+                // The archiver would retry it for ever, and archive no WAL meanwhile.
+                remove(&ready)?;
+                wake_archiver().await?;
+                archived_at_failure = Some(now.archived);
+            }
+            Some(archived) if *archived != now.archived => return Ok(false),
+            None | Some(_) => {}
+        }
+    }
+    Ok(true)
+}
