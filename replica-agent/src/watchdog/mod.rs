@@ -119,7 +119,7 @@ impl WatchdogProcess {
                 }
                 Some(WatchdogStatus::Running)
             }
-            // It crossed a stop, and its expiry would kill the crash recovery before a rewind. A start has its own deadline.
+            // A deadline that arrives after a stop would kill the agent's crash recovery. `Start` brings its own.
             WatchdogCommand::Allow(_) if self.postgres.is_none() => None,
             WatchdogCommand::Allow(until) => {
                 self.deadline.allow(until);

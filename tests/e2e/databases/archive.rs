@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::Path;
 use tidegate_harness::databases::postgres::{chown_to_postgres, connect, unprivileged_command};
-use tidegate_harness::databases::{ALL_PROCESSES, TIMEOUT, TestDatabaseSpec, bin, output, until};
+use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, bin, output, until};
 use tokio_postgres::Config;
 
 /// Archives with the command from PostgreSQL's manual, which refuses to replace a file.
@@ -40,14 +40,7 @@ async fn restore_gets_past_a_timeline_that_never_served() -> Result<()> {
         output(backup.arg("-D").arg(&restored)).await?;
 
         // The first candidate dies while it is promoted, so its timeline never reaches the archive.
-        let hold = "recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
-        for i in test.standbys() {
-            test.configure(i, &[hold]).await?;
-        }
-        test.old().kill(ALL_PROCESSES).await;
-        let held = || async { test.db.members.iter().position(|m| m.file("promoting").exists()).context("none") };
-        let candidate = until("a candidate is half promoted", TIMEOUT, held).await?;
-        test.db.members[candidate].kill(ALL_PROCESSES).await;
+        test.kill_primary_and_candidate().await?;
         test.db.wait_for("the candidate is fenced too", |line| line.phase == "blocked").await?;
         test.old().start()?;
         test.db.wait_for("another member is promoted", |line| line.epoch > 2 && line.primary.is_some()).await?;

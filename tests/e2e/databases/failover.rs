@@ -2,11 +2,11 @@
 //! committing.
 
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, LEASE, SECOND};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use tidegate_harness::databases::MemberProcess::{Agent, Postgres, Watchdog};
 use tidegate_harness::databases::{
-    ALL_PROCESSES, DATABASE, DatabaseTestbed, Host, TIMEOUT, TestDatabaseSpec, now_ns, stall_fsync, until,
+    ALL_PROCESSES, DATABASE, DatabaseTestbed, Host, TestDatabaseSpec, now_ns, stall_fsync,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,15 +135,7 @@ async fn failover_survives_loss_of_coordinator_and_candidate() -> Result<()> {
         let after = (test.primary, test.db.coordinator().await?.1.epoch);
         ensure!(after == (new_primary, epoch), "the stale coordinator continued its failover");
 
-        // PostgreSQL runs this after starting the new timeline and before accepting writes.
-        let hold = "recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
-        for i in test.standbys() {
-            test.configure(i, &[hold]).await?;
-        }
-        test.old().kill(ALL_PROCESSES).await;
-        let held = || async { test.db.members.iter().position(|m| m.file("promoting").exists()).context("none") };
-        let candidate = until("a candidate is half promoted", TIMEOUT, held).await?;
-        test.db.members[candidate].kill(ALL_PROCESSES).await;
+        test.kill_primary_and_candidate().await?;
         // It may be the only standby that holds the last acknowledged write.
         test.db
             .wait_for("the candidate is fenced too", |line| line.phase == "blocked" && line.epoch >= epoch + 2)

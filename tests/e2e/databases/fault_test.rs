@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::DatabaseLine;
 use tidegate_harness::databases::{
-    DatabaseTestbed, Member, Server, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad, now_ns, skip,
+    ALL_PROCESSES, DatabaseTestbed, Member, Server, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad,
+    now_ns, skip, until,
 };
 use tokio::sync::Semaphore;
 
@@ -66,6 +67,20 @@ impl FaultTest {
             client.batch_execute(&format!("alter system set {setting}")).await?;
         }
         Ok(client.batch_execute("select pg_reload_conf()").await?)
+    }
+
+    /// Kills the primary, and then its successor in the middle of its promotion.
+    pub(crate) async fn kill_primary_and_candidate(&mut self) -> Result<()> {
+        // PostgreSQL runs this after starting the new timeline and before accepting writes.
+        let hold = "recovery_end_command = 'if mkdir ../../held; then touch ../promoting; sleep 10; fi'";
+        for i in self.standbys() {
+            self.configure(i, &[hold]).await?;
+        }
+        self.old().kill(ALL_PROCESSES).await;
+        let held = || async { self.db.members.iter().position(|m| m.file("promoting").exists()).context("none") };
+        let candidate = until("a candidate is half promoted", TIMEOUT, held).await?;
+        self.db.members[candidate].kill(ALL_PROCESSES).await;
+        Ok(())
     }
 
     /// Waits until another member acknowledges a write.
