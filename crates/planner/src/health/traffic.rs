@@ -319,10 +319,12 @@ pub(super) fn evaluate(
     for ((service, region), sum) in sums {
         let key = (*service, *region);
         let Some(problem) = sum.problem() else { continue };
-        let is_active = before.iter().any(|f| (f.service, f.region) == key && f.health != Health::Healthy);
+        let stored = before.iter().find(|f| (f.service, f.region) == key);
+        let is_active = stored.is_some_and(|f| f.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
             || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
-            || (!is_active && has_just_recovered(fleet, endpoints, counts, key, now))
+            // Endpoints with a stored failure are recovering from that, not from failed health checks.
+            || (stored.is_none() && has_just_recovered(fleet, endpoints, counts, key, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
             || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, key, problem.slowness.is_some()))
         {

@@ -625,6 +625,24 @@ fn recovered_region_receives_traffic_in_the_same_cycle() {
     }
 }
 
+/// Regression test from `passive_failure_requires_all_conditions`. Errors return in the cycle in which the endpoints
+/// recover from a passive failure.
+#[test]
+fn relapse_during_recovery_counts_in_the_same_cycle() {
+    let mut w = World::settled(payroll());
+    let locations: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
+    let views: [Rows; 5] = [&[(0, [0; 3]), (4, [600, ALL, 0])], &[], &[], &[], &[(4, [120, 0, 120])]];
+    for view in views {
+        let traffic: Vec<TrafficStats> =
+            view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &locations[*r], *e)).collect();
+        tick(&mut w, 20_000, &traffic);
+    }
+    assert_eq!(
+        w.state.passive_failures.iter().map(|f| (f.health, f.relapses)).collect::<Vec<_>>(),
+        [(Health::Degraded, 1)]
+    );
+}
+
 /// Uses the given number of cases unless PROPTEST_CASES is set.
 fn cases(baseline: u32) -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
