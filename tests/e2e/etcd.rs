@@ -243,6 +243,29 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn login_slower_than_a_read_timeout_succeeds() -> Result<()> {
+    let Some(mut cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let user = private(&cluster.dir().join("user"), "root:secret")?;
+    let etcd = &mut cluster.etcd;
+    // Each login now takes about a second, as it does when many clients reconnect at once.
+    etcd.add_flag("--bcrypt-cost=14");
+    etcd.kill(0).await;
+    etcd.start(0)?;
+    let member = etcd.clients()[0].to_string();
+    let mut admin = etcd_client::Client::connect([&member], None).await?;
+    until("the member answers", TIMEOUT, || async { Ok(admin.clone().get("a", None).await.map(drop)?) }).await?;
+    admin.user_add("root", "secret", None).await?;
+    admin.user_grant_role("root", "root").await?;
+    admin.auth_enable().await?;
+    let mut location: EtcdLocation = format!("etcd://{member}/slow").parse()?;
+    location.access.user = Some(user);
+    let store = tokio::time::timeout(TIMEOUT, Etcd::wait_for(location)).await??;
+    etcd.kill(0).await;
+    etcd.start(0)?;
+    until("the store answers after a restart", TIMEOUT, || async { Ok(store.get("a").map(drop)?) }).await
+}
+
 /// Prints p50 and p99 latency of a controller-style commit, alternating between the two stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_latency_on_etcd_and_embedded() -> Result<()> {

@@ -8,9 +8,10 @@ use crate::location::EtcdLocation;
 use etcd_client::{Client, Error};
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tidegate_store::{UnavailableReason, WriteEffect};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout after which a read moves to another member.
@@ -19,6 +20,8 @@ const READ_TIMEOUT: Duration = Duration::from_millis(750);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit of a call. The attempt in progress may still finish.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time limit of a login. etcd hashes the password, which is slow on purpose and goes on after the client gives up.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after trying all members.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -41,16 +44,20 @@ impl RetryMode {
     }
 }
 
+/// One attempt to connect, shared by all callers. It holds `None` while it runs.
+type Connection = watch::Receiver<Option<Result<Client, EtcdCallError>>>;
+
 struct Member {
     name: String,
-    client: Mutex<Option<Client>>,
+    connection: Mutex<Option<Connection>>,
 }
 impl Member {
-    fn client(&self) -> Option<Client> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn connection(&self) -> MutexGuard<'_, Option<Connection>> {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    fn set(&self, client: Option<Client>) {
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
+    /// Forgets a failed connection, unless another call has already replaced it.
+    fn forget(&self, failed: &Connection) {
+        self.connection().take_if(|current| current.same_channel(failed));
     }
 }
 
@@ -62,7 +69,7 @@ pub(crate) struct Members {
 
 impl Members {
     pub(crate) fn new(location: EtcdLocation) -> Self {
-        let member = |name: &String| Member { name: name.clone(), client: Mutex::default() };
+        let member = |name: &String| Member { name: name.clone(), connection: Mutex::default() };
         let all = location.members.iter().map(member).collect();
         Self { location, all, current: AtomicUsize::new(0) }
     }
@@ -116,7 +123,7 @@ impl Members {
         F: Fn(Client) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let client = self.client(index).await?;
+        let (client, connection) = self.connect(index).await?;
         let answer = match timeout(time_limit, call(client)).await {
             Ok(answer) => answer.map_err(EtcdCallError::from),
             Err(_) => Err(EtcdCallError::unavailable(
@@ -126,29 +133,35 @@ impl Members {
             )),
         };
         if matches!(answer, Err(EtcdCallError::Unavailable { .. })) {
-            self.all[index].set(None);
+            self.all[index].forget(&connection);
         }
         answer
     }
 
     /// Returns one member's client. If a user is configured, it logs in now. Otherwise it connects lazily.
     pub(crate) async fn client(&self, index: usize) -> Result<Client, EtcdCallError> {
+        Ok(self.connect(index).await?.0)
+    }
+
+    /// A login outlives a caller that stops waiting. Starting over instead would overload etcd with logins that nobody
+    /// waits for.
+    async fn connect(&self, index: usize) -> Result<(Client, Connection), EtcdCallError> {
         let member = &self.all[index];
-        if let Some(client) = member.client() {
-            return Ok(client);
+        let start = || {
+            let (sender, receiver) = watch::channel(None);
+            let (location, name) = (self.location.clone(), member.name.clone());
+            tokio::spawn(async move { sender.send(Some(log_in(&location, &name).await)) });
+            receiver
+        };
+        let mut connection = member.connection().get_or_insert_with(start).clone();
+        let outcome = timeout(READ_TIMEOUT, async { connection.wait_for(Option::is_some).await.ok()?.clone() }).await;
+        match outcome.map_err(|_| no_answer(READ_TIMEOUT))?.unwrap_or_else(|| Err(no_answer(LOGIN_TIMEOUT))) {
+            Ok(client) => Ok((client, connection)),
+            Err(error) => {
+                member.forget(&connection);
+                Err(error)
+            }
         }
-        // Connecting writes nothing, so no failure here leaves an outcome unknown.
-        let failed = |reason, why: String| EtcdCallError::unavailable(reason, why, WriteEffect::No);
-        let options = self.location.options().map_err(|e| failed(UnavailableReason::Denied, e.to_string()))?;
-        let connected = timeout(READ_TIMEOUT, Client::connect([self.location.url(&member.name)], Some(options))).await;
-        let connected =
-            connected.map_err(|_| failed(UnavailableReason::TimedOut, format!("no answer in {READ_TIMEOUT:?}")))?;
-        let client = connected.map_err(|error| match EtcdCallError::from(error) {
-            EtcdCallError::Unavailable { reason, why, .. } => failed(reason, why),
-            other => failed(UnavailableReason::Denied, other.into_store_error().to_string()),
-        })?;
-        member.set(Some(client.clone()));
-        Ok(client)
     }
     pub(crate) fn current(&self) -> usize {
         self.current.load(Ordering::Relaxed)
@@ -170,6 +183,24 @@ impl Members {
         let messages: Vec<String> = failures.iter().map(|(name, _, why)| format!("{name}: {why}")).collect();
         EtcdCallError::unavailable(cluster_reason(&reasons), messages.join("; "), changed)
     }
+}
+
+/// Connecting writes nothing, so no failure here leaves an outcome unknown.
+fn not_connected(reason: UnavailableReason, why: String) -> EtcdCallError {
+    EtcdCallError::unavailable(reason, why, WriteEffect::No)
+}
+
+fn no_answer(limit: Duration) -> EtcdCallError {
+    not_connected(UnavailableReason::TimedOut, format!("no answer in {limit:?}"))
+}
+
+async fn log_in(location: &EtcdLocation, member: &str) -> Result<Client, EtcdCallError> {
+    let options = location.options().map_err(|e| not_connected(UnavailableReason::Denied, e.to_string()))?;
+    let connected = timeout(LOGIN_TIMEOUT, Client::connect([location.url(member)], Some(options))).await;
+    connected.map_err(|_| no_answer(LOGIN_TIMEOUT))?.map_err(|error| match EtcdCallError::from(error) {
+        EtcdCallError::Unavailable { reason, why, .. } => not_connected(reason, why),
+        other => not_connected(UnavailableReason::Denied, other.into_store_error().to_string()),
+    })
 }
 
 /// Combines the members' failures into one reason for the cluster.

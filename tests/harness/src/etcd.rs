@@ -145,6 +145,10 @@ impl Etcd {
         members.rotate_left(i);
         format!("etcd://{}{prefix}", members.join(","))
     }
+    /// Adds a flag to every member's next start.
+    pub fn add_flag(&mut self, flag: &str) {
+        self.members.iter_mut().for_each(|member| member.spec.args.push(flag.to_owned()));
+    }
     /// The members' process specifications, for a deployment that starts and stops them along with their sites.
     pub(crate) fn process_specs(&self) -> Vec<ProcessSpec> {
         self.members.iter().map(|m| m.spec.clone()).collect()
