@@ -21,6 +21,8 @@ pub(crate) enum PromotionCheckError {
     /// This cluster is in maintenance mode.
     #[error("the {0} cluster is paused, so Patroni will not change roles: run `patronictl resume`")]
     Paused(&'static str),
+    #[error("WAL replay is paused on {0}: find the cause in its log, then run `select pg_wal_replay_resume()` there")]
+    ReplayPaused(String),
     #[error("{0} has a different system identifier from the standby cluster: check --primary and --standby")]
     OtherSystem(String),
     /// This member of the primary cluster accepts writes, and the other cluster is not a standby.
@@ -86,6 +88,7 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
     let mut all: Vec<PromotionCheckError> = misplaced.collect();
     let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
     all.extend(paused.map(|(which, _)| PromotionCheckError::Paused(which)));
+    all.extend(leader.xlog.paused.then(|| PromotionCheckError::ReplayPaused(leader.patroni.name.clone())));
     let is_foreign =
         |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
     let foreign = old.answers.iter().filter(is_foreign);

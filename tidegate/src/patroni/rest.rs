@@ -57,6 +57,8 @@ pub(crate) struct Xlog {
     pub(crate) received_location: Option<u64>,
     pub(crate) replayed_location: Option<u64>,
     pub(crate) replayed_timestamp: Option<String>,
+    #[serde(default)]
+    pub(crate) paused: bool,
 }
 
 impl Status {

@@ -64,6 +64,13 @@ fn silent_primary_needs_both_fenced_and_loss_bound() {
 }
 
 #[test]
+fn paused_replay_is_reported() {
+    let mut new = standby("b", 900);
+    new.answers[0].xlog = serde_json::from_value(json!({ "received_location": 900, "paused": true })).unwrap();
+    assert_eq!(refusals(&primary(), &new, &request()), [ReplayPaused("b".into())]);
+}
+
+#[test]
 fn lag_is_what_was_neither_received_nor_replayed_on_the_same_timeline() {
     assert_eq!(lag(&primary(), &standby("b", 900), LIMIT), None);
     assert_eq!(lag(&primary(), &standby("b", 0), LIMIT), Some(Lagging(400, LIMIT)));
