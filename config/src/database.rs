@@ -7,22 +7,47 @@ use crate::raw::{At, Doc};
 use crate::{API_VERSION, units};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
-use tidegate_domain::{MemberId, MilliRps, Millis, Name, RegionName};
+use tidegate_domain::{ClassIx, Fleet, MemberId, MilliRps, Millis, Name, RegionName};
 
 /// Highest allowed member number.
 const NUMBER_MAX: u8 = 63;
 /// Smallest allowed `lagMax`: two heartbeats.
 const LAG_MIN: Millis = Millis(1_000);
+/// MySQL's limit on the size of a group.
+const GROUP_MAX: usize = 9;
+
+/// The database server, and how it replicates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum DatabaseEngine {
+    /// PostgreSQL with streaming replication. Tidegate chooses the primary.
+    #[default]
+    Postgresql,
+    /// MySQL with group replication. The group elects the primary.
+    Mysql,
+}
+
+impl DatabaseEngine {
+    /// The value of `spec.engine`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Postgresql => "postgresql",
+            Self::Mysql => "mysql",
+        }
+    }
+}
 
 /// A replicated database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
     pub name: Name,
+    pub engine: DatabaseEngine,
     /// Number of standbys that must have a write before it is acknowledged. With 0, a failover may lose the latest
-    /// writes.
+    /// writes. Always 0 for MySQL, where the group decides.
     pub quorum: u8,
     /// Maximum lag of a standby for automatic promotion; `None` for the default.
     pub lag_max: Option<Millis>,
@@ -52,7 +77,7 @@ impl DatabaseRoutes {
     }
 }
 
-/// One PostgreSQL instance and its addresses.
+/// One database server and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseMember {
     /// The member's number, which must never be reused.
@@ -62,7 +87,7 @@ pub struct DatabaseMember {
     pub agent: String,
     /// `HOST:PORT` for writers.
     pub writer: String,
-    /// `HOST:PORT` for replication to standbys.
+    /// `HOST:PORT` for replication to standbys, or for a MySQL group's own messages, by default `writer`.
     pub replication: String,
     /// `HOST:PORT` for readers. Without it, the reader route skips this member.
     pub reader: Option<String>,
@@ -70,6 +95,8 @@ pub struct DatabaseMember {
     pub region: Option<RegionName>,
     /// The load that it can handle.
     pub capacity: Option<MilliRps>,
+    /// Whether it may become primary.
+    pub promote: bool,
 }
 
 impl Database {
@@ -81,13 +108,58 @@ impl Database {
     pub fn member(&self, id: MemberId) -> Option<&DatabaseMember> {
         self.members.iter().find(|m| m.id == id)
     }
+
+    /// The class whose residency rules apply, if `fleet` has it.
+    #[must_use]
+    pub fn class_in(&self, fleet: &Fleet) -> Option<ClassIx> {
+        let wanted = self.class.as_deref()?;
+        (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == wanted)
+    }
+
+    /// Each reason why `fleet` does not permit a member to hold the data, and its fix.
+    #[must_use]
+    pub fn residency_errors(&self, fleet: &Fleet) -> Vec<(String, &'static str)> {
+        let name = self.class.as_deref().unwrap_or_default();
+        let Some(class) = self.class_in(fleet) else {
+            return vec![(
+                format!("the fleet has no class `{name}`, so no member can be primary"),
+                "correct spec.class",
+            )];
+        };
+        let error = |DatabaseMember { name: member, region, .. }: &DatabaseMember| match fleet.region(region.as_ref()?)
+        {
+            None => Some((format!("the region of {member} is not in the fleet"), "declare it, or correct the member")),
+            Some(region) if fleet.permits(class, region) => None,
+            Some(region) => {
+                let country = fleet.regions[region.at()].jurisdiction;
+                Some((format!("{member} is in {country}, where {name} is not permitted"), "remove it from the members"))
+            }
+        };
+        self.members.iter().filter_map(error).collect()
+    }
+
+    /// Checks that running programs can switch from `self` to `next`. The error says what to do instead.
+    pub fn check_reload(&self, next: &Self) -> Result<(), String> {
+        if (&self.name, self.engine) != (&next.name, next.engine) {
+            return Err("the name and the engine of a database cannot change: declare a new database".to_owned());
+        }
+        let differs = |old: &DatabaseMember, new: &DatabaseMember| (old.id == new.id) != (old.name == new.name);
+        match self.members.iter().find(|old| next.members.iter().any(|new| differs(old, new))) {
+            Some(old) => {
+                Err(format!("{} had the number {}: give a new member a new name and number", old.name, old.id.0))
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Spec {
+    #[serde(default)]
+    engine: DatabaseEngine,
     /// Number of standbys that must have a write before it is acknowledged.
-    writes_wait_for: At<u8>,
+    writes_wait_for: Option<At<u8>>,
     lag_max: Option<At<String>>,
     class: Option<At<String>>,
     load: Option<At<String>>,
@@ -109,10 +181,11 @@ struct Member {
     number: At<u8>,
     agent: At<String>,
     writer: At<String>,
-    replication: At<String>,
+    replication: Option<At<String>>,
     reader: Option<At<String>>,
     region: Option<At<String>>,
     capacity: Option<At<String>>,
+    promote: Option<bool>,
 }
 
 /// Loads the database file at `path`, reporting all errors in it.
@@ -158,6 +231,17 @@ pub fn load_databases(dir: &Path) -> Result<(Vec<Database>, Vec<Diagnostic>), Di
         all.push(database);
     }
     Ok((all, sink.finish()?))
+}
+
+/// Checks a server's directory of databases against the fleet.
+pub fn check_databases(dir: &Path, fleet: &Fleet) -> Result<(), Diagnostics> {
+    let mut sink = Sink::default();
+    for database in load_databases(dir)?.0 {
+        for (what, hint) in database.residency_errors(fleet) {
+            sink.file(&dir.display().to_string(), format!("database {}: {what}", database.name), hint);
+        }
+    }
+    sink.finish().map(drop)
 }
 
 fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
@@ -254,7 +338,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     let (mut numbers, mut seen_names, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (member, name) in spec.members.into_iter().zip(names) {
         let (region, capacity) = region_and_capacity(&member, spec.load.is_some(), &src, sink);
-        let Member { name: raw_name, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
+        let Member { name: raw_name, number, agent, writer, replication, reader, promote, .. } = member;
         if number.value > NUMBER_MAX || !numbers.insert(number.value) {
             let hint = format!("use a number from 0 to {NUMBER_MAX} that no other member has or has had");
             let what = format!("the number {} is a duplicate or out of range", number.value);
@@ -268,26 +352,79 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
             let what = format!("`{}` has no http or https scheme", agent.value);
             sink.error(&src, agent.line, "spec.members.agent", what, "write https://HOST:PORT");
         }
-        let addresses = [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")];
-        for (at, key) in addresses.into_iter().chain(reader.iter().map(|at| (at, "spec.members.reader"))) {
+        if replication.is_none() && spec.engine == DatabaseEngine::Postgresql {
+            let hint = "write the HOST:PORT of the agent's --replication";
+            sink.error(&src, raw_name.line, "spec.members.replication", "is missing", hint);
+        }
+        let addresses = [
+            (Some(&writer), "spec.members.writer"),
+            (replication.as_ref(), "spec.members.replication"),
+            (reader.as_ref(), "spec.members.reader"),
+        ];
+        for (at, key) in addresses.into_iter().filter_map(|(at, key)| Some((at?, key))) {
             let port = at.value.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
             if port.is_none_or(|(host, port)| host.is_empty() || port == 0 || host.contains(['/', '\'', ' '])) {
                 sink.error(&src, at.line, key, format!("`{}` is not a valid address", at.value), "write HOST:PORT");
             }
         }
-        let (id, agent) = (MemberId(number.value), agent.value);
-        let (writer, replication, reader) = (writer.value, replication.value, reader.map(|at| at.value));
-        let with_name = |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity };
+        let (id, agent, promote) = (MemberId(number.value), agent.value, promote.unwrap_or(true));
+        let replication = replication.map_or_else(|| writer.value.clone(), |at| at.value);
+        let (writer, reader) = (writer.value, reader.map(|at| at.value));
+        let with_name =
+            |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity, promote };
         members.extend(name.map(with_name));
     }
-    let (quorum, standbys) = (spec.writes_wait_for, members.len().saturating_sub(1));
-    if usize::from(quorum.value) > standbys {
-        let what = format!("writes would wait for {} standbys, but there are only {standbys}", quorum.value);
-        sink.error(&src, quorum.line, "spec.writesWaitFor", what, "lower it, or add members");
+    let (engine, class) = (spec.engine, spec.class.map(|class| class.value));
+    if !members.iter().any(|member| member.promote) {
+        sink.error(&src, name.line, "spec.members", "no member may become primary", "add one without `promote: false`");
     }
-    let class = spec.class.map(|class| class.value);
+    if engine == DatabaseEngine::Mysql {
+        check_group(&members, name.line, &src, sink);
+    }
+    let quorum = quorum(engine, spec.writes_wait_for, &members, (&src, name.line), sink);
     let lag_max = spec.lag_max.and_then(|at| lag(&at, &src, sink));
-    Some(Database { name: database?, quorum: quorum.value, lag_max, class, load: required_load, members, routes })
+    Some(Database { name: database?, engine, quorum, lag_max, class, load: required_load, members, routes })
+}
+
+fn quorum(
+    engine: DatabaseEngine,
+    declared: Option<At<u8>>,
+    members: &[DatabaseMember],
+    (src, line): (&Src, usize),
+    sink: &mut Sink,
+) -> u8 {
+    let (key, standbys) = ("spec.writesWaitFor", members.iter().filter(|m| m.promote).count().saturating_sub(1));
+    match (engine, &declared) {
+        (DatabaseEngine::Mysql, Some(at)) => {
+            sink.error(src, at.line, key, "a MySQL group always waits for a majority", "remove the key");
+        }
+        (DatabaseEngine::Postgresql, None) => {
+            sink.error(src, line, key, "is missing", "write 1 to lose no writes in a failover, or 0 not to wait");
+        }
+        (DatabaseEngine::Postgresql, Some(at)) if usize::from(at.value) > standbys => {
+            let what = format!("writes would wait for {} standbys, but only {standbys} may be promoted", at.value);
+            sink.error(src, at.line, key, what, "lower it, or add members");
+        }
+        (DatabaseEngine::Mysql, None) | (DatabaseEngine::Postgresql, Some(_)) => {}
+    }
+    declared.map_or(0, |at| at.value)
+}
+
+/// A MySQL group must keep its majority when any one provider is lost.
+fn check_group(members: &[DatabaseMember], line: usize, src: &Src, sink: &mut Sink) {
+    let (key, size) = ("spec.members", members.len());
+    if size > GROUP_MAX {
+        let what = format!("a MySQL group has at most {GROUP_MAX} members, not {size}");
+        sink.error(src, line, key, what, "remove some");
+    }
+    let mut by_provider = BTreeMap::<String, usize>::new();
+    for region in members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string())) {
+        *by_provider.entry(region.split('/').next().unwrap_or_default().to_owned()).or_default() += 1;
+    }
+    for (provider, count) in by_provider.into_iter().filter(|(_, count)| count * 2 >= size) {
+        let what = format!("{provider} holds {count} of {size} members, so losing it would stop the group");
+        sink.error(src, line, key, what, "use three or more providers, each with fewer than half of the members");
+    }
 }
 
 #[cfg(test)]
@@ -326,6 +463,8 @@ mod tests {
             ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is not a valid address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
             ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is not a measurable lag"),
+            ("number: 1", "number: 1, promote: false", "wait for 1 standbys, but only 0 may be promoted"),
+            ("  writesWaitFor: 1\n", "", "db.yaml:3: spec.writesWaitFor: is missing"),
             ("writesWaitFor", "writeWaitsFor", "unknown key `writeWaitsFor`"),
             ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is not a valid address"),
             ("kind: Database", "kind: Service", "db.yaml:2: kind: found `Service`; write `Database`"),
@@ -342,6 +481,42 @@ mod tests {
             assert!(found.contains(expected), "{routes}: {found}");
         }
         assert!(diagnostics(&format!("{GOOD}---\n{GOOD}")).contains("2 documents"));
+    }
+
+    fn mysql(providers: &[&str]) -> String {
+        let member = |(i, provider)| {
+            let addresses = "agent: \"http://a:1\", writer: \"a:2\", replication: \"a:3\"";
+            format!("    - {{ name: my-{i}, number: {i}, region: {provider}/x, {addresses} }}\n")
+        };
+        let members: String = providers.iter().enumerate().map(member).collect();
+        format!("apiVersion: tidegate/v1\nkind: Database\nname: shop\nspec:\n  engine: mysql\n  members:\n{members}")
+    }
+
+    #[test]
+    fn mysql_group_must_survive_the_loss_of_any_provider() {
+        for (providers, expected) in [
+            (&["aws", "gcp", "azure"][..], "accepted: true"),
+            (&["aws", "aws", "gcp", "gcp", "azure"], "accepted: true"),
+            (&["aws", "aws", "gcp"], "aws holds 2 of 3 members"),
+            (&["aws", "aws", "gcp", "azure"], "aws holds 2 of 4 members"),
+            (&["aws", "gcp"], "gcp holds 1 of 2 members"),
+            (&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"], "at most 9 members"),
+        ] {
+            let found = diagnostics(&mysql(providers));
+            assert!(found.contains(expected), "{providers:?}: {found}");
+        }
+        let waits = mysql(&["aws", "gcp", "azure"]).replace("  members:", "  writesWaitFor: 1\n  members:");
+        assert!(diagnostics(&waits).contains("always waits for a majority"));
+    }
+
+    #[test]
+    fn reload_keeps_each_name_with_its_number() {
+        let parse = |text: &str| read("db.yaml", text, &mut Sink::default()).unwrap();
+        let reload = |from, to| parse(GOOD).check_reload(&parse(&GOOD.replace(from, to)));
+        assert_eq!(reload("pg-b, number: 1", "pg-c, number: 2"), Ok(()));
+        for (from, to) in [("number: 1", "number: 2"), ("pg-b", "pg-c"), ("payroll", "ledger")] {
+            assert!(reload(from, to).is_err(), "{from} -> {to}");
+        }
     }
 
     #[test]

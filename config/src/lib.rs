@@ -23,7 +23,9 @@ mod tree;
 mod units;
 
 pub use compare::{Change, compare, guard};
-pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
+pub use database::{
+    Database, DatabaseEngine, DatabaseMember, DatabaseRoutes, check_databases, load_database, load_databases,
+};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use examples::{EXAMPLE_PRICES, EXAMPLES, example_payroll};
 pub use facts::money as exact_dollars;

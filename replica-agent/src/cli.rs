@@ -12,8 +12,8 @@ use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::UnixListener;
 
-/// Runs alongside one PostgreSQL of a replicated database. Admits clients while that member may serve them, and stops
-/// it when it may not.
+/// Runs alongside one PostgreSQL or MySQL server of a replicated database, and lets it accept writes only while it is
+/// the primary.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
@@ -27,12 +27,14 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Subcommands {
     /// Run the watchdog, which starts PostgreSQL on the agent's command and stops it if the agent goes silent.
-    #[command(name = "watchdog", alias = "guard")]
+    #[command(name = "watchdog", alias = "guard", mut_arg("data", |data| data.required(true)))]
     Watchdog(PostgresPaths),
-    /// Run the agent: the client gate, lease renewal, and the RPC service.
+    /// Run the agent. For PostgreSQL, this includes the client gate and lease renewal.
+    #[command(mut_arg("data", |data| data.required_unless_present("mysql_socket")))]
     Run(Box<RunArgs>),
     /// Create a database's initial record, with this member as primary. Run it on that member's host.
-    Found(BootstrapArgs),
+    #[command(mut_arg("data", |data| data.required_unless_present("mysql_socket")))]
+    Found(Box<BootstrapArgs>),
     /// Install a trigger that rejects writes from sessions that declare an old epoch. Run it on the primary; standbys
     /// get it through replication.
     EpochTrigger(epoch_trigger::EpochTriggerArgs),
@@ -51,7 +53,7 @@ enum Subcommands {
 pub(crate) struct PostgresPaths {
     /// PostgreSQL's data directory.
     #[arg(long, env = "PGDATA")]
-    pub(crate) data: PathBuf,
+    data: Option<PathBuf>,
     /// Directory of PostgreSQL's binaries.
     #[arg(long, default_value = "/usr/lib/postgresql/15/bin")]
     pub(crate) bin: PathBuf,
@@ -60,9 +62,26 @@ pub(crate) struct PostgresPaths {
     pub(crate) run: PathBuf,
 }
 impl PostgresPaths {
+    pub(crate) fn data(&self) -> anyhow::Result<PathBuf> {
+        self.data.clone().context("PostgreSQL needs --data")
+    }
     pub(crate) fn watchdog_socket(&self) -> PathBuf {
         self.run.join("guard")
     }
+}
+
+/// How the agent logs in to the local MySQL.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MysqlArgs {
+    /// MySQL's Unix socket. Required for `engine: mysql`, which ignores the flags of PostgreSQL and the gate.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) mysql_socket: Option<PathBuf>,
+    /// The agent's MySQL account, with all privileges.
+    #[arg(long, value_name = "NAME", default_value = "root")]
+    pub(crate) mysql_user: String,
+    /// A file (mode 0600) with that account's password.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) mysql_password_file: Option<PathBuf>,
 }
 
 /// Identifies the database, this member, and the store.
@@ -74,9 +93,10 @@ pub(crate) struct MemberArgs {
     /// This member's name in that file.
     #[arg(long, value_name = "NAME")]
     pub(crate) member: String,
-    /// Store that holds the database's record: `etcd://HOST:2379,HOST:2379/PREFIX`.
-    #[arg(long, value_name = "etcd://...")]
-    pub(crate) store: String,
+    /// Store that holds the database's record: `etcd://HOST:2379,HOST:2379/PREFIX`. A MySQL member needs it only
+    /// for `found`.
+    #[arg(long, value_name = "etcd://...", required_unless_present = "mysql_socket")]
+    pub(crate) store: Option<String>,
     /// Credentials for the store.
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
@@ -91,6 +111,8 @@ pub(crate) struct RunArgs {
     pub(crate) member_args: MemberArgs,
     #[command(flatten)]
     pub(crate) paths: PostgresPaths,
+    #[command(flatten)]
+    pub(crate) mysql: MysqlArgs,
     /// Directory for the agent's persistent state.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: PathBuf,
@@ -98,11 +120,11 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: SocketAddr,
     /// Listen address for writers.
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) writer: SocketAddr,
+    #[arg(long, value_name = "ADDRESS", required_unless_present = "mysql_socket")]
+    pub(crate) writer: Option<SocketAddr>,
     /// Listen address for standbys.
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) replication: SocketAddr,
+    #[arg(long, value_name = "ADDRESS", required_unless_present = "mysql_socket")]
+    pub(crate) replication: Option<SocketAddr>,
     /// Listen address for readers.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) reader: Option<SocketAddr>,
@@ -124,12 +146,18 @@ pub(crate) struct RunArgs {
     /// The agent's role: a superuser that can connect over PostgreSQL's socket. The gate rejects this role.
     #[arg(long, default_value = "postgres")]
     pub(crate) role: String,
-    /// Role that standbys use to connect to the primary.
+    /// Role or MySQL account that members use to connect to each other.
     #[arg(long, default_value = "tidegate_standby")]
     pub(crate) standby_user: String,
     /// A `.pgpass` file with that role's password.
     #[arg(long, value_name = "FILE")]
     pub(crate) standby_passfile: Option<PathBuf>,
+    /// MySQL: a file (mode 0600) with that account's password.
+    #[arg(long, value_name = "FILE", requires = "mysql_socket")]
+    pub(crate) standby_password_file: Option<PathBuf>,
+    /// WAL that the primary keeps for a standby that is behind, in MiB. Beyond this, the standby needs a new copy.
+    #[arg(long, value_name = "MIB", default_value_t = 4096)]
+    pub(crate) wal_retention: u32,
     /// The libpq `sslmode` for standby connections to the primary.
     #[arg(long, default_value = "verify-full")]
     pub(crate) standby_sslmode: String,
@@ -146,6 +174,8 @@ pub(crate) struct BootstrapArgs {
     pub(crate) member_args: MemberArgs,
     #[command(flatten)]
     pub(crate) paths: PostgresPaths,
+    #[command(flatten)]
+    pub(crate) mysql: MysqlArgs,
 }
 
 /// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
@@ -159,7 +189,7 @@ pub fn main() -> ExitCode {
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match command {
         Subcommands::Watchdog(paths) => runtime.block_on(run_watchdog(paths)),
         Subcommands::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
-        Subcommands::Found(found) => runtime.block_on(bootstrap::bootstrap(found)),
+        Subcommands::Found(found) => runtime.block_on(bootstrap::bootstrap(*found)),
         Subcommands::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
         Subcommands::Exec { watchdog_pid, program, args } => {
             Err(exec(watchdog_pid, &program, &args)).with_context(|| format!("cannot start {}", program.display()))
@@ -187,7 +217,7 @@ async fn run_watchdog(paths: PostgresPaths) -> anyhow::Result<()> {
     let until = shutdown_signal()?;
     let agents = bind(&paths.watchdog_socket())?;
     let self_exe = PathBuf::from("/proc/self/exe");
-    let PostgresPaths { data, bin, run } = paths;
+    let (data, PostgresPaths { bin, run, .. }) = (paths.data()?, paths);
     let watchdog = WatchdogProcess::new(PostgresInstance { bin, data, run, self_exe }).await;
     tracing::info!("watchdog started; waiting for the agent");
     Ok(watchdog.run(agents, until).await?)

@@ -4,9 +4,8 @@
 //! It protects work that spans a failover. It is not a fence, because a partitioned old primary knows only its own
 //! epoch.
 
-use crate::agent::{CachedConnection, Sql};
+use crate::agent::Sql;
 use anyhow::anyhow;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
@@ -49,7 +48,7 @@ pub(crate) async fn install(flags: EpochTriggerArgs) -> anyhow::Result<()> {
             )
         };
     }
-    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, cached: CachedConnection::default() };
+    let sql = Sql::new(run, role);
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
             "nothing was changed in {dbname} at {}: {why}; run this on the primary's host as the PostgreSQL user",

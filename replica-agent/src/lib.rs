@@ -1,15 +1,20 @@
-//! Runs alongside each PostgreSQL of a replicated database: the gate that proxies its clients, the watchdog that
-//! supervises it, and the agent.
+//! Runs alongside each member of a replicated database. For PostgreSQL it is the gate that proxies the clients, the
+//! watchdog that supervises the server, and the agent. For MySQL it is only the agent.
 //!
-//! This crate does the I/O. The state machine in `tidegate-failover` decides when PostgreSQL may run as primary and
-//! serve clients. The choice of primary is not made here.
+//! This crate does the I/O. The state machines in `tidegate-failover` decide when a member may be primary.
 
-pub mod agent;
+mod agent;
 mod bootstrap;
 pub mod cli;
 pub mod clock;
+mod engine;
 mod epoch_trigger;
 pub mod gate;
+mod member;
 mod metrics;
+mod mysql;
+mod postgres;
 mod serve;
+mod service;
+mod stamp_file;
 pub mod watchdog;

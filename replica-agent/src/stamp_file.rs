@@ -7,20 +7,20 @@ use tidegate_domain::{Epoch, EpochStamp, Incarnation};
 
 /// A file with two numbers, incarnation and epoch.
 #[derive(Debug, Clone)]
-pub struct StampFile {
+pub(crate) struct StampFile {
     file: PathBuf,
 }
 
 impl StampFile {
     /// Stores the file in `folder`, which must exist.
     #[must_use]
-    pub fn new(folder: &Path) -> Self {
+    pub(crate) fn new(folder: &Path) -> Self {
         Self { file: folder.join("seen") }
     }
 
     /// Reads the stamp, or zeros if none was ever written. An unreadable or malformed file is an error: refusing to
     /// start is safer than forgetting a stamp.
-    pub fn read(&self) -> io::Result<EpochStamp> {
+    pub(crate) fn read(&self) -> io::Result<EpochStamp> {
         let text = match fs::read_to_string(&self.file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(EpochStamp::default()),
             text => text?,
@@ -35,13 +35,13 @@ impl StampFile {
     }
 
     /// Writes the stamp durably. On failure the previous stamp remains.
-    pub fn persist(&self, stamp: EpochStamp) -> io::Result<()> {
+    pub(crate) fn persist(&self, stamp: EpochStamp) -> io::Result<()> {
         write_atomic(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
     }
 }
 
 /// Replaces a file atomically and durably.
-pub(super) fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let temp = path.with_extension("new");
     let mut file = File::create(&temp)?;

@@ -398,7 +398,12 @@ pub(crate) enum AutomationKind {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigVerb {
     /// Validate a configuration directory and report which failures the fleet can detect.
-    Check { dir: PathBuf },
+    Check {
+        dir: PathBuf,
+        /// Also validate the servers' `--databases` directory, and that every member is in a permitted country.
+        #[arg(long, value_name = "DIR")]
+        databases: Option<PathBuf>,
+    },
     /// Apply a configuration atomically to all edges, without a canary.
     Reload {
         /// Directory to send. By default the server rereads its own.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::path::Path;
 use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
-use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, json_schema, load_dir};
+use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
 use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::health::detectability;
@@ -52,7 +52,7 @@ pub(crate) async fn config(
     verb: &ConfigVerb,
 ) -> Result<u8, Failure> {
     match verb {
-        ConfigVerb::Check { dir } => check(out, dir),
+        ConfigVerb::Check { dir, databases } => check(out, dir, databases.as_deref()),
         &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, dry_run, ref reason } => {
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
             let request =
@@ -148,15 +148,21 @@ struct LossLine {
 }
 
 /// Validates the files, then checks failure detectability, the policy mask and the plan for each loss.
-fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
-    let loaded = match (load_for_proxies(dir), out) {
+fn check(out: Output, dir: &Path, databases: Option<&Path>) -> Result<u8, Failure> {
+    let (mut failed, mut loaded) = (dir, load_for_proxies(dir));
+    if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
+        && let Err(diagnostics) = check_databases(databases, fleet)
+    {
+        (failed, loaded) = (databases, Err(diagnostics));
+    }
+    let loaded = match (loaded, out) {
         (Ok(loaded), _) => loaded,
         (Err(diagnostics), Output::Json) => {
             let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();
             let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
             return print_json(&checked).and(Ok(1));
         }
-        (Err(diagnostics), Output::Table) => return Err(invalid_config(dir, &diagnostics)),
+        (Err(diagnostics), Output::Table) => return Err(invalid_config(failed, &diagnostics)),
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);

@@ -45,11 +45,12 @@ fn print_why(database: &DatabaseLine) {
         }
     }
     match database.writes_wait_for {
+        _ if database.engine == "mysql" => out!("a write is acknowledged once a majority of the group has received it"),
         0 => out!("replication is asynchronous: a failover may lose the newest writes"),
         n => out!("replication is synchronous: a write is acknowledged once it is on {n} of the standbys"),
     }
     if database.serves {
-        out!("if the primary were lost now:");
+        out!("{}:", if database.engine == "mysql" { "in a switchover now" } else { "if the primary were lost now" });
         let is_promotable = |name: &&String| {
             database.primary.as_ref() != Some(name)
                 && database.outlook.iter().all(|line| line.member.as_ref() != Some(name))
@@ -83,13 +84,15 @@ pub(crate) fn print(database: &DatabaseLine) {
     if database.blockers.is_empty() {
         print_marked("outage", &database.outage);
     }
+    let [lease, held, not_held] =
+        if database.engine == "mysql" { ["WRITABLE", "yes", "no"] } else { ["LEASE", "held", "none"] };
     let rows = database.members.iter().map(|member| {
         vec![
             format!("{} ({})", member.name, member.number),
             member.region.clone(),
             state(&member.health),
             plain_label(&member.runs).to_owned(),
-            if member.leased { "held" } else { "none" }.to_owned(),
+            if member.leased { held } else { not_held }.to_owned(),
             member.position.clone().unwrap_or_else(|| "unknown".to_owned()),
             match member.lag_ms {
                 Some(lag) => age(lag),
@@ -100,7 +103,7 @@ pub(crate) fn print(database: &DatabaseLine) {
             member.last_seen_ms.map_or_else(|| "never".to_owned(), age),
         ]
     });
-    let heads = ["MEMBER", "REGION", "VERDICT", "ROLE", "LEASE", "POSITION", "LAG", "COUNTED", "LAST SEEN"];
+    let heads = ["MEMBER", "REGION", "VERDICT", "ROLE", lease, "POSITION", "LAG", "COUNTED", "LAST SEEN"];
     out!("{}", table(&heads, rows));
     print_each("route ", &database.routes);
     if !database.blockers.is_empty() {
@@ -112,6 +115,7 @@ pub(crate) fn print(database: &DatabaseLine) {
         out!("minimum to unblock: {}", database.remedies.join("; "));
     }
     print_each("at risk: ", &database.risks);
+    print_marked("warning", &database.warnings);
     if let Some(promotion) = &database.last_promotion {
         out!("last promotion: {}", promotion.message());
     }

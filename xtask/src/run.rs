@@ -76,6 +76,9 @@ pub(crate) fn demo(args: &[String]) -> Result<()> {
     if args.iter().any(|arg| arg == "--all" || arg.ends_with("pods-move")) {
         setup::container_runtime(false);
     }
+    if args.iter().any(|arg| arg == "--all" || arg.ends_with("mysql-failover")) {
+        setup::mysql(false)?;
+    }
     let args = absolute_paths(args, DEMO_PATHS, |_| true)?;
     let mut all = vec!["demo"];
     all.extend(args.iter().map(String::as_str));
@@ -191,7 +194,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             setup::serf()?;
             release_bench(name, &rest)
         }
-        "failover" | "outlive" | "promotion" | "kubernetes" => release_bench(name, &rest),
+        "failover" | "outlive" | "promotion" | "mysql" | "kubernetes" => release_bench(name, &rest),
         "edge" => {
             setup::proxy_baselines()?;
             release_bench(name, &rest)
@@ -209,7 +212,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober` and `upgrade`";
+            let known = "`failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober` and `upgrade`";
             bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }

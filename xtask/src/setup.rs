@@ -180,6 +180,8 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
         PYTHON_PACKAGES.iter().try_for_each(|(name, why)| python_package(name, why, dry_run))?;
         container_runtime(dry_run);
         conda::HELM.ensure(dry_run)?;
+        conda::POSTGRESQL.ensure(dry_run)?;
+        mysql(dry_run)?;
         console_tools(dry_run)?;
         conda::NEXTEST.ensure(dry_run)?;
         conda::DENY.ensure(dry_run)?;
@@ -214,6 +216,10 @@ pub(crate) fn console_tools(dry_run: bool) -> Result<()> {
     }
     run("npm", &["ci", "--prefix", "console", "--no-audit", "--no-fund", "--ignore-scripts"])?;
     Ok(fs::write(marker, wanted)?)
+}
+
+pub(crate) fn mysql(dry_run: bool) -> Result<()> {
+    conda::MYSQL.ensure(dry_run)
 }
 
 pub(crate) fn cargo_deny() -> Result<()> {

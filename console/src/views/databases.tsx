@@ -38,6 +38,11 @@ function promotion({ to, from, epoch, planned, bound_ms }: Api["PromotionLine"])
   return `Last ${planned ? "switchover" : "failover"}: ${to} replaced ${from ?? "an unknown primary"} in epoch ${epoch}. ${loss}.`;
 }
 
+function replication({ engine, writes_wait_for }: Api["DatabaseLine"]) {
+  if (engine === "mysql") return "MySQL group";
+  return writes_wait_for ? "PostgreSQL synchronous" : "PostgreSQL asynchronous";
+}
+
 function Database({ database: db }: { database: Api["DatabaseLine"] }) {
   const blocker = (state: string, { member, why, lift }: Api["ObstacleLine"]) => (
     <>
@@ -53,6 +58,11 @@ function Database({ database: db }: { database: Api["DatabaseLine"] }) {
         <Badge state="risk" tone="warn" /> {risk}
       </>
     )),
+    ...(db.warnings ?? []).map((warning) => (
+      <>
+        <Badge state="warning" tone="warn" /> {warning}
+      </>
+    )),
     ...(db.last_promotion ? [promotion(db.last_promotion)] : []),
     ...(db.routes ?? []).map((text) => (
       <>
@@ -63,7 +73,7 @@ function Database({ database: db }: { database: Api["DatabaseLine"] }) {
   const tools = (
     <>
       <span class="muted">
-        Epoch {db.epoch} · {db.writes_wait_for ? "synchronous" : "asynchronous"} replication
+        Epoch {db.epoch} · {replication(db)} replication
       </span>
       <Badge state={db.phase} />
       <Badge state={db.serves ? "accepts writes" : "no writes"} tone={db.serves ? "good" : "bad"} />
@@ -102,7 +112,7 @@ function DatabaseList({ databases }: { databases: Api["DatabaseLine"][] }) {
     return (
       <div class="card">
         <Empty title="No databases">
-          Start the server with <code>--databases DIR</code> to see replication lag and to fail PostgreSQL over between
+          Start the server with <code>--databases DIR</code> to see replication lag and to fail PostgreSQL or MySQL over between
           regions.
         </Empty>
       </div>

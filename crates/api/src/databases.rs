@@ -19,6 +19,9 @@ pub struct Databases {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatabaseLine {
     pub name: String,
+    /// `postgresql` or `mysql`.
+    #[serde(default)]
+    pub engine: String,
     /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is loaded.
     pub phase: String,
     /// Increases with every failover.
@@ -38,13 +41,14 @@ pub struct DatabaseLine {
     pub remedies: Vec<String>,
     /// Configured members.
     pub members: Vec<ReplicaLine>,
-    /// Whether a primary holds its lease and has enough standbys to acknowledge writes.
+    /// Whether a primary is acknowledging writes.
     #[serde(default)]
     pub serves: bool,
     /// Why writes are not being acknowledged; absent if they are, or if the record is not loaded yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
-    /// Number of standbys that must have a write before it is acknowledged; 0 for asynchronous replication.
+    /// Number of standbys that must have a write before it is acknowledged; 0 for asynchronous replication. For
+    /// MySQL, the number that forms a majority with the primary.
     #[serde(default)]
     pub writes_wait_for: u8,
     /// Blockers each standby would face if the current primary stopped now.
@@ -53,6 +57,9 @@ pub struct DatabaseLine {
     /// One message per current risk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<String>,
+    /// Settings and states that could make a failover fail or lose data, each with its fix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The latest promotion, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_promotion: Option<PromotionLine>,
@@ -76,7 +83,7 @@ pub struct PromotionLine {
     pub to: String,
     /// Whether this was an operator-requested switchover without data loss.
     pub planned: bool,
-    /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
+    /// `confirmed-stop`, `lease-waited-out`, `routes-cut` or, for MySQL, `group-majority`.
     pub fence_proof: String,
     /// Maximum bytes of log lost, assuming load stayed within its recent peak; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -230,13 +237,14 @@ pub struct ReplicaLine {
     pub region: String,
     /// Health verdict: `healthy`, `degraded`, `down` or `unknown`.
     pub health: String,
-    /// Role last reported by its agent: `primary`, `standby` or `nothing`; `unheard` if the agent has not reported.
+    /// Role last reported by its agent: `primary`, `standby` or `nothing`, and for MySQL also `joining` or
+    /// `offline`; `unheard` if the agent has not reported.
     pub runs: String,
     /// Whether the primary counts this member as a standby. Only counted members can succeed the primary.
     pub counted: bool,
-    /// Whether it held a lease at its last report.
+    /// Whether it held a lease at its last report. For MySQL, whether it accepted writes.
     pub leased: bool,
-    /// Log position, such as `0/3000148 on timeline 1`.
+    /// Log position, such as `0/3000148 on timeline 1`, or `1204 transactions` for MySQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// Age of the latest write the standby is known to have, in milliseconds. May overestimate by up to one second.

@@ -47,6 +47,12 @@ pub enum CandidateRejection {
     CapacityUnknown,
     /// Its `capacity` is less than the load that the database `needs` to carry.
     TooSmall { capacity: MilliRps, needs: MilliRps },
+    /// It is declared with `promote: false`.
+    NeverPromoted,
+    /// Its MySQL is not online in the group.
+    NotInGroup,
+    /// Its MySQL has this many transactions that the group lacks.
+    Errant(u64),
 }
 impl CandidateRejection {
     /// Whether an operator can override this by accepting data loss. Residency and fencing can never be overridden.
@@ -65,7 +71,10 @@ impl CandidateRejection {
             | Self::OtherSystem { .. }
             | Self::OtherTimeline { .. }
             | Self::CapacityUnknown
-            | Self::TooSmall { .. } => false,
+            | Self::TooSmall { .. }
+            | Self::NeverPromoted
+            | Self::NotInGroup
+            | Self::Errant(_) => false,
         }
     }
 
@@ -74,7 +83,7 @@ impl CandidateRejection {
     pub fn remedy(&self) -> String {
         match self {
             Self::Forbidden(country) => format!("this data is permitted in {country}"),
-            Self::Unhealthy(_) => "the probers report it healthy".to_owned(),
+            Self::Unhealthy(_) => "its agent answers".to_owned(),
             Self::Unacknowledged => "it replicates from a serving primary".to_owned(),
             Self::Unresponsive => "its agent answers".to_owned(),
             Self::Promised => "its promise to the old primary expires, which takes a few seconds".to_owned(),
@@ -86,6 +95,9 @@ impl CandidateRejection {
             }
             Self::CapacityUnknown => "its capacity and the load are known".to_owned(),
             Self::TooSmall { needs, .. } => format!("it can carry {needs}"),
+            Self::NeverPromoted => "`promote: false` is removed from the database's file".to_owned(),
+            Self::NotInGroup => "its MySQL and its agent run, and it has joined the group".to_owned(),
+            Self::Errant(_) => "it is rebuilt from an empty data directory".to_owned(),
         }
     }
 }
@@ -112,6 +124,7 @@ impl fmt::Display for CandidateRejection {
                 "cannot be evaluated: the primary ran for {age} after it last recorded its WAL position (limit {limit})"
             ),
             Self::LagUnknown => f.write_str("has no heartbeat from the primary, so its lag is unknown"),
+            Self::Lagging { lag, limit, bytes: 0 } => write!(f, "is missing the last {lag} (limit {limit})"),
             Self::Lagging { lag, limit, bytes } => {
                 write!(f, "is missing the last {lag} (limit {limit}), {bytes} bytes of the recorded WAL")
             }
@@ -119,6 +132,10 @@ impl fmt::Display for CandidateRejection {
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),
             Self::CapacityUnknown => f.write_str("cannot be evaluated: its capacity or the load is unknown"),
             Self::TooSmall { capacity, needs } => write!(f, "can carry {capacity}, but {needs} are needed"),
+            Self::NeverPromoted => f.write_str("is declared with `promote: false`"),
+            Self::NotInGroup => f.write_str("is not online in the group"),
+            Self::Errant(1) => f.write_str("has 1 errant transaction, which other members lack"),
+            Self::Errant(count) => write!(f, "has {count} errant transactions, which other members lack"),
         }
     }
 }
@@ -135,6 +152,8 @@ pub enum FailoverBlocker {
     TooFewPositions { read: u32, needed: u32, silent: MemberSet },
     /// Every candidate was rejected. Lists all reasons for each.
     NoCandidate(Vec<(MemberId, Vec<CandidateRejection>)>),
+    /// No majority of a MySQL group names one primary. These members are not online in a working group.
+    NoMajority(MemberSet),
 }
 impl FailoverBlocker {
     /// The smallest set of conditions that would unblock the failover, each as a sentence without a full stop.
@@ -151,6 +170,9 @@ impl FailoverBlocker {
             Self::TooFewPositions { read, needed, silent } => {
                 let more = needed.saturating_sub(*read);
                 vec![format!("{more} more of {silent} report their WAL position, or an operator accepts the loss")]
+            }
+            Self::NoMajority(absent) => {
+                vec![format!("MySQL and the agent run on {absent}, or an operator attests which members are destroyed")]
             }
             Self::NoCandidate(all) => {
                 let nearest = all.iter().min_by_key(|(_, rejections)| rejections.len());
@@ -175,6 +197,7 @@ impl fmt::Display for FailoverBlocker {
                 f,
                 "{read} standbys have reported their WAL position, but {needed} are needed to find every acknowledged write"
             ),
+            Self::NoMajority(absent) => write!(f, "no majority of the group names a primary; not online: {absent}"),
             Self::NoCandidate(all) if all.is_empty() => f.write_str("there is no other member"),
             Self::NoCandidate(all) => {
                 let each = all.iter().map(|(m, rejections)| {

@@ -251,6 +251,13 @@ pub struct DatabaseRecord {
     /// The primary's recent peak WAL rate, in bytes per second.
     pub peak_rate: u64,
 }
+impl DatabaseRecord {
+    /// Whether the phase is one in which `primary` may accept writes.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        matches!(self.phase, FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding)
+    }
+}
 
 #[cfg(test)]
 mod tests {

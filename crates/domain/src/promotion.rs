@@ -13,15 +13,18 @@ pub enum FenceProof {
     LeaseWaitedOut,
     /// Every proxy had closed its sessions.
     RoutesCut,
+    /// A majority of a MySQL group named the new primary, and a minority cannot commit.
+    GroupMajority,
 }
 impl FenceProof {
-    /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
+    /// `confirmed-stop`, `lease-waited-out`, `routes-cut` or `group-majority`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ConfirmedStop => "confirmed-stop",
             Self::LeaseWaitedOut => "lease-waited-out",
             Self::RoutesCut => "routes-cut",
+            Self::GroupMajority => "group-majority",
         }
     }
 }

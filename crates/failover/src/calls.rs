@@ -26,14 +26,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 #[error("{0}")]
 pub struct CallError(String);
 
-/// The address of a member's agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AgentAddress {
-    pub id: MemberId,
-    /// `https://HOST:PORT`.
-    pub agent: String,
-}
-
 #[derive(Debug)]
 struct AgentConnection {
     endpoint: Endpoint,
@@ -55,24 +47,24 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// Creates a client that connects lazily. Plaintext is permitted only to this host, or if `allow_plaintext`.
-    pub fn new(
+    /// Creates a client for the agents at these URLs, which connects lazily. Plaintext is permitted only to this host, or
+    /// if `allow_plaintext`.
+    pub fn new<'a>(
         database: &str,
-        members: &[AgentAddress],
+        members: impl Iterator<Item = (MemberId, &'a str)>,
         identity: Option<Arc<Identity>>,
         allow_plaintext: bool,
     ) -> Result<Self, IdentityError> {
-        let connection = |member: &AgentAddress| -> Result<(MemberId, AgentConnection), IdentityError> {
-            let uri =
-                check_url(&format!("agent: {}", member.agent), &member.agent, identity.is_some(), allow_plaintext)?;
+        let connection = |(id, url): (MemberId, &str)| -> Result<(MemberId, AgentConnection), IdentityError> {
+            let uri = check_url(&format!("agent: {url}"), url, identity.is_some(), allow_plaintext)?;
             let endpoint = Endpoint::from(uri)
                 .connect_timeout(KEEP_ALIVE)
                 .http2_keep_alive_interval(KEEP_ALIVE)
                 .keep_alive_timeout(KEEP_ALIVE)
                 .keep_alive_while_idle(true);
-            Ok((member.id, AgentConnection { endpoint, client: Mutex::default() }))
+            Ok((id, AgentConnection { endpoint, client: Mutex::default() }))
         };
-        let connections = members.iter().map(connection).collect::<Result<_, IdentityError>>()?;
+        let connections = members.map(connection).collect::<Result<_, IdentityError>>()?;
         Ok(Self { database: database.to_owned(), identity, connections })
     }
 

@@ -4,18 +4,17 @@
 //! idempotent.
 
 use crate::calls::{Agents, CallError};
-use crate::core::coordinator::{Coordinator, CoordinatorInput, MemberInfo};
-use crate::core::{
-    AgentStatus, FailoverAction, FailoverEffect, FailoverLimits, FailoverStep, FailoverTransition, LeaseTimes,
-    OperatorRequest, RequestDeclinedError,
-};
-use crate::poll::{PollSchedule, poll_interval};
+use crate::core::coordinator::CoordinatorInput;
+use crate::core::group::{GroupReport, GtidSet, Transition};
+use crate::core::{AgentStatus, OperatorRequest, RequestDeclinedError};
+use crate::poll::PollSchedule;
+use crate::protocol::{FailoverProtocol, Moment};
 use crate::record_store::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
-use crate::wire::{AgentCommand, AgentResponse};
-use std::collections::BTreeMap;
+use crate::wire::{AgentCommand, AgentResponse, MemberAudit};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{CandidateRejection, DatabaseRecord, FailoverBlocker, Health, MemberId, MemberSet, Mono, Wall};
+use tidegate_domain::{CandidateRejection, DatabaseRecord, FailoverBlocker, Health, MemberId, Millis, Mono, Wall};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -69,6 +68,23 @@ pub struct DatabaseSnapshot {
     pub outlook: Vec<(MemberId, Vec<CandidateRejection>)>,
     /// Whether automatic failover is paused.
     pub paused: bool,
+    /// Each agent's last findings.
+    pub audits: BTreeMap<MemberId, MemberAudit>,
+    /// MySQL: each agent's last report, and what follows from all of them.
+    pub group: BTreeMap<MemberId, GroupMember>,
+    /// MySQL: servers in the group that are no configured member.
+    pub undeclared: BTreeSet<String>,
+}
+
+/// One member of a MySQL group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupMember {
+    pub report: GroupReport,
+    /// Whether the report is recent enough to count.
+    pub is_current: bool,
+    pub lag: Option<Millis>,
+    /// The transactions that keep it from joining.
+    pub errant: Option<GtidSet>,
 }
 
 /// The dependencies of one database's failover coordinator.
@@ -82,10 +98,8 @@ pub struct CoordinatorTask {
     /// Persisted steps, for the journal. If the channel is full, a step is only logged.
     pub transitions: mpsc::Sender<TransitionEvent>,
     pub snapshot: watch::Sender<DatabaseSnapshot>,
-    /// Timing settings, which must match the agents'.
-    pub times: LeaseTimes,
-    /// Limits that a promotion must meet.
-    pub limits: FailoverLimits,
+    /// The state machine for the database's engine.
+    pub protocol: Box<dyn FailoverProtocol>,
     /// A clock that keeps running while the host is suspended.
     pub clock: fn() -> Mono,
 }
@@ -97,19 +111,16 @@ type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, CallError
 struct AgentPolls {
     responses: PendingResponses,
     schedule: PollSchedule,
+    audits: BTreeMap<MemberId, MemberAudit>,
 }
 
 impl CoordinatorTask {
     /// Runs until the sender of [`Self::input`] is dropped.
     pub async fn run(mut self) {
-        let mut coordinator = Coordinator::new(self.times, self.limits, (self.clock)());
-        let (mut polls, mut held) = (AgentPolls::default(), None);
+        let mut polls = AgentPolls::default();
         loop {
-            let wake = match self.records.with(DatabaseRecordStore::read).await {
-                Ok(stored) => {
-                    coordinator.read(&stored.record, stored.store, (self.clock)());
-                    self.step(&mut coordinator, stored, &mut polls, &mut held).await
-                }
+            let wake = match self.read().await {
+                Ok(stored) => self.step(stored, &mut polls).await,
                 Err(error) => {
                     tracing::warn!("cannot read the database record; failover is waiting: {error}");
                     self.snapshot.send_modify(|snapshot| snapshot.read_error = Some(error.to_string()));
@@ -121,11 +132,15 @@ impl CoordinatorTask {
                 .map_or(POLL_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0) + 1).min(POLL_INTERVAL));
             let left = left.min(polls.schedule.next(Instant::now()).unwrap_or(POLL_INTERVAL));
             tokio::select! {
-                Some(request) = self.requests.recv() => self.serve(&mut coordinator, request).await,
+                Some(request) = self.requests.recv() => self.serve(request).await,
                 Some(answer) = polls.responses.join_next() => {
                     if let Ok((member, sent, response)) = answer {
                         polls.schedule.ended(member, &response);
-                        self.on_agent_reply(&mut coordinator, member, sent, response);
+                        match &response {
+                            Ok(response) => drop(polls.audits.insert(member, response.audit.clone())),
+                            Err(why) => tracing::debug!(%member, why = why.to_string(), "an agent did not answer"),
+                        }
+                        self.protocol.responded(member, (sent, (self.clock)()), response.ok());
                     }
                 }
                 changed = self.input.changed() => if changed.is_err() { return },
@@ -134,8 +149,14 @@ impl CoordinatorTask {
         }
     }
 
+    async fn read(&mut self) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
+        let stored = self.records.with(DatabaseRecordStore::read).await?;
+        self.protocol.read(&stored.record, stored.store, (self.clock)());
+        Ok(stored)
+    }
+
     /// Handles a request. Its effects run in the next iteration of the loop, which derives them from the record.
-    async fn serve(&self, coordinator: &mut Coordinator, request: FailoverRequest) {
+    async fn serve(&mut self, request: FailoverRequest) {
         let mut outcome = Err(FailoverRequestError::Store(DatabaseRecordError::Conflict));
         for _ in 0..MAX_ATTEMPTS {
             if request.reply.is_closed()
@@ -143,150 +164,84 @@ impl CoordinatorTask {
             {
                 break;
             }
-            outcome = self.grant(coordinator, &request).await;
+            outcome = self.grant(&request).await;
         }
         // The change is persisted even if the caller has gone.
         let _ = request.reply.send(outcome);
     }
 
-    async fn grant(
-        &self,
-        coordinator: &mut Coordinator,
-        request: &FailoverRequest,
-    ) -> Result<DatabaseRecord, FailoverRequestError> {
-        let stored = self.records.with(DatabaseRecordStore::read).await.map_err(FailoverRequestError::Store)?;
-        let (input, now) = (self.input.borrow().clone(), (self.clock)());
-        coordinator.read(&stored.record, stored.store, now);
-        let step =
-            coordinator.with_query(&stored.record, stored.store, &input, now, |query| query.grant(request.command));
-        let FailoverStep { transition, record, .. } = step.map_err(FailoverRequestError::Declined)?;
-        match record {
-            Some(next) if !request.dry_run => Ok(self
-                .persist(coordinator, stored, next, transition)
-                .await
-                .map_err(FailoverRequestError::Store)?
-                .record),
-            preview => Ok(preview.unwrap_or(stored.record)),
+    async fn grant(&mut self, request: &FailoverRequest) -> Result<DatabaseRecord, FailoverRequestError> {
+        let stored = self.read().await.map_err(FailoverRequestError::Store)?;
+        let input = self.input.borrow().clone();
+        let moment = Moment { record: &stored.record, store: stored.store, input: &input, now: (self.clock)() };
+        match self.protocol.grant(moment, request.command).map_err(FailoverRequestError::Declined)? {
+            Some(next) if !request.dry_run => {
+                Ok(self.persist(stored, next).await.map_err(FailoverRequestError::Store)?.record)
+            }
+            preview => Ok(preview.map_or(stored.record, |(record, _)| record)),
         }
     }
 
     async fn persist(
-        &self,
-        coordinator: &mut Coordinator,
+        &mut self,
         from: StoredDatabaseRecord,
-        next: DatabaseRecord,
-        transition: Option<&FailoverTransition>,
+        (next, message): Transition,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         let stored = self.records.with(move |records| records.update(&from, next)).await?;
-        let message = transition.map_or("", |transition| transition.message);
         tracing::info!(epoch = %stored.record.stamp.epoch, phase = ?stored.record.phase, "{message}");
         let _ = self.transitions.try_send(TransitionEvent { record: stored.record.clone(), message });
-        coordinator.read(&stored.record, stored.store, (self.clock)());
+        self.protocol.read(&stored.record, stored.store, (self.clock)());
         // Update the snapshot before replying, so that the caller does not see the old record.
         self.snapshot.send_modify(|snapshot| snapshot.record = Some(stored.record.clone()));
         Ok(stored)
     }
 
-    fn on_agent_reply(
-        &self,
-        coordinator: &mut Coordinator,
-        member: MemberId,
-        sent: Mono,
-        response: Result<AgentResponse, CallError>,
-    ) {
-        match response {
-            Ok(AgentResponse { status, replica }) => {
-                coordinator.responded(member, status.into_status(sent, (self.clock)(), replica), status.alive);
-            }
-            Err(why) => {
-                tracing::debug!(%member, why = why.to_string(), "an agent did not answer");
-                coordinator.missed_response(member);
-            }
-        }
-    }
-
     /// Takes steps until none is left. Returns when the next one may be due.
-    async fn step(
-        &self,
-        coordinator: &mut Coordinator,
-        mut stored: StoredDatabaseRecord,
-        polls: &mut AgentPolls,
-        held: &mut Option<FailoverBlocker>,
-    ) -> Option<Mono> {
+    async fn step(&mut self, mut stored: StoredDatabaseRecord, polls: &mut AgentPolls) -> Option<Mono> {
         loop {
             let input = self.input.borrow().clone();
-            let step = coordinator.step(&stored.record, stored.store, &input, (self.clock)());
-            let FailoverStep { transition, record, effects, wake, held: why } = step;
-            if let Some(why) = why.as_ref().filter(|why| held.as_ref() != Some(*why)) {
+            let moment = Moment { record: &stored.record, store: stored.store, input: &input, now: (self.clock)() };
+            let step = self.protocol.step(moment);
+            if let Some(why) = step.held.as_ref().filter(|why| self.snapshot.borrow().held.as_ref() != Some(*why)) {
                 tracing::error!("the primary is down and is left alone, since no standby could replace it: {why}");
             }
-            *held = why;
-            self.publish_snapshot(coordinator, &stored, held.as_ref(), &input);
-            let Some(next) = record else {
-                self.run_effects(&stored.record, effects, &input, polls);
-                return wake;
+            self.snapshot.send_replace(DatabaseSnapshot {
+                record: Some(stored.record.clone()),
+                held: step.held,
+                paused: input.paused,
+                audits: polls.audits.clone(),
+                ..self.protocol.describe(moment)
+            });
+            let Some(next) = step.transition else {
+                self.send(&stored.record, &step.commands, &input, polls);
+                return step.wake;
             };
-            match self.persist(coordinator, stored, next, transition).await {
+            match self.persist(stored, next).await {
                 Ok(persisted) => {
                     stored = persisted;
-                    self.run_effects(&stored.record, effects, &input, polls);
+                    self.send(&stored.record, &step.commands, &input, polls);
                 }
                 // Another coordinator wrote, or the primary renewed its lease.
                 Err(DatabaseRecordError::Conflict) => return Some((self.clock)()),
                 Err(error) => {
                     tracing::warn!("a failover step could not be persisted: {error}");
-                    return wake;
+                    return step.wake;
                 }
             }
         }
     }
 
-    fn publish_snapshot(
-        &self,
-        coordinator: &Coordinator,
-        stored: &StoredDatabaseRecord,
-        held: Option<&FailoverBlocker>,
-        input: &CoordinatorInput,
-    ) {
-        let (record, now) = (&stored.record, (self.clock)());
-        let member = |info: &MemberInfo| {
-            (info.id, (coordinator.health(record, info.id, info.health, now), coordinator.last_status(info.id)))
-        };
-        self.snapshot.send_replace(DatabaseSnapshot {
-            record: Some(record.clone()),
-            read_error: None,
-            held: held.cloned(),
-            alive: coordinator.alive(),
-            members: input.members.iter().map(member).collect(),
-            outlook: coordinator.with_query(record, stored.store, input, now, |query| query.outlook()),
-            paused: input.paused,
-        });
-    }
-
-    fn run_effects(
+    /// Sends each member its command when that is due. A member without one is asked for its status.
+    fn send(
         &self,
         record: &DatabaseRecord,
-        effects: Vec<FailoverEffect>,
+        commands: &BTreeMap<MemberId, AgentCommand>,
         input: &CoordinatorInput,
         polls: &mut AgentPolls,
     ) {
-        let mut commands: BTreeMap<MemberId, AgentCommand> = BTreeMap::new();
-        let mut send = |members: MemberSet, command| commands.extend(members.iter().map(|member| (member, command)));
-        for FailoverEffect { stamp, action } in effects {
-            match action {
-                FailoverAction::QueryEpochs(members) => send(members, AgentCommand::Status),
-                FailoverAction::Seal(members) => send(members, AgentCommand::Seal(stamp)),
-                FailoverAction::HandOver(members) => send(members, AgentCommand::HandOver(stamp)),
-                FailoverAction::Promote(member) => send(MemberSet::only(member), AgentCommand::Promote(stamp)),
-                // Every server derives the routes from the record.
-                FailoverAction::CutRoutes | FailoverAction::Route(_) => {}
-                // Agents rebuild by themselves when they find that they are not replicating.
-                FailoverAction::Rebuild(_) => {}
-            }
-        }
         for info in &input.members {
             let command = commands.get(&info.id).copied().unwrap_or(AgentCommand::Status);
-            if polls.schedule.take(info.id, command, poll_interval(record, info.id), Instant::now()) {
+            if polls.schedule.take(info.id, command, self.protocol.poll_interval(record, info.id), Instant::now()) {
                 let (agents, member, sent) = (Arc::clone(&self.agents), info.id, (self.clock)());
                 polls.responses.spawn(async move { (member, sent, agents.command(member, command).await) });
             }

@@ -5,9 +5,13 @@ mod calls;
 mod coordinator;
 pub mod core;
 mod poll;
+mod protocol;
 mod record_store;
 pub mod wire;
 
-pub use calls::{AgentAddress, Agents, CallError};
-pub use coordinator::{CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, TransitionEvent};
+pub use calls::{Agents, CallError};
+pub use coordinator::{
+    CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, GroupMember, TransitionEvent,
+};
+pub use protocol::{FailoverProtocol, GroupCoordinator};
 pub use record_store::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};

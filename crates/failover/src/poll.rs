@@ -3,26 +3,11 @@
 use crate::wire::AgentCommand;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_domain::{DatabaseRecord, FailoverPhase, MemberId};
+use tidegate_domain::MemberId;
 use tokio::time::Instant;
 
 /// Retry delay after a failed call.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// Polling interval for `member`. The more depends on its answer, the shorter it is.
-pub(crate) fn poll_interval(record: &DatabaseRecord, member: MemberId) -> Duration {
-    Duration::from_millis(match record.phase {
-        FailoverPhase::Fencing if record.switchover_target.is_some() => 20,
-        FailoverPhase::Fencing => 50,
-        FailoverPhase::Promoting(_) | FailoverPhase::Blocked(_) => 250,
-        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding
-            if record.primary == Some(member) =>
-        {
-            500
-        }
-        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => 1000,
-    })
-}
 
 struct LastCall {
     command: AgentCommand,

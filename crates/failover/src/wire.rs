@@ -2,9 +2,11 @@
 
 use crate::core::ReplicaStatus;
 use crate::core::agent::{AgentReport, ConfirmationRequest};
+use crate::core::group::{GroupState, GroupStatus};
+use std::collections::BTreeMap;
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, Lsn, MemberId, Mono, Wall};
 use tidegate_proto::v1::agent_request::Command as WireCommand;
-use tidegate_proto::v1::{AgentReply, AgentRequest, EpochStamp as WireStamp, HoldRequest, StandbyStatus};
+use tidegate_proto::v1::{self as w, AgentReply, AgentRequest, EpochStamp as WireStamp, HoldRequest, StandbyStatus};
 
 /// The protocol version.
 pub const FORMAT: u32 = 1;
@@ -16,21 +18,55 @@ pub enum AgentCommand {
     Status,
     /// Adopt this stamp as current.
     Seal(EpochStamp),
-    /// Like `Seal`, during a switchover.
+    /// Like `Seal`, during a switchover. A MySQL member asks its group to elect it.
     HandOver(EpochStamp),
     /// Write a checkpoint before answering. Implies no promise.
     Checkpoint,
     /// Become primary.
     Promote(EpochStamp),
+    /// MySQL: join the group.
+    Join(EpochStamp),
+    /// MySQL: leave the group.
+    Leave(EpochStamp),
+    /// MySQL: start the group again.
+    Bootstrap(EpochStamp),
+}
+
+impl AgentCommand {
+    /// The stamp that the command is valid under. Commands without one change nothing.
+    #[must_use]
+    pub fn stamp(self) -> Option<EpochStamp> {
+        match self {
+            Self::Status | Self::Checkpoint => None,
+            Self::Seal(stamp)
+            | Self::HandOver(stamp)
+            | Self::Promote(stamp)
+            | Self::Join(stamp)
+            | Self::Leave(stamp)
+            | Self::Bootstrap(stamp) => Some(stamp),
+        }
+    }
+}
+
+/// An agent's findings about its database server's configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MemberAudit {
+    /// Conditions that could make a failover fail or lose data, each with its fix.
+    pub warnings: Vec<String>,
+    /// Settings that should be equal on all members.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// An agent's response: its status and its standby's position.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentResponse {
     /// The agent's own status.
     pub status: AgentReport,
     /// Read after the status.
     pub replica: Option<ReplicaStatus>,
+    /// Set by a MySQL member whose state is known.
+    pub group: Option<GroupStatus>,
+    pub audit: MemberAudit,
 }
 
 /// A message is incomplete, of another version, or for another member.
@@ -53,6 +89,9 @@ pub fn encode_command(database: &str, member: MemberId, command: AgentCommand) -
         AgentCommand::Status => None,
         AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireCommand::Seal(encode_stamp(stamp))),
         AgentCommand::Promote(stamp) => Some(WireCommand::Promote(encode_stamp(stamp))),
+        AgentCommand::Join(stamp) => Some(WireCommand::Join(encode_stamp(stamp))),
+        AgentCommand::Leave(stamp) => Some(WireCommand::Leave(encode_stamp(stamp))),
+        AgentCommand::Bootstrap(stamp) => Some(WireCommand::Bootstrap(encode_stamp(stamp))),
     };
     AgentRequest { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), command, hand_over }
 }
@@ -81,12 +120,16 @@ pub fn decode_command(wire: AgentRequest, me: (&str, MemberId)) -> Result<AgentC
         Some(WireCommand::Seal(wire)) if hand_over => AgentCommand::HandOver(decode_stamp(wire)),
         Some(WireCommand::Seal(wire)) => AgentCommand::Seal(decode_stamp(wire)),
         Some(WireCommand::Promote(wire)) => AgentCommand::Promote(decode_stamp(wire)),
+        Some(WireCommand::Join(wire)) => AgentCommand::Join(decode_stamp(wire)),
+        Some(WireCommand::Leave(wire)) => AgentCommand::Leave(decode_stamp(wire)),
+        Some(WireCommand::Bootstrap(wire)) => AgentCommand::Bootstrap(decode_stamp(wire)),
     })
 }
 
 #[must_use]
-pub fn encode_response(response: &AgentResponse) -> AgentReply {
-    let AgentResponse { status: AgentReport { seen, promised, leased, primary, alive }, replica } = *response;
+pub fn encode_response(response: AgentResponse) -> AgentReply {
+    let AgentResponse { status: AgentReport { seen, promised, leased, primary, alive }, replica, group, audit } =
+        response;
     let standby = replica.map(|ReplicaStatus { system_id, timeline, received, replayed, heartbeat }| StandbyStatus {
         system_id,
         timeline,
@@ -94,12 +137,38 @@ pub fn encode_response(response: &AgentResponse) -> AgentReply {
         replayed: replayed.map(|lsn| lsn.0),
         heartbeat_ms: heartbeat.map(|at| at.0),
     });
-    AgentReply { seen: Some(encode_stamp(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
+    let (seen, alive_ms, group) = (Some(encode_stamp(seen)), alive.map(|at| at.0), group.map(encode_group));
+    let (warnings, settings) = (audit.warnings, audit.settings.into_iter().collect());
+    AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings, settings }
+}
+
+const GROUP_STATES: [(GroupState, w::GroupState); 4] = [
+    (GroupState::Stopped, w::GroupState::Stopped),
+    (GroupState::Offline, w::GroupState::Offline),
+    (GroupState::Joining, w::GroupState::Joining),
+    (GroupState::Online, w::GroupState::Online),
+];
+
+fn encode_group(status: GroupStatus) -> w::GroupStatus {
+    let GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed } = status;
+    let state = GROUP_STATES.iter().find(|(own, _)| *own == state).map_or(0, |(_, wire)| *wire as i32);
+    let (view, transactions, heartbeat_ms) =
+        (view.into_iter().collect(), transactions.to_string(), heartbeat.map(|at| at.0));
+    w::GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat_ms, election_failed }
+}
+
+fn decode_group(wire: w::GroupStatus) -> Result<GroupStatus, WireError> {
+    let w::GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat_ms, election_failed } = wire;
+    let known = GROUP_STATES.iter().find(|(_, wire)| *wire as i32 == state);
+    let (state, _) = *known.ok_or_else(|| WireError(format!("the group state {state} is unknown")))?;
+    let transactions = transactions.parse().map_err(|error| WireError(format!("the member's GTIDs: {error}")))?;
+    let (view, heartbeat) = (view.into_iter().collect(), heartbeat_ms.map(Wall));
+    Ok(GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed })
 }
 
 /// Decodes a response, which must carry the stamp that the agent has seen.
 pub fn decode_response(wire: AgentReply) -> Result<AgentResponse, WireError> {
-    let AgentReply { seen, promised, leased, primary, alive_ms, standby } = wire;
+    let AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings, settings } = wire;
     let seen = decode_stamp(seen.ok_or_else(|| WireError("the agent's response has no stamp".to_owned()))?);
     let status = AgentReport { seen, promised, leased, primary, alive: alive_ms.map(Wall) };
     let replica =
@@ -110,7 +179,8 @@ pub fn decode_response(wire: AgentReply) -> Result<AgentResponse, WireError> {
             replayed: replayed.map(Lsn),
             heartbeat: heartbeat_ms.map(Wall),
         });
-    Ok(AgentResponse { status, replica })
+    let audit = MemberAudit { warnings, settings: settings.into_iter().collect() };
+    Ok(AgentResponse { status, replica, group: group.map(decode_group).transpose()?, audit })
 }
 
 /// Encodes a primary's confirmation request to `member`.
@@ -154,7 +224,7 @@ mod tests {
     proptest! {
         #[test]
         fn messages_round_trip(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
-            for command in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s)] {
+            for command in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s), AgentCommand::Join(s), AgentCommand::Leave(s), AgentCommand::Bootstrap(s)] {
                 prop_assert_eq!(decode_command(encode_command(ME.0, ME.1, command), ME), Ok(command));
             }
             let [promised, leased, primary, some, whole] = bits;
@@ -166,8 +236,19 @@ mod tests {
                 replayed: Some(Lsn(0)),
                 heartbeat: whole.then_some(Wall(at)),
             };
-            let both = AgentResponse { status: report, replica: whole.then_some(replica) };
-            prop_assert_eq!(decode_response(encode_response(&both)), Ok(both));
+            let group = GroupStatus {
+                state: GROUP_STATES[n as usize % 4].0,
+                uuid: "a".to_owned(),
+                primary: some.then(|| "b".to_owned()),
+                view: [("b".to_owned(), leased)].into(),
+                writable: primary,
+                transactions: "a:1-5".parse().unwrap(),
+                heartbeat: some.then_some(Wall(at)),
+                election_failed: promised,
+            };
+            let audit = MemberAudit { warnings: vec!["w".to_owned()], settings: [("k".to_owned(), "v".to_owned())].into() };
+            let both = AgentResponse { status: report, replica: whole.then_some(replica), group: whole.then_some(group), audit };
+            prop_assert_eq!(decode_response(encode_response(both.clone())), Ok(both));
             let request = ConfirmationRequest { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };
             prop_assert_eq!(decode_hold(encode_hold(ME.0, ME.1, request), ME), Ok(request));
         }

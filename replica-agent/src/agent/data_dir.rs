@@ -1,10 +1,11 @@
 //! Configures PostgreSQL through files in its data directory, mainly `tidegate.conf`, which `postgresql.conf` is made
 //! to include.
 
-use super::stamp_file::write_atomic;
+use crate::stamp_file::write_atomic;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
+use tidegate_config::DatabaseMember;
 use tidegate_domain::Epoch;
 
 const MANAGED_CONFIG: &str = "tidegate.conf";
@@ -13,7 +14,11 @@ const INCLUDE: &str = "include_if_exists = 'tidegate.conf'";
 /// follows or is rewound.
 pub(super) const WAS_PRIMARY: &str = "tidegate.led";
 pub(super) const STANDBY: &str = "standby.signal";
-/// WAL that a primary retains for absent standbys. A standby that falls further behind needs a new base backup.
+/// Marker that `wal_level` is `logical`, so that slots for logical replication may exist.
+pub(super) const LOGICAL: &str = "tidegate.logical";
+/// Settings that `pg_basebackup -R` and other failover managers leave in `postgresql.auto.conf`, where they would win.
+const UPSTREAM_SETTINGS: [&str; 2] = ["primary_conninfo", "primary_slot_name"];
+/// WAL that every member retains, for standbys that have not used their slot there yet.
 const WAL_KEEP_SIZE: &str = "1GB";
 /// Placeholder standby name, used when writes must wait but there is no standby yet. No real standby has this name.
 const PLACEHOLDER_STANDBY: &str = "-";
@@ -23,39 +28,59 @@ const PLACEHOLDER_HISTORY: &str = "# never served\n";
 
 /// Credentials that standbys use to connect to the primary.
 #[derive(Debug, Clone)]
-pub struct ReplicationLogin {
+pub(crate) struct ReplicationLogin {
     /// Role with `REPLICATION`.
-    pub user: String,
+    pub(crate) user: String,
     /// A `.pgpass` file with its password.
-    pub passfile: Option<PathBuf>,
+    pub(crate) passfile: Option<PathBuf>,
     /// A libpq `sslmode`: `verify-full`, `require` or `disable`.
-    pub sslmode: String,
+    pub(crate) sslmode: String,
     /// CA for the gates' certificates. Defaults to `~/.postgresql/root.crt`.
-    pub sslrootcert: Option<PathBuf>,
+    pub(crate) sslrootcert: Option<PathBuf>,
 }
 
 /// Addresses of the primary to follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Upstream {
+pub(crate) struct Upstream {
     /// `HOST:PORT` of its replication listener.
-    pub replication: String,
+    pub(crate) replication: String,
     /// `HOST:PORT` of its writer listener.
-    pub writer: String,
+    pub(crate) writer: String,
+}
+
+impl Upstream {
+    pub(super) fn of(member: &DatabaseMember) -> Self {
+        Self { replication: member.replication.clone(), writer: member.writer.clone() }
+    }
+}
+
+/// The contents of `tidegate.conf` that change.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ReplicationConfig {
+    pub(super) upstream: Option<Upstream>,
+    /// Whether to use this member's slot at the upstream.
+    pub(super) has_slot: bool,
+    /// The value of `synchronous_standby_names`.
+    pub(super) standbys: String,
+    /// The slots of the standbys that could succeed this primary.
+    pub(super) standby_slots: Vec<String>,
 }
 
 /// A member's data directory.
 #[derive(Debug, Clone)]
-pub struct DataDir {
+pub(crate) struct DataDir {
     /// `PGDATA`.
-    pub data: PathBuf,
+    pub(crate) data: PathBuf,
     /// The agent's state directory, for files that must survive a rewind.
-    pub state: PathBuf,
+    pub(crate) state: PathBuf,
     /// Directory of PostgreSQL's binaries.
-    pub bin: PathBuf,
+    pub(crate) bin: PathBuf,
     /// This member's name, used as its `application_name` on the primary.
-    pub name: String,
+    pub(crate) name: String,
+    /// The name of this member's replication slot on the others.
+    pub(crate) slot: String,
     /// Credentials for connecting to other members.
-    pub login: ReplicationLogin,
+    pub(crate) login: ReplicationLogin,
 }
 
 /// Quotes a value for a configuration file or connection string.
@@ -77,29 +102,29 @@ pub(super) fn standby_names(quorum: u8, names: &[&str]) -> String {
 impl DataDir {
     /// Whether the directory contains a database.
     #[must_use]
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.data.join("PG_VERSION").is_file()
     }
 
     /// Whether it is configured as a standby. Promotion clears this.
     #[must_use]
-    pub fn is_standby(&self) -> bool {
+    pub(crate) fn is_standby(&self) -> bool {
         self.data.join(STANDBY).is_file()
     }
 
     /// Whether it may hold writes that no other member has.
     #[must_use]
-    pub fn was_primary(&self) -> bool {
+    pub(crate) fn was_primary(&self) -> bool {
         self.data.join(WAS_PRIMARY).is_file()
     }
 
     /// Marks the directory as possibly holding writes that no other member has.
-    pub fn mark_was_primary(&self) -> io::Result<()> {
+    pub(crate) fn mark_was_primary(&self) -> io::Result<()> {
         write_atomic(&self.data.join(WAS_PRIMARY), "")
     }
 
     /// Prepares the directory to start as a primary. Fails if it contains no database.
-    pub async fn to_primary(&self) -> io::Result<()> {
+    pub(crate) async fn to_primary(&self) -> io::Result<()> {
         if !self.exists() {
             let shown = self.data.display();
             return Err(Error::other(format!(
@@ -136,32 +161,56 @@ impl DataDir {
         all
     }
 
-    /// Writes `tidegate.conf` and returns whether it changed.
-    pub fn write_config(&self, upstream: Option<&Upstream>, standbys: &str) -> io::Result<bool> {
-        if !self.exists() {
-            return Ok(false);
-        }
+    /// PostgreSQL's major version, or 0 if there is no database.
+    pub(super) fn major_version(&self) -> u32 {
+        fs::read_to_string(self.data.join("PG_VERSION")).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
+    fn config_text(&self, config: &ReplicationConfig) -> String {
+        let syncs_slots = self.major_version() >= 17 && self.data.join(LOGICAL).exists();
+        let upstream = config.upstream.as_ref();
         let conninfo =
-            upstream.map_or_else(String::new, |upstream| self.conninfo_as(&self.name, &upstream.replication, None));
-        let text = format!(
+            upstream.map(|to| self.conninfo_as(&self.name, &to.replication, syncs_slots.then_some("postgres")));
+        let mut text = format!(
             "# Written by replica-agent at every change.\n\
              synchronous_standby_names = {}\n\
              primary_conninfo = {}\n\
+             primary_slot_name = {}\n\
              wal_retrieve_retry_interval = 100ms\n\
              wal_receiver_timeout = 5s\n\
              wal_keep_size = {WAL_KEEP_SIZE}\n",
-            quoted(standbys),
-            quoted(&conninfo)
+            quoted(&config.standbys),
+            quoted(&conninfo.unwrap_or_default()),
+            quoted(if config.has_slot { &self.slot } else { "" })
         );
-        let (managed, main) = (self.data.join(MANAGED_CONFIG), self.data.join("postgresql.conf"));
-        let before = fs::read_to_string(&main)?;
-        if !before.lines().any(|line| line.trim() == INCLUDE) {
-            write_atomic(&main, &format!("{}\n{INCLUDE}\n", before.trim_end()))?;
+        if self.major_version() >= 17 {
+            // A subscriber must not get ahead of the standby that may become its source.
+            text += &format!("synchronized_standby_slots = {}\n", quoted(&config.standby_slots.join(",")));
         }
-        if fs::read_to_string(&managed).is_ok_and(|current| current == text) {
+        if syncs_slots && config.has_slot && upstream.is_some() {
+            text += "sync_replication_slots = on\nhot_standby_feedback = on\n";
+        }
+        text
+    }
+
+    /// Writes `tidegate.conf`, and makes sure that other files do not override it. Returns whether anything changed.
+    pub(super) fn write_config(&self, config: &ReplicationConfig) -> io::Result<bool> {
+        if !self.exists() {
             return Ok(false);
         }
-        write_atomic(&managed, &text).map(|()| true)
+        let include_last = |before: &str| {
+            let last = before.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
+            (last != Some(INCLUDE)).then(|| without_lines(before, |line| line == INCLUDE) + INCLUDE + "\n")
+        };
+        let sets_upstream = |line: &str| UPSTREAM_SETTINGS.iter().any(|name| line.starts_with(name));
+        let strip = |before: &str| before.lines().any(sets_upstream).then(|| without_lines(before, sets_upstream));
+        let text = self.config_text(config);
+        let changes = [
+            edit(&self.data.join(MANAGED_CONFIG), |before| (before != text).then_some(text.clone()))?,
+            edit(&self.data.join("postgresql.conf"), include_last)?,
+            edit(&self.data.join("postgresql.auto.conf"), strip)?,
+        ];
+        Ok(changes.contains(&true))
     }
 
     /// The timelines that have a history file, in ascending order.
@@ -199,7 +248,7 @@ impl DataDir {
     /// Makes the next promotion use its epoch as the timeline number, which no other member can take. PostgreSQL picks
     /// the number after the last history file, so placeholders are written for the gap. Fails if the timeline has
     /// already reached the epoch.
-    pub fn reserve_timelines(&self, current: u32, epoch: Epoch) -> io::Result<()> {
+    pub(crate) fn reserve_timelines(&self, current: u32, epoch: Epoch) -> io::Result<()> {
         let next = u32::try_from(epoch.0).map_err(Error::other)?;
         if next <= current {
             return Err(Error::other(format!(
@@ -216,6 +265,19 @@ impl DataDir {
         }
         Ok(())
     }
+}
+
+fn without_lines(text: &str, is_unwanted: impl Fn(&str) -> bool) -> String {
+    text.lines().filter(|line| !is_unwanted(line.trim())).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Replaces a file's text if `change` returns a new one, and returns whether it did. A missing file counts as empty.
+fn edit(path: &Path, change: impl FnOnce(&str) -> Option<String>) -> io::Result<bool> {
+    let before = match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        text => text?,
+    };
+    change(&before).map_or(Ok(false), |text| write_atomic(path, &text).map(|()| true))
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {
@@ -236,7 +298,8 @@ mod tests {
             sslmode: "disable".to_owned(),
             sslrootcert: None,
         };
-        DataDir { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
+        let (name, slot) = ("pg-a".to_owned(), "tidegate_0".to_owned());
+        DataDir { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name, slot, login }
     }
 
     #[test]
@@ -251,14 +314,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = data_dir(dir.path());
         let upstream = Upstream { replication: "[::1]:5433".to_owned(), writer: "[::1]:5432".to_owned() };
-        assert!(!data_dir.write_config(None, "").unwrap(), "there is no database yet");
-        fs::write(dir.path().join("PG_VERSION"), "15").unwrap();
-        fs::write(dir.path().join("postgresql.conf"), "shared_buffers = 1GB\n").unwrap();
-        assert!(
-            data_dir.write_config(Some(&upstream), "").unwrap() && !data_dir.write_config(Some(&upstream), "").unwrap()
-        );
-        let main = fs::read_to_string(dir.path().join("postgresql.conf")).unwrap();
-        assert_eq!(main, "shared_buffers = 1GB\ninclude_if_exists = 'tidegate.conf'\n");
+        let config = ReplicationConfig { upstream: Some(upstream), ..ReplicationConfig::default() };
+        assert!(!data_dir.write_config(&config).unwrap(), "there is no database yet");
+        let files = [
+            ("PG_VERSION", "15", "15"),
+            ("postgresql.conf", &format!("{INCLUDE}\nwork_mem = 1GB")[..], &format!("work_mem = 1GB\n{INCLUDE}\n")[..]),
+            ("postgresql.auto.conf", "primary_conninfo = 'host=old'\njit = off\n", "jit = off\n"),
+        ];
+        files.iter().for_each(|(name, before, _)| fs::write(dir.path().join(name), before).unwrap());
+        assert!(data_dir.write_config(&config).unwrap() && !data_dir.write_config(&config).unwrap());
+        for (name, _, after) in files {
+            assert_eq!(fs::read_to_string(dir.path().join(name)).unwrap(), after);
+        }
         let managed = fs::read_to_string(dir.path().join(MANAGED_CONFIG)).unwrap();
         assert!(managed.contains(r"primary_conninfo = 'host=\'::1\' port=5433 user=\'o\\\'brien\'"), "{managed}");
     }

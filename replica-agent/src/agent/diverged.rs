@@ -1,10 +1,10 @@
 //! The divergence report: counts and saves the writes that only this member has, before a rewind discards them.
 //!
-//! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15.
+//! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15 to 18.
 
 use super::data_dir::DataDir;
 use super::sql::lsn;
-use super::stamp_file::write_atomic;
+use crate::stamp_file::write_atomic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
 use std::path::Path;
@@ -49,7 +49,10 @@ impl DivergenceTally {
                 return Some(());
             }
             ("Heap", "INSERT") => (0, 1),
-            ("Heap2", "MULTI_INSERT") => (0, line.split_once(" tuples")?.0.rsplit(' ').next()?.parse().ok()?),
+            ("Heap2", "MULTI_INSERT") => {
+                let before_16 = || line.split_once(" tuples")?.0.rsplit(' ').next();
+                (0, after(line, "ntuples:").or_else(before_16)?.parse().ok()?)
+            }
             ("Heap", "UPDATE" | "HOT_UPDATE") => (1, 1),
             ("Heap", "DELETE") => (2, 1),
             _ => return Some(()),
@@ -157,6 +160,7 @@ mod tests {
             ("Heap", 7, "INSERT+INIT off 1 flags 0x00, blkref #0: rel 1663/5/16386 blk 0"),
             ("Btree", 7, "INSERT_LEAF off 1, blkref #0: rel 1663/5/16389 blk 1"),
             ("Heap2", 7, "MULTI_INSERT 40 tuples flags 0x02, blkref #0: rel 1663/5/16386 blk 0"),
+            ("Heap2", 7, "MULTI_INSERT+INIT ntuples: 100, flags: 0x08, blkref #0: rel 1663/5/16386 blk 1"),
             ("Heap", 7, "DELETE off 2 flags 0x00 KEYS_UPDATED , blkref #0: rel 1663/5/16386 blk 0"),
             ("Heap", 8, "HOT_UPDATE off 3 xmax 8 flags 0x60 ; new off 4 xmax 8, blkref #0: rel 1663/5/16392 blk 0"),
             ("Transaction", 8, "COMMIT 2026-01-01 00:00:00.000000 UTC"),
@@ -168,7 +172,7 @@ mod tests {
             assert_eq!(tally.count_line(&line, "/5/16392"), Some(()), "{line}");
         }
         let text = tally.text("pg-a", WalPosition { timeline: 1, lsn: Lsn(0x300_0000) });
-        let counted = "bytes of log: 320\ncommitted transactions: 1\nrows: 42\ntable 1663/5/16386: 41 inserted, 0 updated, 1 deleted\n\n";
+        let counted = "bytes of log: 320\ncommitted transactions: 1\nrows: 142\ntable 1663/5/16386: 141 inserted, 0 updated, 1 deleted\n\n";
         assert!(text.contains(counted), "{text}");
     }
 }

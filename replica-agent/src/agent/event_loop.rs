@@ -4,11 +4,11 @@
 //! effect other than a stop runs.
 
 use super::claims::ClaimThrottle;
-use super::data_dir::Upstream;
+use super::data_dir::{ReplicationConfig, Upstream, standby_names};
 use super::link::{LinkEvent, WatchdogLink};
 use super::promote::promote;
 use super::rejoin::RejoinAction;
-use super::{AgentDeps, AgentInput};
+use super::{AgentDeps, AgentInput, TIMES, slot_name};
 use crate::clock;
 use crate::gate::GateState;
 use crate::watchdog::{WatchdogCommand, WatchdogStatus, reload};
@@ -19,7 +19,6 @@ use std::time::Duration;
 use tidegate_domain::{EpochStamp, FailoverPhase, MemberId, MemberSet, Mono, SyncMode};
 use tidegate_failover::core::agent::{Agent, AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PostgresRole};
 use tidegate_failover::core::{LeaseClaim, LeaseDeniedError};
-use tidegate_failover::wire::AgentCommand;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -36,15 +35,24 @@ const READ_INTERVAL_PROMOTING: Duration = Duration::from_millis(20);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after PostgreSQL fails to start.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Each failed base backup doubles that delay, at most this many times. Every attempt forces a checkpoint on the primary.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// The event loop's channels to the agent's other tasks.
+pub(super) struct Signals {
+    pub(super) inputs: mpsc::Sender<AgentInput>,
+    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
+    pub(super) heartbeat_urgent: watch::Sender<bool>,
+    /// Why the last attempt to start PostgreSQL failed.
+    pub(super) start_error: watch::Sender<Option<String>>,
+}
 
 pub(super) struct EventLoop {
     machine: Agent,
     gate_state: Arc<GateState>,
     deps: AgentDeps,
     watchdog: WatchdogLink,
-    inputs: mpsc::Sender<AgentInput>,
-    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
-    heartbeat_urgent: watch::Sender<bool>,
+    signals: Signals,
     /// Effects not yet executed.
     pending: VecDeque<AgentEffect>,
     /// Coordinators waiting for all pending effects to finish.
@@ -70,6 +78,10 @@ pub(super) struct EventLoop {
     sync: SyncMode,
     /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
     config_write_failed: bool,
+    /// The stamp under which the primary has no usable slot for this standby.
+    slotless: Option<EpochStamp>,
+    /// Base backups that have failed in a row.
+    failed_copies: u32,
     promotion: Option<AbortHandle>,
     jobs: JoinSet<()>,
 }
@@ -80,7 +92,7 @@ impl EventLoop {
         gate_state: Arc<GateState>,
         deps: AgentDeps,
         watchdog: WatchdogLink,
-        (inputs, heartbeat_urgent): (mpsc::Sender<AgentInput>, watch::Sender<bool>),
+        signals: Signals,
     ) -> Self {
         Self {
             sync: SyncMode { quorum: machine.settings.sync.quorum, standbys: MemberSet::NONE },
@@ -88,8 +100,7 @@ impl EventLoop {
             gate_state,
             deps,
             watchdog,
-            inputs,
-            heartbeat_urgent,
+            signals,
             pending: VecDeque::new(),
             waiters: Vec::new(),
             hold_requests: Vec::new(),
@@ -103,6 +114,8 @@ impl EventLoop {
             compare_at: Some(Instant::now()),
             watchdog_deadline: Mono(0),
             config_write_failed: false,
+            slotless: None,
+            failed_copies: 0,
             promotion: None,
             jobs: JoinSet::new(),
         }
@@ -155,11 +168,11 @@ impl EventLoop {
         if is_starting && !self.is_stopping {
             // There is no heartbeat until it accepts writes. Replay may take long, which is safe while the gate is
             // closed and the agent is alive.
-            self.extend_watchdog(clock::now() + self.deps.me.times.lease);
+            self.extend_watchdog(clock::now() + TIMES.lease);
         }
         let lacks_standbys = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
         let urgent = is_starting || lacks_standbys;
-        self.heartbeat_urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
+        self.signals.heartbeat_urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
         if self.config_write_failed && !self.is_preparing {
             self.write_config();
         }
@@ -218,13 +231,11 @@ impl EventLoop {
                 self.handle(AgentEvent::Heartbeat(status)).await;
             }
             AgentInput::Event(event) => self.handle(event).await,
-            AgentInput::Command(command, reply) => {
+            AgentInput::Command(event, reply) => {
                 self.waiters.push(reply);
-                match command {
-                    AgentCommand::Status | AgentCommand::Checkpoint => self.run_effects().await,
-                    AgentCommand::HandOver(stamp) => self.handle(AgentEvent::HandOver(stamp)).await,
-                    AgentCommand::Seal(stamp) => self.handle(AgentEvent::Seal(stamp)).await,
-                    AgentCommand::Promote(stamp) => self.handle(AgentEvent::Promote(stamp)).await,
+                match event {
+                    Some(event) => self.handle(event).await,
+                    None => self.run_effects().await,
                 }
             }
             AgentInput::HoldRequest(request, reply) => {
@@ -243,10 +254,7 @@ impl EventLoop {
                 match done {
                     Ok(()) if self.machine.postgres == PostgresRole::Stopped => {}
                     Ok(()) => self.watchdog.send(WatchdogCommand::Start(None)),
-                    Err(error) => {
-                        tracing::error!("cannot start PostgreSQL as a standby: {error}");
-                        self.handle(AgentEvent::Stopped).await;
-                    }
+                    Err(_) => self.handle(AgentEvent::Stopped).await,
                 }
             }
         }
@@ -254,7 +262,8 @@ impl EventLoop {
 
     fn claim(&mut self, due: Option<(LeaseClaim, Mono)>) {
         let Some((claim, sent)) = due else { return };
-        let (records, known, inputs) = (self.deps.records.clone(), self.last_record.clone(), self.inputs.clone());
+        let (records, known, inputs) =
+            (self.deps.records.clone(), self.last_record.clone(), self.signals.inputs.clone());
         self.jobs.spawn(async move {
             let claimed = records.with(move |records| records.renew(known, &claim)).await;
             let _ = inputs.send(AgentInput::Claimed(sent, claimed)).await;
@@ -313,7 +322,8 @@ impl EventLoop {
         (self.last_record, self.record_is_stale) = (Some(stored), false);
         let Some(summary) = summary else { return };
         self.handle(AgentEvent::Recorded(summary)).await;
-        let primary = summary.primary.and_then(|id| self.deps.me.database.member(id));
+        let database = self.deps.me.database();
+        let primary = summary.primary.and_then(|id| database.member(id));
         self.gate_state.set_primary_hint(primary.map(|member| format!("{} at {}", member.name, member.writer)));
         // During a switchover, stay with the old primary, which is still sending WAL.
         if self.is_standby() && !summary.handover {
@@ -327,14 +337,16 @@ impl EventLoop {
     }
 
     fn compare(&mut self, stamp: EpochStamp) {
-        let upstream = self.upstream();
+        let (upstream, has_slot) = (self.upstream(), self.slotless != Some(stamp));
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
-            let (data_dir, sql, inputs) = (self.deps.data_dir.clone(), self.deps.sql.clone(), self.inputs.clone());
+            let (data_dir, sql, inputs) =
+                (self.deps.data_dir.clone(), self.deps.sql.clone(), self.signals.inputs.clone());
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE_INTERVAL / 2).await;
                 let action =
-                    tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, upstream.as_ref())).await;
+                    tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, upstream.as_ref(), has_slot))
+                        .await;
                 let _ =
                     inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
             });
@@ -351,6 +363,11 @@ impl EventLoop {
                 tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
             }
             (Ok(()), RejoinAction::Streaming | RejoinAction::Wait) => {}
+            (Ok(()), RejoinAction::UseSlot(usable)) => {
+                tracing::info!("replicating {} a slot", if usable { "with" } else { "without" });
+                self.slotless = (!usable).then_some(stamp);
+                self.write_config();
+            }
             (Ok(()), RejoinAction::Restart) => {
                 tracing::warn!("restarting this standby: it cannot replay WAL with limits below the primary's");
                 self.shut_down();
@@ -367,13 +384,26 @@ impl EventLoop {
 
     /// The primary to follow, according to the record.
     fn upstream(&self) -> Option<Upstream> {
-        self.deps.me.upstream(self.last_record.as_ref()?.summary()?.primary?)
+        let primary = self.last_record.as_ref()?.summary()?.primary.filter(|id| *id != self.deps.me.id)?;
+        self.deps.me.database().member(primary).map(Upstream::of)
+    }
+
+    fn config(&self, standbys: MemberSet) -> ReplicationConfig {
+        let database = self.deps.me.database();
+        let standbys = || database.members.iter().filter(|member| standbys.contains(member.id));
+        ReplicationConfig {
+            upstream: self.upstream(),
+            has_slot: self.slotless != Some(self.machine.seen),
+            standbys: standby_names(self.sync.quorum, &standbys().map(|m| m.name.as_str()).collect::<Vec<_>>()),
+            standby_slots: standbys().map(|member| slot_name(member.id)).collect(),
+        }
     }
 
     /// Configures PostgreSQL's upstream and synchronous standbys.
     fn write_config(&mut self) {
-        let (upstream, names) = (self.upstream(), self.deps.me.standby_setting(self.sync));
-        let written = self.deps.data_dir.write_config(upstream.as_ref(), &names);
+        let standbys =
+            if self.machine.postgres == PostgresRole::Standby { MemberSet::NONE } else { self.sync.standbys };
+        let written = self.deps.data_dir.write_config(&self.config(standbys));
         let failed_before = std::mem::replace(&mut self.config_write_failed, written.is_err());
         match written {
             Ok(changed) if changed || failed_before => reload(&self.deps.data_dir.data),
@@ -385,7 +415,7 @@ impl EventLoop {
     fn read(&mut self) {
         if self.reading.is_none() {
             (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
-            let (records, inputs) = (self.deps.records.clone(), self.inputs.clone());
+            let (records, inputs) = (self.deps.records.clone(), self.signals.inputs.clone());
             self.jobs.spawn(async move {
                 let read = records.with(DatabaseRecordStore::read).await;
                 // Sending fails only if the loop has ended.
@@ -446,9 +476,14 @@ impl EventLoop {
             AgentEffect::Read => self.read(),
             AgentEffect::StartStandby => self.start_standby(),
             AgentEffect::StartPrimary => match self.deps.data_dir.to_primary().await {
-                Ok(()) => self.watchdog.send(WatchdogCommand::Start(Some(self.watchdog_deadline))),
+                Ok(()) => {
+                    self.signals.start_error.send_replace(None);
+                    self.watchdog.send(WatchdogCommand::Start(Some(self.watchdog_deadline)));
+                }
                 Err(error) => {
-                    tracing::error!("cannot start PostgreSQL as primary: {error}");
+                    let error = format!("cannot start PostgreSQL as primary: {error}");
+                    tracing::error!("{error}");
+                    self.signals.start_error.send_replace(Some(error));
                     self.send_delayed(AgentInput::Event(AgentEvent::Stopped));
                 }
             },
@@ -479,7 +514,7 @@ impl EventLoop {
     }
 
     fn request_confirmation(&mut self, member: MemberId, request: ConfirmationRequest) {
-        let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
+        let (agents, inputs) = (self.deps.agents.load_full(), self.signals.inputs.clone());
         self.jobs.spawn(async move {
             if let Err(error) = agents.request_confirmation(member, request).await {
                 let why = error.to_string();
@@ -495,20 +530,26 @@ impl EventLoop {
         if std::mem::replace(&mut self.is_preparing, true) {
             return;
         }
-        let (data_dir, upstream, inputs) = (self.deps.data_dir.clone(), self.upstream(), self.inputs.clone());
-        let names = self.deps.me.standby_setting(SyncMode { standbys: MemberSet::NONE, ..self.sync });
+        let (data_dir, config) = (self.deps.data_dir.clone(), self.config(MemberSet::NONE));
+        let (inputs, start_error) = (self.signals.inputs.clone(), self.signals.start_error.clone());
+        let copies = config.upstream.is_some() && data_dir.ensure_complete().is_err();
+        self.failed_copies = if copies && start_error.borrow().is_some() { self.failed_copies + 1 } else { 0 };
+        let delay = RETRY_DELAY * (1 << self.failed_copies.min(DOUBLINGS_MAX));
         self.jobs.spawn(async move {
-            let done = data_dir.to_standby(upstream.as_ref()).await;
-            let done = done.and_then(|()| data_dir.write_config(upstream.as_ref(), &names).map(drop));
-            if done.is_err() {
-                sleep(RETRY_DELAY).await;
+            let done = data_dir.to_standby(config.upstream.as_ref()).await;
+            let done = done.and_then(|()| data_dir.write_config(&config).map(drop));
+            let error = done.as_ref().err().map(|error| format!("cannot start PostgreSQL as a standby: {error}"));
+            start_error.send_replace(error.clone());
+            if let Some(error) = error {
+                tracing::error!("{error}; retrying in {delay:?}");
+                sleep(delay).await;
             }
             let _ = inputs.send(AgentInput::Prepared(done)).await;
         });
     }
 
     fn send_delayed(&mut self, input: AgentInput) {
-        let inputs = self.inputs.clone();
+        let inputs = self.signals.inputs.clone();
         self.jobs.spawn(async move {
             sleep(RETRY_DELAY).await;
             let _ = inputs.send(input).await;

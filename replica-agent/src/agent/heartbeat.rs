@@ -5,6 +5,8 @@
 use super::AgentInput;
 use super::sql::{PrimaryReading, Sql, SqlConnection, SqlError};
 use crate::clock;
+use crate::member::MemberIdentity;
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_failover::core::agent::{AgentEvent, HeartbeatClock, PrimaryStatus};
 use tokio::sync::{mpsc, watch};
@@ -25,11 +27,16 @@ struct HeartbeatState {
 }
 
 /// Sends heartbeats until the event loop stops, faster while `urgent` is set.
-pub(super) async fn run_heartbeat(sql: Sql, mut urgent: watch::Receiver<bool>, inputs: mpsc::Sender<AgentInput>) {
+pub(super) async fn run_heartbeat(
+    sql: Sql,
+    me: Arc<MemberIdentity>,
+    mut urgent: watch::Receiver<bool>,
+    inputs: mpsc::Sender<AgentInput>,
+) {
     let (mut state, mut last_error) = (HeartbeatState::default(), None);
     loop {
         let begun = Instant::now();
-        let result = state.tick(&sql).await;
+        let result = state.tick(&sql, &me).await;
         let pause = if *urgent.borrow_and_update() { URGENT_INTERVAL } else { HEARTBEAT_INTERVAL };
         match result {
             Ok(Some(status)) if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await.is_err() => {
@@ -53,7 +60,7 @@ pub(super) async fn run_heartbeat(sql: Sql, mut urgent: watch::Receiver<bool>, i
 
 impl HeartbeatState {
     /// Returns `None` on a standby, or on a primary that is not ready.
-    async fn tick(&mut self, sql: &Sql) -> Result<Option<PrimaryStatus>, SqlError> {
+    async fn tick(&mut self, sql: &Sql, me: &MemberIdentity) -> Result<Option<PrimaryStatus>, SqlError> {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => self.connection.insert(sql.connect().await?),
@@ -62,7 +69,7 @@ impl HeartbeatState {
             self.clock = HeartbeatClock::default();
             return Ok(None);
         }
-        let Some(reading) = sql.heartbeat(connection, self.clock.read(clock::wall(), clock::now())).await? else {
+        let Some(reading) = connection.heartbeat(me, self.clock.read(clock::wall(), clock::now())).await? else {
             return Ok(None);
         };
         let status = self.previous.as_ref().map_or_else(|| reading.first(), |previous| reading.since(previous));

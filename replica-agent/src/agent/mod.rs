@@ -4,6 +4,7 @@
 //! following its primary, it does only what the state machine requests.
 
 mod archive;
+mod audit;
 mod claims;
 mod data_dir;
 mod diverged;
@@ -13,91 +14,60 @@ mod limits;
 mod link;
 mod promote;
 mod rejoin;
-mod service;
+mod slots;
 mod sql;
-mod stamp_file;
+mod volumes;
 
-pub use data_dir::{DataDir, ReplicationLogin, Upstream};
-pub use service::AgentService;
-pub use sql::{CachedConnection, Sql};
-pub use stamp_file::StampFile;
+pub(crate) use data_dir::{DataDir, ReplicationLogin};
+pub(crate) use slots::slot_name;
+pub(crate) use sql::{Sql, SqlConnection, SqlError};
 
 use crate::clock;
 use crate::gate::GateState;
+use crate::member::MemberIdentity;
+use crate::stamp_file::StampFile;
 use crate::watchdog::WatchdogStatus;
-use data_dir::standby_names;
-use event_loop::EventLoop;
+use arc_swap::ArcSwap;
+use event_loop::{EventLoop, Signals};
 use heartbeat::run_heartbeat;
 use link::{LinkEvent, WatchdogLink};
 use rejoin::RejoinAction;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tidegate_config::Database;
-use tidegate_domain::{EpochStamp, MemberId, MemberSet, Mono, SyncMode};
+use tidegate_domain::{EpochStamp, MemberSet, Mono, SyncMode};
 use tidegate_failover::core::LeaseTimes;
 use tidegate_failover::core::agent::{
     Agent, AgentEvent, AgentReport, AgentSettings, ConfirmationRequest, PostgresRole,
 };
-use tidegate_failover::wire::AgentCommand;
+use tidegate_failover::wire::{AgentCommand, AgentResponse, MemberAudit};
 use tidegate_failover::{Agents, DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
-use tidegate_proto::v1::database_agent_server::DatabaseAgentServer;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tonic::Status;
 
 /// Capacity of the loop's input queue. Callers get an error when it is full.
 const INPUTS_MAX: usize = 256;
-
-/// This member's identity and its database's configuration.
-#[derive(Debug)]
-pub struct MemberIdentity {
-    /// The database, from the shared configuration file.
-    pub database: Database,
-    /// This member's number.
-    pub id: MemberId,
-    /// Timings shared by all members and coordinators.
-    pub times: LeaseTimes,
-}
-
-impl MemberIdentity {
-    fn address(&self) -> (&str, MemberId) {
-        (self.database.name.as_str(), self.id)
-    }
-    /// The name in the certificate of a member's agent.
-    #[must_use]
-    pub fn certificate(&self, member: &str) -> String {
-        format!("{}.{member}", self.database.name)
-    }
-    /// The `synchronous_standby_names` value for `sync`.
-    fn standby_setting(&self, sync: SyncMode) -> String {
-        let standbys = self.database.members.iter().filter(|m| sync.standbys.contains(m.id));
-        standby_names(sync.quorum, &standbys.map(|m| m.name.as_str()).collect::<Vec<_>>())
-    }
-    fn settings(&self) -> AgentSettings {
-        let standbys: MemberSet = self.database.members.iter().map(|m| m.id).collect();
-        AgentSettings { me: self.id, times: self.times, sync: SyncMode { quorum: self.database.quorum, standbys } }
-    }
-    fn upstream(&self, id: MemberId) -> Option<Upstream> {
-        let member = self.database.member(id).filter(|_| id != self.id)?;
-        Some(Upstream { replication: member.replication.clone(), writer: member.writer.clone() })
-    }
-}
+/// Timings shared by all members and coordinators.
+const TIMES: LeaseTimes = LeaseTimes::DEFAULT;
 
 /// The agent's dependencies.
 #[derive(Debug, Clone)]
-pub struct AgentDeps {
-    pub me: Arc<MemberIdentity>,
+pub(crate) struct AgentDeps {
+    pub(crate) me: Arc<MemberIdentity>,
     /// The database's record in the store.
-    pub records: DatabaseRecordStore,
-    /// Clients for the other agents.
-    pub agents: Arc<Agents>,
-    pub data_dir: DataDir,
+    pub(crate) records: DatabaseRecordStore,
+    /// Clients for the other agents, replaced when the members change.
+    pub(crate) agents: Arc<ArcSwap<Agents>>,
+    pub(crate) data_dir: DataDir,
     /// Connection to the local PostgreSQL.
-    pub sql: Sql,
+    pub(crate) sql: Sql,
     /// The persisted newest stamp.
-    pub stamp_file: StampFile,
+    pub(crate) stamp_file: StampFile,
     /// The watchdog's socket.
-    pub watchdog: PathBuf,
+    pub(crate) watchdog: PathBuf,
+    /// Bytes of WAL that one standby's slot may retain.
+    pub(crate) wal_retention: u64,
 }
 
 /// An input to the event loop.
@@ -106,7 +76,7 @@ pub(super) enum AgentInput {
     /// Passed to the state machine unchanged.
     Event(AgentEvent),
     /// A coordinator's command. The reply is sent once all its effects are done.
-    Command(AgentCommand, oneshot::Sender<AgentReport>),
+    Command(Option<AgentEvent>, oneshot::Sender<AgentReport>),
     /// A primary's request for a promise (the `Hold` RPC). Dropping the sender refuses it.
     HoldRequest(ConfirmationRequest, oneshot::Sender<()>),
     /// Result of reading the store's record.
@@ -119,23 +89,68 @@ pub(super) enum AgentInput {
     Compared(EpochStamp, RejoinAction),
 }
 
-/// A running agent. Dropping it stops all its tasks.
+/// Handle to a running agent.
 #[derive(Debug)]
-pub struct RunningAgent {
+pub(crate) struct RunningAgent {
     /// State shared with the gate.
-    pub gate_state: Arc<GateState>,
-    /// gRPC service for coordinators and other agents.
-    pub service: DatabaseAgentServer<AgentService>,
-    /// Background tasks. None is expected to finish.
-    pub tasks: JoinSet<()>,
+    pub(crate) gate_state: Arc<GateState>,
+    sql: Sql,
+    inputs: mpsc::Sender<AgentInput>,
+    audit: watch::Receiver<MemberAudit>,
+    start_error: watch::Receiver<Option<String>>,
+}
+
+impl RunningAgent {
+    async fn submit<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> AgentInput) -> Result<T, Status> {
+        let (reply, response) = oneshot::channel();
+        let busy = |_| Status::unavailable("the agent is busy or shutting down");
+        self.inputs.try_send(input(reply)).map_err(busy)?;
+        // A dropped reply means that the request failed or was refused.
+        response
+            .await
+            .map_err(|_| Status::failed_precondition("the agent refused the request or could not complete it"))
+    }
+
+    pub(crate) async fn execute(&self, command: AgentCommand) -> Result<AgentResponse, Status> {
+        let event = match command {
+            AgentCommand::Status => None,
+            AgentCommand::Checkpoint => {
+                let written = async { self.sql.connect().await?.execute("checkpoint").await };
+                written.await.map(|()| None).map_err(Status::unavailable)?
+            }
+            AgentCommand::Seal(stamp) => Some(AgentEvent::Seal(stamp)),
+            AgentCommand::HandOver(stamp) => Some(AgentEvent::HandOver(stamp)),
+            AgentCommand::Promote(stamp) => Some(AgentEvent::Promote(stamp)),
+            AgentCommand::Join(_) | AgentCommand::Leave(_) | AgentCommand::Bootstrap(_) => {
+                return Err(Status::invalid_argument("this member runs PostgreSQL, not MySQL"));
+            }
+        };
+        let status = self.submit(|reply| AgentInput::Command(event, reply)).await?;
+        let replica = match command {
+            _ if status.primary => Ok(None),
+            // Only positions reported under a fence are used for decisions, so only those need to be settled.
+            AgentCommand::Seal(_) | AgentCommand::HandOver(_) => self.sql.settled().await,
+            _ => self.sql.replica().await,
+        };
+        let replica = replica.unwrap_or_else(|why| {
+            tracing::debug!(why, "cannot read the standby's position");
+            None
+        });
+        let mut audit = self.audit.borrow().clone();
+        audit.warnings.extend(self.start_error.borrow().clone());
+        Ok(AgentResponse { status, replica, group: None, audit })
+    }
+
+    pub(crate) async fn confirm(&self, request: ConfirmationRequest) -> Result<(), Status> {
+        self.submit(|reply| AgentInput::HoldRequest(request, reply)).await
+    }
 }
 
 /// Starts the agent. It waits for the watchdog, then stays passive until any promise made before the restart has
 /// expired. Fails if the persisted stamp cannot be read.
-pub async fn start(deps: AgentDeps) -> io::Result<RunningAgent> {
+pub(crate) async fn start(deps: AgentDeps, tasks: &mut JoinSet<()>) -> io::Result<RunningAgent> {
     let seen = deps.stamp_file.read()?;
     let (watchdog, mut link_events, link_task) = WatchdogLink::open(deps.watchdog.clone());
-    let mut tasks = JoinSet::new();
     tasks.spawn(link_task);
     let initial_status = loop {
         match link_events.recv().await {
@@ -149,15 +164,23 @@ pub async fn start(deps: AgentDeps) -> io::Result<RunningAgent> {
         WatchdogStatus::Running if deps.data_dir.is_standby() => PostgresRole::Standby,
         WatchdogStatus::Running => PostgresRole::Primary(seen),
     };
-    tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", deps.me.times.promise());
-    let (machine, effects) = Agent::start(deps.me.settings(), seen, postgres, clock::now());
+    tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", TIMES.promise());
+    // The record decides which members count, so that a change to the file never drops one before that is safe.
+    let sync = SyncMode { quorum: deps.me.quorum, standbys: MemberSet::from_bits(u64::MAX) };
+    let (machine, effects) =
+        Agent::start(AgentSettings { me: deps.me.id, times: TIMES, sync }, seen, postgres, clock::now());
     let gate_state = Arc::new(GateState::new(machine.clone()));
-    let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
-    let service = AgentService { me: Arc::clone(&deps.me), sql: deps.sql.clone(), inputs: inputs.clone() };
-    let heartbeat_urgent = watch::Sender::new(false);
-    tasks.spawn(run_heartbeat(deps.sql.clone(), heartbeat_urgent.subscribe(), inputs.clone()));
-    tasks.spawn(archive::fill_gaps(deps.sql.clone(), deps.data_dir.clone()));
-    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, (inputs, heartbeat_urgent));
+    let ((inputs, input_rx), (audits, audit)) = (mpsc::channel(INPUTS_MAX), watch::channel(MemberAudit::default()));
+    let signals = Signals {
+        inputs: inputs.clone(),
+        heartbeat_urgent: watch::Sender::new(false),
+        start_error: watch::Sender::new(None),
+    };
+    let (sql, start_error) = (deps.sql.clone(), signals.start_error.subscribe());
+    tasks.spawn(run_heartbeat(sql.clone(), Arc::clone(&deps.me), signals.heartbeat_urgent.subscribe(), inputs.clone()));
+    tasks.spawn(archive::fill_gaps(sql.clone(), deps.data_dir.clone()));
+    tasks.spawn(audit::run(deps.clone(), audits));
+    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, signals);
     tasks.spawn(event_loop.run(effects, input_rx, link_events));
-    Ok(RunningAgent { gate_state, service: DatabaseAgentServer::new(service), tasks })
+    Ok(RunningAgent { gate_state, sql, inputs, audit, start_error })
 }

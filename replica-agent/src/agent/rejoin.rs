@@ -4,10 +4,10 @@
 //! aside.
 
 use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
-use super::diverged;
 use super::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
-use super::stamp_file::write_atomic;
-use crate::clock;
+use super::volumes::Volumes;
+use super::{diverged, slots};
+use crate::stamp_file::write_atomic;
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
@@ -22,6 +22,9 @@ const HISTORY: &str = "select system_identifier, newest, (select min(substr(name
     bytes_per_wal_segment, pg_read_file('pg_wal/' || left(newest, 8) || '.history', 0, 1048576, true) \
     from pg_control_system(), pg_control_init(), pg_walfile_name(pg_current_wal_lsn()) newest";
 
+const TABLESPACES: &str =
+    "select location from pg_tablespace, pg_tablespace_location(oid) location where location like '/%'";
+
 /// The action needed for a standby to follow the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RejoinAction {
@@ -29,6 +32,8 @@ pub(crate) enum RejoinAction {
     Streaming,
     /// Nothing can be done locally.
     Wait,
+    /// Whether its slot at the primary can be used has changed.
+    UseSlot(bool),
     /// Replay has paused, because the primary has a higher limit such as `max_connections`.
     Restart,
     /// It has WAL that the primary lacks.
@@ -61,28 +66,43 @@ fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<R
 
 impl DataDir {
     /// Compares the local standby with `upstream`. A rewind or copy is chosen only on the primary's own response.
-    pub(super) async fn compare(&self, sql: &Sql, upstream: Option<&Upstream>) -> Option<RejoinAction> {
+    pub(super) async fn compare(&self, sql: &Sql, upstream: Option<&Upstream>, has_slot: bool) -> Option<RejoinAction> {
         let conn = sql.connect().await.ok()?;
         if conn.is_paused().await.ok()? && self.has_low_limit(&conn).await? {
             return Some(RejoinAction::Restart);
         }
         let upstream = upstream?;
         match conn.recovery().await.ok()? {
+            Recovery::Streaming if !has_slot && !self.was_primary() => self.check_slot(upstream, has_slot).await,
             Recovery::Streaming => Some(RejoinAction::Streaming),
             Recovery::Replaying => None,
             Recovery::Starved => {
                 let replica = conn.replica().await.ok()??;
                 let position = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
-                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)
+                match choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)
+                {
+                    Some(RejoinAction::Wait) if has_slot => self.check_slot(upstream, has_slot).await,
+                    action => action,
+                }
             }
         }
+    }
+
+    /// A slot must never be the reason why a standby cannot replicate.
+    async fn check_slot(&self, upstream: &Upstream, has_slot: bool) -> Option<RejoinAction> {
+        let is_usable = match self.query_primary(upstream, &[&slots::claim(&self.slot)]).await {
+            Ok(response) => response.lines().last() == Some("t"),
+            Err(error) if error.to_string().contains("ERROR:") => false,
+            Err(_) => return None,
+        };
+        (is_usable != has_slot).then_some(RejoinAction::UseSlot(is_usable))
     }
 
     /// Persists the action for the next start as a standby.
     pub(super) fn mark(&self, action: RejoinAction) -> io::Result<()> {
         match action {
             RejoinAction::Streaming => remove(&self.data.join(WAS_PRIMARY)),
-            RejoinAction::Wait | RejoinAction::Restart => Ok(()),
+            RejoinAction::Wait | RejoinAction::UseSlot(_) | RejoinAction::Restart => Ok(()),
             RejoinAction::Rewind => self.mark_was_primary(),
             RejoinAction::Copy => write_atomic(&self.state.join(INCOMPLETE_MARKER), ""),
         }
@@ -97,7 +117,7 @@ impl DataDir {
 
     /// Prepares the directory to start as a standby of `upstream`, if one is known. This may require copying the whole
     /// database. Safe to retry after an error.
-    pub async fn to_standby(&self, upstream: Option<&Upstream>) -> io::Result<()> {
+    pub(super) async fn to_standby(&self, upstream: Option<&Upstream>) -> io::Result<()> {
         match upstream {
             Some(upstream) if self.ensure_complete().is_err() => self.copy(upstream).await?,
             Some(upstream) if self.was_primary() => self.rewind(upstream).await?,
@@ -110,34 +130,24 @@ impl DataDir {
 
     async fn copy(&self, upstream: &Upstream) -> io::Result<()> {
         self.mark(RejoinAction::Copy)?;
-        if std::fs::read_dir(&self.data).is_ok_and(|mut files| files.next().is_some()) {
-            let aside = self.data.with_extension(format!("before-{}", clock::wall().0));
-            std::fs::rename(&self.data, &aside).map_err(|error| {
-                Error::other(format!(
-                    "{} needs a new base backup but cannot be moved aside ({error}): empty it",
-                    self.data.display()
-                ))
-            })?;
-            tracing::warn!(kept = %aside.display(), "the data cannot follow the primary and was moved aside: delete it when it is no longer needed");
-        }
+        // Nothing is moved until the primary answers.
+        let tablespaces = self.query_primary(upstream, &[TABLESPACES]).await?;
+        let volumes = Volumes::make_room(&self.data, &self.state, tablespaces.lines())?;
         tracing::info!(from = upstream.replication, "copying the database from the primary");
         let mut command = self.program("pg_basebackup");
-        command.arg("-D").arg(&self.data).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
-        run(command.arg(self.conninfo(&upstream.replication, None))).await?;
+        command.arg("-D").arg(&self.data).args(volumes.wal.iter().map(|wal| format!("--waldir={}", wal.display())));
+        command.args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
+        run(command.arg(self.conninfo(&upstream.replication, None))).await.inspect_err(|_| volumes.discard())?;
         self.clear_markers()
     }
 
     async fn rewind(&self, upstream: &Upstream) -> io::Result<()> {
         // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
-        let heartbeat =
-            self.query_primary(upstream, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
+        let (address, heartbeat) =
+            self.query_where(upstream, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
-            command
-                .arg("-D")
-                .arg(&self.data)
-                .arg("--source-server")
-                .arg(self.conninfo(&upstream.writer, Some("postgres")));
+            command.arg("-D").arg(&self.data).arg("--source-server").arg(self.conninfo(address, Some("postgres")));
             command
         };
         let dry_run = async {
@@ -191,10 +201,26 @@ impl DataDir {
 
     /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
     /// standby.
-    async fn query_primary(&self, upstream: &Upstream, statements: &[&str]) -> io::Result<String> {
-        let mut command = self.program("psql");
-        command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(&upstream.writer, Some("postgres")));
-        Ok(run(command.args(statements.iter().flat_map(|statement| ["-c", statement]))).await?.stdout)
+    pub(super) async fn query_primary(&self, upstream: &Upstream, statements: &[&str]) -> io::Result<String> {
+        Ok(self.query_where(upstream, statements).await?.1)
+    }
+
+    /// Also returns the address that served them. An older agent accepts SQL only at its writer port.
+    async fn query_where<'a>(&self, upstream: &'a Upstream, statements: &[&str]) -> io::Result<(&'a str, String)> {
+        let query = async |address: &'a str| {
+            let mut command = self.program("psql");
+            command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(address, Some("postgres")));
+            for statement in statements {
+                command.args(["-c", statement]);
+            }
+            Ok((address, run(&mut command).await?.stdout))
+        };
+        match query(&upstream.replication).await {
+            Err::<_, Error>(error) if error.to_string().contains("only standbys are served") => {
+                query(&upstream.writer).await
+            }
+            result => result,
+        }
     }
 
     /// Builds a command for a PostgreSQL program, in the C locale because its output is parsed.

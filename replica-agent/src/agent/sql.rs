@@ -1,17 +1,19 @@
 //! Queries the local PostgreSQL's state over its Unix socket.
 
-use std::collections::BTreeMap;
+use crate::member::MemberIdentity;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tidegate_config::Database;
 use tidegate_domain::{Lsn, MemberId, MemberSet, PrimarySample, WalPosition, Wall};
 use tidegate_failover::core::ReplicaStatus;
 use tidegate_failover::core::agent::PrimaryStatus;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Config, NoTls, Row, SimpleQueryMessage, SimpleQueryRow};
 
 /// Query timeout. It is close to the length of a lease, which is how long a PostgreSQL with a stalled disk is given.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,7 +62,7 @@ pub(super) enum Recovery {
 }
 
 /// An error message for the operator.
-pub(super) type SqlError = String;
+pub(crate) type SqlError = String;
 
 fn describe_error(error: &tokio_postgres::Error) -> SqlError {
     // A database error displays only as `db error`, so format its code and message.
@@ -71,23 +73,19 @@ fn describe_error(error: &tokio_postgres::Error) -> SqlError {
 
 /// Direct connection settings for PostgreSQL, bypassing the gate.
 #[derive(Debug, Clone)]
-pub struct Sql {
+pub(crate) struct Sql {
     /// Socket directory.
-    pub run: PathBuf,
+    pub(crate) run: PathBuf,
     /// The agent's own role.
-    pub role: String,
-    /// Member ids by `application_name`.
-    pub names: BTreeMap<String, MemberId>,
-    /// Number of standbys that a write should wait for.
-    pub quorum: u8,
+    role: String,
     /// The idle connection left by the last query.
-    pub cached: CachedConnection,
+    cached: CachedConnection,
 }
 
 /// A cached connection. Reconnecting forks a process with cold caches, and during a failover writers wait for several
 /// queries in a row.
 #[derive(Debug, Clone, Default)]
-pub struct CachedConnection(Arc<Mutex<Option<SqlConnection>>>);
+struct CachedConnection(Arc<Mutex<Option<SqlConnection>>>);
 
 impl CachedConnection {
     fn swap(&self, conn: Option<SqlConnection>) -> Option<SqlConnection> {
@@ -97,7 +95,7 @@ impl CachedConnection {
 
 /// A connection, closed on drop.
 #[derive(Debug)]
-pub(super) struct SqlConnection {
+pub(crate) struct SqlConnection {
     client: Client,
     /// A query timed out, so the next one would queue behind it.
     timed_out: AtomicBool,
@@ -138,14 +136,17 @@ impl PrimaryReading {
 }
 
 impl Sql {
-    pub(super) async fn connect(&self) -> Result<SqlConnection, SqlError> {
+    pub(crate) fn new(run: PathBuf, role: String) -> Self {
+        Self { run, role, cached: CachedConnection::default() }
+    }
+
+    pub(crate) async fn connect(&self) -> Result<SqlConnection, SqlError> {
         self.connect_to("postgres").await
     }
 
     /// Takes the cached connection or opens a new one. Callers return it only if all its queries completed.
     pub(super) async fn connection(&self) -> Result<SqlConnection, SqlError> {
-        match self.cached.swap(None).filter(|conn| !conn.client.is_closed() && !conn.timed_out.load(Ordering::Relaxed))
-        {
+        match self.cached.swap(None).filter(SqlConnection::is_usable) {
             Some(conn) => Ok(conn),
             None => self.connect().await,
         }
@@ -169,12 +170,17 @@ impl Sql {
         config.host_path(&self.run).user(&self.role).dbname(database).application_name("replica-agent");
         config.connect_timeout(QUERY_TIMEOUT).options(format!("{SESSION_SETTINGS} {LOCK_TIMEOUT}"));
         let (client, connection) = config.connect(NoTls).await.map_err(|error| describe_error(&error))?;
-        let mut task = JoinSet::new();
+        let major = connection.parameter("server_version").and_then(|version| version.get(..2)?.parse::<u8>().ok());
+        let (has_transaction_timeout, mut task) = (major >= Some(17), JoinSet::new());
         task.spawn(async move {
             // A pending query reports the error.
             let _ = connection.await;
         });
-        Ok(SqlConnection { client, timed_out: AtomicBool::new(false), _connection: task })
+        let connection = SqlConnection { client, timed_out: AtomicBool::new(false), _connection: task };
+        if has_transaction_timeout {
+            connection.query("set transaction_timeout = 0").await?;
+        }
+        Ok(connection)
     }
 
     /// The local standby's position, once it has stopped advancing.
@@ -200,48 +206,12 @@ impl Sql {
         // another member.
         Ok(last.filter(|replica| replica.received >= replica.replayed))
     }
+}
 
-    fn members(&self, standby_names: &str) -> MemberSet {
-        let names = standby_names.split('"').skip(1).step_by(2);
-        names.filter_map(|name| self.names.get(name)).copied().collect()
-    }
-
-    /// Writes a heartbeat and reads the replication state. Returns `None` if PostgreSQL is in recovery.
-    pub(super) async fn heartbeat(&self, conn: &SqlConnection, now: Wall) -> Result<Option<PrimaryReading>, SqlError> {
-        let heartbeat = format!(
-            "insert into tidegate.heartbeat (at) values ({}) on conflict (one) do update set at = excluded.at",
-            now.0
-        );
-        // Use separate transactions, or the second would not see the first one flushed.
-        if !conn.write_unless_locked(&heartbeat).await? {
-            conn.query(LOCK_FREE_HEARTBEAT).await?;
-        }
-        let row = conn.query(STANDBYS).await?.ok_or("the query returned no row")?;
-        if row.get(0) != Some("false") {
-            return Ok(None);
-        }
-        let text = |column: usize| row.get(column).ok_or_else(|| format!("column {column} is empty"));
-        let lsn = lsn(text(1)?).ok_or("no position")?;
-        let timeline =
-            text(2)?.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
-        let system_id = text(3)?.parse::<u64>().map_err(|_| "no system identifier")?;
-        let mut reading = PrimaryReading {
-            sample: PrimarySample { position: WalPosition { timeline, lsn }, system_id, taken_at: now },
-            waits_for: self.members(text(4)?),
-            standbys: [None; 64],
-            overridden: self.quorum > 0
-                && !(text(4)?.starts_with(&format!("ANY {} (", self.quorum)) && text(6)? == "t"),
-        };
-        for standby in row.get(5).unwrap_or_default().split(',') {
-            let mut parts = standby.split(' ');
-            let Some(member) = parts.next().and_then(|name| self.names.get(name)) else { continue };
-            reading.standbys[usize::from(member.0) % 64] = parts.next().and_then(self::lsn);
-            if parts.next() != Some("0") {
-                reading.waits_for = reading.waits_for.union(MemberSet::only(*member));
-            }
-        }
-        Ok(Some(reading))
-    }
+/// The members that a value of `synchronous_standby_names` lists.
+fn members(database: &Database, standby_names: &str) -> MemberSet {
+    let names = standby_names.split('"').skip(1).step_by(2);
+    names.filter_map(|name| database.named(name)).map(|member| member.id).collect()
 }
 
 /// Parses an LSN such as `0/65B8A90`.
@@ -252,17 +222,28 @@ pub(super) fn lsn(text: &str) -> Option<Lsn> {
 }
 
 impl SqlConnection {
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.client.is_closed() && !self.timed_out.load(Ordering::Relaxed)
+    }
+
+    async fn timed<T>(&self, query: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, SqlError> {
+        let response = timeout(QUERY_TIMEOUT, query).await;
+        self.timed_out.fetch_or(response.is_err(), Ordering::Relaxed);
+        response.map_err(|_| format!("no response within {QUERY_TIMEOUT:?}"))?.map_err(|error| describe_error(&error))
+    }
+
     /// Runs a statement and returns its first row.
     pub(super) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
-        let response = timeout(QUERY_TIMEOUT, self.client.simple_query(statement)).await;
-        self.timed_out.fetch_or(response.is_err(), Ordering::Relaxed);
-        let response = response
-            .map_err(|_| format!("no response within {QUERY_TIMEOUT:?}"))?
-            .map_err(|error| describe_error(&error))?;
-        Ok(response.into_iter().find_map(|message| match message {
+        Ok(self.timed(self.client.simple_query(statement)).await?.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         }))
+    }
+
+    /// Runs a statement whose parameters are all of type `text`.
+    pub(crate) async fn rows(&self, statement: &str, parameters: &[&str]) -> Result<Vec<Row>, SqlError> {
+        let typed: Vec<_> = parameters.iter().map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)).collect();
+        self.timed(self.client.query_typed(statement, &typed)).await
     }
 
     /// Runs a statement without a timeout.
@@ -279,6 +260,43 @@ impl SqlConnection {
         // Heartbeats commit locally, because a primary without standbys must still prove that it is alive.
         self.query("set synchronous_commit = local").await?;
         self.write_unless_locked(PREPARE).await.map(|_| true)
+    }
+
+    /// Writes a heartbeat and reads the replication state. Returns `None` if PostgreSQL is in recovery.
+    pub(super) async fn heartbeat(&self, me: &MemberIdentity, now: Wall) -> Result<Option<PrimaryReading>, SqlError> {
+        let heartbeat = format!(
+            "insert into tidegate.heartbeat (at) values ({}) on conflict (one) do update set at = excluded.at",
+            now.0
+        );
+        // Use separate transactions, or the second would not see the first one flushed.
+        if !self.write_unless_locked(&heartbeat).await? {
+            self.query(LOCK_FREE_HEARTBEAT).await?;
+        }
+        let row = self.query(STANDBYS).await?.ok_or("the query returned no row")?;
+        if row.get(0) != Some("false") {
+            return Ok(None);
+        }
+        let text = |column: usize| row.get(column).ok_or_else(|| format!("column {column} is empty"));
+        let lsn = lsn(text(1)?).ok_or("no position")?;
+        let timeline =
+            text(2)?.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
+        let system_id = text(3)?.parse::<u64>().map_err(|_| "no system identifier")?;
+        let database = me.database();
+        let mut reading = PrimaryReading {
+            sample: PrimarySample { position: WalPosition { timeline, lsn }, system_id, taken_at: now },
+            waits_for: members(&database, text(4)?),
+            standbys: [None; 64],
+            overridden: me.quorum > 0 && !(text(4)?.starts_with(&format!("ANY {} (", me.quorum)) && text(6)? == "t"),
+        };
+        for standby in row.get(5).unwrap_or_default().split(',') {
+            let mut parts = standby.split(' ');
+            let Some(member) = parts.next().and_then(|name| Some(database.named(name)?.id)) else { continue };
+            reading.standbys[usize::from(member.0) % 64] = parts.next().and_then(self::lsn);
+            if parts.next() != Some("0") {
+                reading.waits_for = reading.waits_for.union(MemberSet::only(member));
+            }
+        }
+        Ok(Some(reading))
     }
 
     /// Returns false if another session holds a lock that the statement needs.
@@ -347,13 +365,8 @@ mod tests {
     }
 
     #[test]
-    fn names_and_positions_are_read_as_postgres_writes_them() {
+    fn positions_are_read_as_postgres_writes_them() {
         assert_eq!(lsn("1/65B8A90"), Some(Lsn(0x1_065B_8A90)));
         assert_eq!(lsn("x"), None);
-        let names = BTreeMap::from([("pg-b".to_owned(), B)]);
-        let sql =
-            Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, cached: CachedConnection::default() };
-        assert_eq!(sql.members(&super::super::data_dir::standby_names(1, &["pg-b", "else"])), MemberSet::only(B));
-        assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }
 }

@@ -5,6 +5,9 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod login;
+mod member;
+mod scram;
 mod session;
 mod state;
 #[cfg(test)]
@@ -12,11 +15,11 @@ mod tests;
 mod tls;
 pub mod wire;
 
+pub use member::MemberAccess;
 pub use state::GateState;
-pub use tls::certificate;
+pub use tls::{GateTls, certificate};
 
 use arc_swap::ArcSwapOption;
-use rustls::ServerConfig;
 use session::ClientConnection;
 use std::collections::BTreeMap;
 use std::io;
@@ -49,7 +52,9 @@ pub struct GateSettings {
     /// Admit remote clients without a password. PostgreSQL sees every client as `local`, which is often set to `trust`.
     pub trusts_network: bool,
     /// If set, TLS is offered, and plaintext is accepted only from loopback.
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls: Option<Arc<GateTls>>,
+    /// Without it, the gate checks no client addresses, offers no channel binding, and passes no cancel requests on.
+    pub member: Option<Arc<MemberAccess>>,
 }
 
 /// Gate counters since startup.
@@ -81,7 +86,7 @@ pub struct Gate {
     /// A separate limit, so that clients cannot lock out the standbys that their own commits wait for.
     standby_permits: Semaphore,
     /// The current TLS configuration, which reloads may replace.
-    tls: ArcSwapOption<ServerConfig>,
+    tls: ArcSwapOption<GateTls>,
 }
 impl std::fmt::Debug for Gate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

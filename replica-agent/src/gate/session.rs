@@ -3,10 +3,14 @@
 //! INVARIANT: a reply from PostgreSQL is relayed only if this member may still serve the session after the reply was
 //! read. Tested by `reply_is_withheld_after_lease_expires`.
 
-use super::wire::{self, FatalError, Frames, Opening, StartupParams};
+use super::login::{Login, log_in};
+use super::member::Attempt;
+use super::tls::{ALPN, GateTls};
+use super::wire::{self, FatalError, Frames, Opening, SessionKind, StartupParams};
 use super::{Gate, STANDBYS_MAX, SessionError};
 use nix::sys::socket::{setsockopt, sockopt};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_failover::core::agent::{GateAccess, GateSession};
@@ -23,8 +27,12 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 const FINAL_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 /// Buffer size per direction, in bytes.
 const BUFFER: usize = 16 * 1024;
+/// The first byte of a TLS handshake. A startup packet of that length would be too long.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// The log target of logins, so that they can be filtered.
+const ACCESS_LOG: &str = "gate_access";
 
-type Client = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub(super) type Client = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// A newly accepted client.
 pub(super) struct ClientConnection<'a> {
@@ -47,63 +55,86 @@ impl ClientConnection<'_> {
     pub(super) async fn run(&self, client: TcpStream) -> Result<(), SessionError> {
         client.set_nodelay(true)?;
         keep_alive(&client).map_err(std::io::Error::from)?;
+        let (local, tls) = (client.local_addr()?.ip(), self.gate.tls.load_full());
         let late = || FatalError::new("08P01", "timed out waiting for the startup packet");
-        let negotiated = timeout(STARTUP_TIMEOUT, self.handshake(Either::Left(client))).await;
-        let (mut client, packet, session) = negotiated.unwrap_or_else(|_| Err(late().into()))?;
-        let mut server = match UnixStream::connect(&self.gate.settings.socket).await {
-            Ok(server) => server,
-            Err(error) => {
-                let refused = FatalError::new("57P03", format!("the gate cannot connect to PostgreSQL: {error}"));
-                return Err(refuse(&mut client, refused).await);
-            }
+        let negotiated = timeout(STARTUP_TIMEOUT, handshake(client, tls.as_deref())).await;
+        let (mut client, packet, startup) = negotiated.unwrap_or_else(|_| Err(late().into()))?;
+        let Some(startup) = startup else { return self.cancel(&packet).await };
+        let (user, database) = (String::from_utf8_lossy(&startup.user), String::from_utf8_lossy(&startup.database));
+        let attempt = Attempt {
+            port: self.port,
+            from: self.from.ip().to_canonical(),
+            to: local.to_canonical(),
+            is_encrypted: matches!(client, Either::Right(_)),
+            is_physical: startup.kind == SessionKind::PhysicalReplication,
+            user: &user,
+            database: if database.is_empty() { &user } else { &database },
         };
-        server.write_all(&packet).await?;
-        let Some(session) = session else {
-            // PostgreSQL responds to a cancel request by closing the connection.
-            let _ = timeout(FINAL_ERROR_TIMEOUT, server.read_u8()).await;
-            return Ok(());
+        let session = match self.admit(&attempt, &startup) {
+            Ok(session) => session,
+            Err(refused) => return Err(refuse(&mut client, refused).await),
         };
-        if !self.gate.settings.trusts_network && !self.from.ip().is_loopback() {
-            let startup = timeout(STARTUP_TIMEOUT, challenge(&mut server, &mut client)).await;
-            startup.unwrap_or_else(|late| Err(SessionError::Io(late.into())))?;
+        let (mut progress, tls) = (ReplyProgress::default(), tls.filter(|_| attempt.is_encrypted));
+        let outcome = match self.connect(&attempt, &packet, tls, &mut client).await {
+            Ok(server) => self.relay((session, &attempt), client, server, &mut progress).await,
+            Err(SessionError::Refused(refused)) => Err(refuse(&mut client, refused).await),
+            Err(error) => Err(error),
+        };
+        if progress.frames.backend_pid().is_none() {
+            let why =
+                if let Err(SessionError::Refused(why)) = &outcome { &why.message } else { "see PostgreSQL's log" };
+            tracing::info!(target: ACCESS_LOG, from = %self.from, ?user, database = ?attempt.database, why, "no login");
+        }
+        outcome
+    }
+
+    /// Checks the client's address, and starts its login at PostgreSQL.
+    async fn connect(
+        &self,
+        attempt: &Attempt<'_>,
+        packet: &[u8],
+        tls: Option<Arc<GateTls>>,
+        client: &mut Client,
+    ) -> Result<UnixStream, SessionError> {
+        let settings = &self.gate.settings;
+        let secret = match &settings.member {
+            Some(member) => Some(member.check(attempt).await?),
+            None => None,
+        };
+        let unreachable = |error| FatalError::new("57P03", format!("the gate cannot connect to PostgreSQL: {error}"));
+        let mut server = UnixStream::connect(&settings.socket).await.map_err(unreachable)?;
+        server.write_all(&wire::with_warnings(packet)).await?;
+        let login = Login {
+            needs_password: !settings.trusts_network && !attempt.from.is_loopback(),
+            binding: tls.and_then(|tls| tls.end_point).zip(secret),
+        };
+        if login.needs_password || login.binding.is_some() {
+            let started = timeout(STARTUP_TIMEOUT, log_in(&login, &mut server, client)).await;
+            started.unwrap_or_else(|late| Err(SessionError::Io(late.into())))?;
         }
         self.gate.counts.admitted.fetch_add(1, Ordering::Relaxed);
-        self.relay(session, client, server).await
+        Ok(server)
     }
 
-    /// Negotiates encryption and returns the first packet meant for PostgreSQL. No session means that it is a cancel
-    /// request.
-    async fn handshake(&self, mut client: Client) -> Result<(Client, Vec<u8>, Option<GateSession>), SessionError> {
-        // At most one request for each kind of encryption precedes the startup packet.
-        for _ in 0..3 {
-            let (packet, opening) = match read_opening(&mut client).await {
-                Err(SessionError::Refused(refused)) => return Err(refuse(&mut client, refused).await),
-                read => read?,
-            };
-            client = match (opening, self.gate.tls.load_full(), client) {
-                // Exactly one packet was read, so no buffered plaintext can be mistaken for TLS data.
-                (Opening::Tls, Some(tls), Either::Left(mut plain)) => {
-                    plain.write_all(b"S").await?;
-                    Either::Right(Box::new(TlsAcceptor::from(tls).accept(plain).await?))
-                }
-                (Opening::Tls | Opening::Gss, _, mut client) => {
-                    client.write_all(b"N").await?;
-                    client
-                }
-                (Opening::Cancel, _, client) => return Ok((client, packet, None)),
-                (Opening::Session(startup), _, mut client) => {
-                    return match self.admit(matches!(client, Either::Left(_)), &startup) {
-                        Ok(session) => Ok((client, wire::with_warnings(&packet), Some(session))),
-                        Err(refused) => Err(refuse(&mut client, refused).await),
-                    };
-                }
-            };
-        }
-        Err(refuse(&mut client, FatalError::new("08P01", "too many encryption requests")).await)
+    /// A proxy may have sent a reader's session to another member, so its cancel request goes to all of them.
+    async fn cancel(&self, packet: &[u8]) -> Result<(), SessionError> {
+        let here = async {
+            let mut server = UnixStream::connect(&self.gate.settings.socket).await?;
+            server.write_all(packet).await?;
+            // PostgreSQL responds by closing the connection.
+            server.read_u8().await
+        };
+        let elsewhere = async {
+            if let Some(member) = self.gate.settings.member.as_ref().filter(|_| self.port == GateAccess::Reader) {
+                member.pass_cancel_on(packet).await;
+            }
+        };
+        let _ = timeout(FINAL_ERROR_TIMEOUT, async { tokio::join!(here, elsewhere) }).await;
+        Ok(())
     }
 
-    fn admit(&self, is_plain: bool, startup: &StartupParams) -> Result<GateSession, FatalError> {
-        if self.gate.settings.tls.is_some() && is_plain && !self.from.ip().is_loopback() {
+    fn admit(&self, attempt: &Attempt, startup: &StartupParams) -> Result<GateSession, FatalError> {
+        if self.gate.settings.tls.is_some() && !attempt.is_encrypted && !attempt.from.is_loopback() {
             return Err(FatalError::new("28000", "plaintext connections are only accepted from loopback")
                 .hint("Connect with sslmode=require."));
         }
@@ -114,8 +145,12 @@ impl ClientConnection<'_> {
                 "this role is reserved for the agent and cannot connect through the gate",
             ));
         }
-        startup.kind.may_use(self.port)?;
-        let session = self.gate.state.admit(self.port)?;
+        // Standbys also run SQL, to rewind and to copy logical slots. Such a session could write.
+        let is_standby = self.gate.settings.member.as_ref().is_some_and(|member| member.is_standby_role(attempt.user));
+        let runs_sql = self.port == GateAccess::Replication && is_standby && !attempt.is_physical;
+        let access = if runs_sql { GateAccess::Writer } else { self.port };
+        startup.kind.may_use(access)?;
+        let session = self.gate.state.admit(access)?;
         if self.is_full {
             let limit =
                 if self.port == GateAccess::Replication { STANDBYS_MAX } else { self.gate.settings.sessions_max };
@@ -125,14 +160,19 @@ impl ClientConnection<'_> {
         Ok(session)
     }
 
-    async fn relay(&self, session: GateSession, client: Client, server: UnixStream) -> Result<(), SessionError> {
+    async fn relay(
+        &self,
+        (session, attempt): (GateSession, &Attempt<'_>),
+        client: Client,
+        server: UnixStream,
+        progress: &mut ReplyProgress,
+    ) -> Result<(), SessionError> {
         let (mut client_in, mut client_out) = split(client);
         let (mut server_in, mut server_out) = server.into_split();
-        let mut progress = ReplyProgress::default();
         let outcome = tokio::select! {
             biased;
             () = self.gate.state.revoked(&session) => Err(SessionError::Cut),
-            ended = self.relay_replies(&session, &mut server_in, &mut client_out, &mut progress) => ended,
+            ended = self.relay_replies((&session, attempt), &mut server_in, &mut client_out, progress) => ended,
             ended = self.forward(&session, &mut client_in, &mut server_out) => ended,
         };
         if matches!(outcome, Err(SessionError::Cut)) {
@@ -171,7 +211,7 @@ impl ClientConnection<'_> {
     /// Relays PostgreSQL's replies, but only those read while the lease was still valid.
     async fn relay_replies<R, W>(
         &self,
-        session: &GateSession,
+        (session, attempt): (&GateSession, &Attempt<'_>),
         from: &mut R,
         to: &mut W,
         progress: &mut ReplyProgress,
@@ -194,6 +234,10 @@ impl ClientConnection<'_> {
             // already sent.
             let mut frames = progress.frames;
             frames.feed(&buffer[..read])?;
+            if let (None, Some(pid)) = (progress.frames.backend_pid(), frames.backend_pid()) {
+                let Attempt { user, database, .. } = attempt;
+                tracing::info!(target: ACCESS_LOG, from = %self.from, ?user, ?database, pid, "login");
+            }
             progress.frames = frames;
             progress.is_writing = true;
             to.write_all(&buffer[..read]).await?;
@@ -217,25 +261,45 @@ impl ReplyProgress {
     }
 }
 
-/// Relays PostgreSQL's password request or error. Nothing from the client is forwarded until then, because a pipelined
-/// statement would run even if its reply were withheld.
-async fn challenge(server: &mut UnixStream, client: &mut Client) -> Result<(), SessionError> {
-    loop {
-        let (kind, length) = (server.read_u8().await?, server.read_u32().await?.to_be_bytes());
-        let mut message = [&[kind][..], &length].concat();
-        message.resize(5 + wire::body_len(length)?, 0);
-        server.read_exact(&mut message[5..]).await?;
-        if message == wire::TRUSTED {
-            let refused = FatalError::new("28000", "PostgreSQL would admit a remote client without a password");
-            return Err(refuse(client, refused.hint("Use scram-sha-256 for `local` in pg_hba.conf.")).await);
-        }
-        client.write_all(&message).await?;
-        client.flush().await?;
-        // A protocol version negotiation may come first.
-        if matches!(kind, b'R' | b'E') {
-            return Ok(());
-        }
+/// Negotiates encryption and returns the first packet meant for PostgreSQL. No parameters mean that it is a cancel request.
+async fn handshake(
+    plain: TcpStream,
+    tls: Option<&GateTls>,
+) -> Result<(Client, Vec<u8>, Option<StartupParams>), SessionError> {
+    let accept =
+        async |tls: &GateTls, plain| TlsAcceptor::from(Arc::clone(&tls.config)).accept(plain).await.map(Box::new);
+    let mut first = [0];
+    plain.peek(&mut first).await?;
+    let mut client = match tls.filter(|_| first == [TLS_HANDSHAKE]) {
+        Some(tls) => Either::Right(accept(tls, plain).await?),
+        None => Either::Left(plain),
+    };
+    if matches!(&client, Either::Right(direct) if direct.get_ref().1.alpn_protocol() != Some(ALPN)) {
+        return Err(
+            refuse(&mut client, FatalError::new("08P01", "direct TLS needs the ALPN protocol `postgresql`")).await
+        );
     }
+    // At most one request for each kind of encryption precedes the startup packet.
+    for _ in 0..3 {
+        let (packet, opening) = match read_opening(&mut client).await {
+            Err(SessionError::Refused(refused)) => return Err(refuse(&mut client, refused).await),
+            read => read?,
+        };
+        client = match (opening, tls, client) {
+            // Exactly one packet was read, so no buffered plaintext can be mistaken for TLS data.
+            (Opening::Tls, Some(tls), Either::Left(mut plain)) => {
+                plain.write_all(b"S").await?;
+                Either::Right(accept(tls, plain).await?)
+            }
+            (Opening::Tls | Opening::Gss, _, mut client) => {
+                client.write_all(b"N").await?;
+                client
+            }
+            (Opening::Cancel, _, client) => return Ok((client, packet, None)),
+            (Opening::Session(startup), _, client) => return Ok((client, packet, Some(startup))),
+        };
+    }
+    Err(refuse(&mut client, FatalError::new("08P01", "too many encryption requests")).await)
 }
 
 /// Reads an opening packet, including its length.
@@ -264,32 +328,4 @@ async fn send_error(client: &mut Client, refused: &FatalError) {
     };
     // The client may already be gone.
     let _ = timeout(FINAL_ERROR_TIMEOUT, send).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns what a remote client receives when PostgreSQL starts with `server_bytes`, and whether it may continue.
-    async fn run_challenge(server_bytes: &[u8]) -> (Vec<u8>, bool) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut remote = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut server, mut postgres) = UnixStream::pair().unwrap();
-        postgres.write_all(server_bytes).await.unwrap();
-        remote.shutdown().await.unwrap();
-        let continues = challenge(&mut server, &mut Either::Left(listener.accept().await.unwrap().0)).await.is_ok();
-        let mut received = Vec::new();
-        remote.read_to_end(&mut received).await.unwrap();
-        (received, continues)
-    }
-
-    #[tokio::test]
-    async fn remote_client_must_be_asked_for_a_password() {
-        let (password, version) = (b"R\0\0\0\x08\0\0\0\x03", b"v\0\0\0\x0c\0\x03\0\0\0\0\0\0");
-        assert_eq!(run_challenge(password).await, (password.to_vec(), true));
-        for server_bytes in [wire::TRUSTED, &[version, wire::TRUSTED].concat()] {
-            let (received, continues) = run_challenge(server_bytes).await;
-            assert!(!continues && String::from_utf8_lossy(&received).contains("without a password"));
-        }
-    }
 }

@@ -55,6 +55,7 @@ impl GateFixture {
             own_roles: vec!["tidegate".to_owned()],
             trusts_network: false,
             tls: None,
+            member: None,
         };
         let gate = Arc::new(Gate::new(settings, Arc::clone(&state)));
         let listener = StdListener::bind("127.0.0.1:0").unwrap();

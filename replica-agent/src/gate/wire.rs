@@ -36,6 +36,8 @@ pub struct StartupParams {
     pub kind: SessionKind,
     /// The role. If empty, none was given, and PostgreSQL reports the error.
     pub user: Vec<u8>,
+    /// The database. If empty, it is named like the role.
+    pub database: Vec<u8>,
 }
 
 /// Kind of session, from its `replication` parameter.
@@ -144,7 +146,7 @@ pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
 
 /// Parses NUL-terminated names and values, followed by a final NUL.
 fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
-    let (mut kind, mut user) = (None, None);
+    let (mut kind, mut user, mut database) = (None, None, None);
     // PostgreSQL would use the last value, or mix them.
     let twice = |name| malformed(format!("the parameter `{name}` appears twice in the startup packet"));
     loop {
@@ -154,7 +156,8 @@ fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
                 // Trailing data would be ignored or misinterpreted.
                 return Err(layout());
             }
-            return Ok(StartupParams { kind: kind.unwrap_or(SessionKind::Statements), user: user.unwrap_or_default() });
+            let (user, database) = (user.unwrap_or_default(), database.unwrap_or_default());
+            return Ok(StartupParams { kind: kind.unwrap_or(SessionKind::Statements), user, database });
         }
         let (value, after) = text(after)?;
         match name {
@@ -169,6 +172,7 @@ fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
                 }
             }
             b"user" if user.replace(value.to_vec()).is_some() => return Err(twice("user")),
+            b"database" if database.replace(value.to_vec()).is_some() => return Err(twice("database")),
             _ => {}
         }
         rest = after;
@@ -223,9 +227,6 @@ pub fn with_warnings(packet: &[u8]) -> Vec<u8> {
     [&u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes()[..], &body].concat()
 }
 
-/// `AuthenticationOk`. As the server's first message, it means that no password was required.
-pub const TRUSTED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
-
 /// Tracks message boundaries in the server's stream. A message is a type, a length that includes itself, and a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Frames {
@@ -236,6 +237,8 @@ pub struct Frames {
     left: usize,
     /// Length of the prefix of [`SYNC_WAIT_CANCELLED`] matched at the end of the current notice.
     matched: usize,
+    /// The first four bytes of `BackendKeyData`, and how many of them have arrived.
+    pid: (u32, u8),
 }
 
 impl Frames {
@@ -246,6 +249,10 @@ impl Frames {
             let body = self.left.min(bytes.len());
             if self.head[0] == b'N' {
                 self.notice(&bytes[..body])?;
+            } else if self.head[0] == b'K' {
+                for byte in bytes[..body].iter().take(usize::from(4 - self.pid.1)) {
+                    self.pid = (self.pid.0 << 8 | u32::from(*byte), self.pid.1 + 1);
+                }
             }
             bytes = &bytes[body..];
             self.left -= body;
@@ -279,6 +286,12 @@ impl Frames {
             }
         }
         Ok(())
+    }
+
+    /// The pid of the session's backend, which PostgreSQL sends after a successful login.
+    #[must_use]
+    pub fn backend_pid(&self) -> Option<u32> {
+        (self.pid.1 == 4).then_some(self.pid.0)
     }
 
     /// Whether the stream is at a message boundary.

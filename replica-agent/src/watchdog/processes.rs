@@ -18,6 +18,17 @@ use tokio::time::{Instant, sleep};
 pub(crate) const LOCK: &str = "postmaster.pid";
 /// File in the data directory with `NAME=VALUE` lines that override the configuration.
 pub(crate) const RAISED_LIMITS: &str = "tidegate.limits";
+/// A member must answer queries and follow every primary, whatever an earlier restore left in its configuration. These are
+/// not in `tidegate.conf`, because they must not apply when an operator restores a backup.
+const PINNED: [&str; 7] = [
+    "hot_standby=on",
+    "recovery_target=",
+    "recovery_target_lsn=",
+    "recovery_target_name=",
+    "recovery_target_time=",
+    "recovery_target_xid=",
+    "recovery_target_timeline=latest",
+];
 /// Interval between scans for remaining processes.
 const SCAN_INTERVAL: Duration = Duration::from_millis(5);
 /// Time allowed for a clean shutdown when an operator stops the watchdog.
@@ -48,7 +59,7 @@ impl PostgresInstance {
             .arg(self.bin.join("postgres"))
             .arg("-D")
             .arg(&self.data);
-        command.args(raised_limits(&self.data));
+        command.args(raised_limits(&self.data)).args(PINNED.map(|setting| format!("--{setting}")));
         command.args(["-c", "listen_addresses=", "-c", "port=5432", "-c", "unix_socket_permissions=0700", "-k"]);
         command.arg(&self.run).stdin(Stdio::null()).spawn()
     }

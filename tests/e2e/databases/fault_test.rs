@@ -1,13 +1,15 @@
 //! Injects a sequence of faults into a database under load, and checks invariants after each.
 
 use anyhow::{Context, Result, ensure};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::DatabaseLine;
 use tidegate_harness::databases::{
     ALL_PROCESSES, DatabaseTestbed, Member, Server, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad,
-    now_ns, skip, until,
+    now_ns, output, skip, until,
 };
+use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -67,6 +69,22 @@ impl FaultTest {
             client.batch_execute(&format!("alter system set {setting}")).await?;
         }
         Ok(client.batch_execute("select pg_reload_conf()").await?)
+    }
+
+    /// Runs a statement with the members' own `psql`, which unlike the other client supports TLS.
+    pub(crate) async fn psql(&self, at: SocketAddr, parameters: &str, statement: &str) -> Result<String> {
+        let target = format!("host={} port={} dbname=postgres sslmode=require {parameters}", at.ip(), at.port());
+        output(Command::new(self.db.members[0].bin.join("psql")).args(["-XAtw", "-d", &target, "-c", statement])).await
+    }
+
+    /// Waits until `tidegate check` prints all these texts.
+    pub(crate) async fn check_reports(&self, texts: &[&str]) -> Result<()> {
+        until("`check` reports it", TIMEOUT, || async {
+            let printed = self.db.tidegate(&["check", "-o", "json"]).await.unwrap_or_else(|failed| failed.to_string());
+            ensure!(texts.iter().all(|text| printed.contains(text)), "{printed}");
+            Ok(())
+        })
+        .await
     }
 
     /// Kills the primary, and then its successor in the middle of its promotion.

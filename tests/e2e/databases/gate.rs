@@ -42,6 +42,7 @@ impl GateFixture {
             own_roles: Vec::new(),
             trusts_network: false,
             tls: None,
+            member: None,
         };
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();

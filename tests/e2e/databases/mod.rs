@@ -1,10 +1,14 @@
-//! Database tests with real PostgreSQL servers and real kills.
+//! Database tests with real PostgreSQL and MySQL servers and real kills.
 
+mod access;
 mod archive;
 mod commands;
 mod failover;
 mod fault_test;
 mod gate;
+mod members;
+mod mysql;
+mod newest;
 mod operations;
 mod patroni;
 mod refusals;

@@ -131,6 +131,7 @@ async fn demo_scenarios_pass_and_raw_files_reproduce_summary() -> Result<()> {
         ("database-switchover", false),
         ("lag-refused", true),
         ("forbidden-candidate", true),
+        ("mysql-failover", false),
     ] {
         let summary = harness(&["demo", "--story", name, "--runs", name]).await?;
         let recomputed = harness(&["verify-run", name]).await?;

@@ -45,7 +45,7 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
         let data = test.db.members[standby].data();
         test.db.members[standby].stop().await;
         std::fs::remove_dir_all(&data)?;
-        init(&data).await?;
+        init(&test.db.members[standby].bin, &data).await?;
         test.db.members[standby].start()?;
         test.blocked("a copy of another database").await?;
         let break_glass = ["promote", DATABASE, "--break-glass", "--loss-bound", "unknown", "--reason", "test"];

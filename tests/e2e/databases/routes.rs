@@ -11,7 +11,8 @@ use tidegate_harness::databases::{
     skip, until,
 };
 use tokio::net::TcpStream;
-use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, NoTls};
 
 const ENVOY: usize = 0;
 const EDGE: usize = 1;
@@ -74,6 +75,28 @@ async fn reads_at_a_standby(route: SocketAddr) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// A proxy picks a standby for each connection, and a cancel request is a connection of its own.
+async fn cancels_reach_their_standby(route: SocketAddr) -> Result<()> {
+    reads_at_a_standby(route).await?;
+    for _ in 0..6 {
+        let client = session(route).await?;
+        let cancel = async {
+            // The statement holds this lock once it runs.
+            until("the statement runs", TIMEOUT, || async {
+                let held = "select from pg_locks where locktype = 'advisory'";
+                Ok(app(route).await?.query_one(held, &[]).await?)
+            })
+            .await?;
+            anyhow::Ok(client.cancel_token().cancel_query(NoTls).await?)
+        };
+        let (slept, cancelled) =
+            tokio::join!(client.batch_execute("select pg_advisory_xact_lock(1), pg_sleep(30)"), cancel);
+        cancelled?;
+        ensure!(slept.is_err_and(|error| error.code() == Some(&SqlState::QUERY_CANCELED)), "the cancel was lost");
+    }
+    Ok(())
 }
 
 /// Whether the report has entries containing these fragments, in this order.
@@ -144,6 +167,9 @@ async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_survive_server_loss_and_writer_route_is_not_loaded_from_disk() -> Result<()> {
     run_scenario(async |all| {
+        for routes in all.routes {
+            cancels_reach_their_standby(routes.reader).await?;
+        }
         let open_session = session(all.routes[ENVOY].writer).await?;
         let saved = all.db.testbed.folder().join("edge-1/last-known-good");
         until("the edge has its state on disk", TIMEOUT, || async { Ok(saved.metadata()?) }).await?;

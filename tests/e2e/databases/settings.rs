@@ -8,7 +8,7 @@ use tidegate_harness::databases::postgres::chown_to_postgres;
 use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, TIMEOUT, TestDatabaseSpec, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn session_defaults_do_not_reach_the_agent() -> Result<()> {
+async fn session_defaults_and_failing_application_do_not_block_failover() -> Result<()> {
     FaultTest::run(TestDatabaseSpec::default(), async |test| {
         let roles = "alter role postgres set default_transaction_read_only = on; \
             alter role tidegate_standby set statement_timeout = 1";
@@ -16,6 +16,9 @@ async fn session_defaults_do_not_reach_the_agent() -> Result<()> {
         for i in 0..test.db.members.len() {
             test.configure(i, &["default_transaction_isolation = serializable"]).await?;
         }
+        test.db.fleet.fail_everywhere().await;
+        let standby = test.standbys()[0];
+        test.db.wait_for("the regions are down", |line| line.members[standby].health != "healthy").await?;
         test.old().kill(ALL_PROCESSES).await;
         test.fails_over().await.map(drop)
     })

@@ -36,9 +36,9 @@ impl WatchdogFixture {
         };
         let testbed = DatabaseTestbed::on_loopback()?;
         let data = testbed.folder().join("data");
-        init(&data).await?;
+        init(&bin, &data).await?;
         // A process waiting for the disk cannot be killed, which would distort the watchdog's timing.
-        run_single_user(&data, "alter system set fsync = off").await?;
+        run_single_user(&bin, &data, "alter system set fsync = off").await?;
         let [data, bin, run] = [&data, &bin, testbed.folder()].map(|path: &Path| path.display().to_string());
         let args = ["guard", "--data", &data, "--bin", &bin, "--run", &run].map(str::to_owned).into();
         let watchdog =
@@ -153,7 +153,8 @@ async fn a_stop_right_after_a_start_leaves_nothing_running() -> Result<()> {
 async fn deadline_that_arrives_after_a_stop_is_ignored() -> Result<()> {
     let Some(mut fixture) = WatchdogFixture::new().await? else { return Ok(()) };
     fixture.send(WatchdogCommand::Allow(clock::now())).await?;
-    run_single_user(&fixture.testbed.folder().join("data"), "select pg_sleep(0.3)").await?;
+    run_single_user(&bin().context("no PostgreSQL")?, &fixture.testbed.folder().join("data"), "select pg_sleep(0.3)")
+        .await?;
     fixture.send(WatchdogCommand::Start(None)).await?;
     assert_eq!(fixture.next_status().await?, WatchdogStatus::Running);
     Ok(())

@@ -5,12 +5,14 @@
 //! - `outlive`: an outage of the provider that hosts the leader.
 //! - `detection`: time to detect a killed gossip member.
 //! - `promotion`: database faults, compared with Patroni.
+//! - `mysql`: faults in a MySQL group, compared with MySQL's defaults.
 //! - `edge`: the proxy's CPU and memory, compared with Envoy, nginx and haproxy.
 //! - `xds`: the server's CPU and memory with many streams.
 
 mod detection;
 mod edge;
 mod kubernetes;
+mod mysql;
 mod outlive;
 mod promotion;
 mod testbed;
@@ -42,11 +44,11 @@ const BENCH_SCENARIOS: [&str; 6] =
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive`, `promotion`, `detection`, `kubernetes`, `edge` or `xds`.
+    /// `failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge` or `xds`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
-    /// kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3). `edge` and
+    /// kills (20); other faults and Patroni get a fraction of that. `mysql`: runs per fault (5). `kubernetes`: samples per row (3). `edge` and
     /// `xds`: interleaved rounds (7 and 21).
     #[arg(long)]
     runs: Option<u32>,
@@ -86,6 +88,7 @@ impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
             "stories" | "kubernetes" => 3,
+            "mysql" => 5,
             "edge" => 7,
             "detection" => 12,
             "xds" => 21,
@@ -139,6 +142,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         }
         "outlive" => outlive::run(&mut runner, &options).await?,
         "promotion" => promotion::run(&mut runner, &options).await?,
+        "mysql" => mysql::run(&mut runner, &options).await?,
         "kubernetes" => kubernetes::run(&mut runner, &options).await?,
         "edge" => edge::run(&mut runner, &options).await?,
         "xds" => xds::run(&mut runner, &options).await?,

@@ -1,4 +1,4 @@
-//! Runs real databases locally: PostgreSQL with watchdogs and agents, etcd, Tidegate servers, and Patroni.
+//! Runs real databases locally: PostgreSQL with watchdogs and agents, MySQL groups, etcd, Tidegate servers, and Patroni.
 //!
 //! Covers setup, load, fault injection and teardown. Only processes started here are stopped, by pid.
 
@@ -8,6 +8,7 @@ mod faults;
 mod fleet;
 mod load;
 mod member;
+pub mod mysql;
 pub mod patroni;
 pub mod postgres;
 pub mod proxy;
@@ -22,7 +23,7 @@ pub use evidence::WriteEvidence;
 pub use faults::stall_fsync;
 pub use fleet::{EUROPE, FORBIDDEN, Fleet, Region};
 pub use load::{Ack, WriteLoad, app};
-pub use member::{ALL_PROCESSES, Member, MemberProcess};
+pub use member::{ALL_PROCESSES, Member, MemberProcess, OWN_DIRECTORY};
 pub use patroni::Patroni;
 pub use postgres::{Postgres, bin};
 pub use server::Server;

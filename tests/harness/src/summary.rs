@@ -82,6 +82,7 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
         all.scenarios.extend(part.scenarios);
         all.inconsistencies.extend(part.inconsistencies);
     }
+    all.envoy_version = crate::databases::scenarios::outcome::envoy_version(dir)?.unwrap_or(all.envoy_version);
     all.ok &= databases.iter().all(|row| row.violations.is_empty());
     all.scenarios.extend(databases.into_iter().chain(skipped));
     Ok(all)

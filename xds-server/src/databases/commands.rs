@@ -4,7 +4,7 @@ use crate::databases::render::{self, name, with_names};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{self as api, AcceptedLoss, ApiError, Code, DatabaseOrder};
-use tidegate_config::{Database, DatabaseMember};
+use tidegate_config::{Database, DatabaseEngine, DatabaseMember};
 use tidegate_domain::{
     CandidateRejection, DatabaseRecord, FailoverBlocker, FailoverPhase, LossBound, MemberId, MemberSet, Millis,
 };
@@ -42,7 +42,9 @@ impl DatabaseHandle {
         let intent = to_intent(&self.database, &request.command)?;
         let mut record = self.submit(intent, true).await?;
         if let Some(preview) = record.as_ref().filter(|_| !request.dry_run) {
-            if let (OperatorRequest::Switchover(_), Some(primary)) = (intent, preview.primary) {
+            if let (OperatorRequest::Switchover(_), Some(primary), DatabaseEngine::Postgresql) =
+                (intent, preview.primary, self.database.engine)
+            {
                 self.checkpoint(primary).await?;
             }
             audit.await?;
@@ -164,30 +166,35 @@ fn refusal(database: &Database, why: &RequestDeclinedError, ignores_bound: bool)
             &format!("recovery from a store restore is not waiting for {who}"),
             "`tidegate replicas` shows which members it is waiting for",
         ),
-        RequestDeclinedError::Blocked(why) => {
-            let forbidden =
-                |against: &[CandidateRejection]| against.iter().any(|r| matches!(r, CandidateRejection::Forbidden(_)));
-            let code = match why {
-                FailoverBlocker::NoCandidate(all) if !all.is_empty() && all.iter().all(|(_, r)| forbidden(r)) => {
-                    Code::PlaceForbidden
-                }
-                _ => Code::PromotionRefused,
-            };
-            let detail = |line: api::BlockerLine| {
-                let who = line.member.map_or_else(String::new, |member| member + " ");
-                format!("{who}{} (runbook {})", line.why, line.runbook)
-            };
-            let details = render::blockers(database, why).into_iter().map(detail).collect();
-            let overridable = |against: &[CandidateRejection]| against.iter().any(CandidateRejection::is_overridable);
-            let remedy = match why {
-                FailoverBlocker::NoCandidate(all) if ignores_bound && all.iter().any(|(_, r)| overridable(r)) => {
-                    format!("{BOUND_IGNORED}: omit --to to fence the primary and promote any eligible member")
-                }
-                _ => format!("to unblock: {}", render::remedies(database, why).join("; ")),
-            };
-            ApiError::new(code, "nothing was changed", remedy).with_details(details)
+        RequestDeclinedError::NotDestroyed(who) => {
+            refused(&format!("MySQL is running on {who}"), "list only members that will never return with their data")
         }
+        RequestDeclinedError::Blocked(why) => blocked(database, why, ignores_bound),
     }))
+}
+
+fn blocked(database: &Database, why: &FailoverBlocker, ignores_bound: bool) -> ApiError {
+    let forbidden =
+        |against: &[CandidateRejection]| against.iter().any(|r| matches!(r, CandidateRejection::Forbidden(_)));
+    let code = match why {
+        FailoverBlocker::NoCandidate(all) if !all.is_empty() && all.iter().all(|(_, r)| forbidden(r)) => {
+            Code::PlaceForbidden
+        }
+        _ => Code::PromotionRefused,
+    };
+    let detail = |line: api::BlockerLine| {
+        let who = line.member.map_or_else(String::new, |member| member + " ");
+        format!("{who}{} (runbook {})", line.why, line.runbook)
+    };
+    let details = render::blockers(database, why).into_iter().map(detail).collect();
+    let overridable = |against: &[CandidateRejection]| against.iter().any(CandidateRejection::is_overridable);
+    let remedy = match why {
+        FailoverBlocker::NoCandidate(all) if ignores_bound && all.iter().any(|(_, r)| overridable(r)) => {
+            format!("{BOUND_IGNORED}: omit --to to fence the primary and promote any eligible member")
+        }
+        _ => format!("to unblock: {}", render::remedies(database, why).join("; ")),
+    };
+    ApiError::new(code, "nothing was changed", remedy).with_details(details)
 }
 
 fn answer(database: &Database, intent: OperatorRequest, record: Option<&DatabaseRecord>) -> api::DatabaseAnswer {
@@ -201,6 +208,10 @@ fn answer(database: &Database, intent: OperatorRequest, record: Option<&Database
     let to = chosen.map(|choice| choice.to).or(record.switchover_target).map(|id| name(database, id));
     let old = record.primary.map_or_else(|| "the previous primary".to_owned(), |id| name(database, id));
     let new = to.as_deref().unwrap_or("the most up-to-date member");
+    if database.engine == DatabaseEngine::Mysql {
+        let steps = super::group::steps(intent, epoch, &old, to.as_deref());
+        return api::DatabaseAnswer { api_version, epoch: Some(epoch.0), to, steps };
+    }
     let mut steps = match (chosen, intent) {
         (Some(choice), _) => vec![render::promotion(database, choice).message()],
         (None, OperatorRequest::Switchover(_)) => vec![

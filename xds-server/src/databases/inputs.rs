@@ -2,31 +2,11 @@
 
 use tidegate_config::Database;
 use tidegate_controller::Model;
-use tidegate_domain::{
-    ClassIx, Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict,
-};
+use tidegate_domain::{Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict};
 use tidegate_failover::core::coordinator::{CoordinatorInput, MemberInfo};
 
 /// Placeholder country code for a member whose region is not in the fleet.
 const NOWHERE: &str = "ZZ";
-
-/// Logs unknown classes and regions, which make members ineligible, before a failover needs those members.
-pub(crate) fn warn_of_unknown_names(database: &Database, fleet: &Fleet) {
-    let name = &database.name;
-    if class(database, fleet).is_none() {
-        let class = database.class.as_deref().unwrap_or_default();
-        tracing::error!("database {name}: the fleet has no class `{class}`, so no member can become primary");
-    }
-    for member in database.members.iter().filter(|m| m.region.as_ref().and_then(|r| fleet.region(r)).is_none()) {
-        let member = &member.name;
-        tracing::error!("database {name}: the region of {member} is not in the fleet, so it cannot become primary");
-    }
-}
-
-fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
-    let wanted = database.class.as_deref()?;
-    (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == wanted)
-}
 
 /// Derives a database's planning inputs from the latest snapshot.
 pub(crate) fn current_input(database: &Database, model: &Model) -> CoordinatorInput {
@@ -42,7 +22,7 @@ pub(crate) fn current_input(database: &Database, model: &Model) -> CoordinatorIn
 }
 
 /// A region whose clusters are scaled to zero has nothing to probe, and so no verdict. A report from there shows that
-/// it is alive, so a standby in it stays eligible.
+/// it is alive, so a standby in it does not rank last.
 fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
     let mut clusters = model.fleet.kubernetes.clusters.iter().zip(&model.pods.clusters);
     model.verdicts.iter().all(|verdict| verdict.subject != Subject::Region(region))
@@ -56,7 +36,7 @@ pub(crate) fn coordinator_input(
     mask: &PolicyMask,
     verdicts: &[Verdict],
 ) -> CoordinatorInput {
-    let class = class(database, fleet);
+    let class = database.class_in(fleet);
     let members = database.members.iter().filter_map(|member| {
         let region = member.region.as_ref().and_then(|name| fleet.region(name));
         let country = region.map(|region| fleet.regions[region.at()].jurisdiction);
@@ -66,6 +46,7 @@ pub(crate) fn coordinator_input(
             id: member.id,
             jurisdiction: country.or_else(|| Jurisdiction::new(NOWHERE).ok())?,
             permitted: class.zip(region).zip(country).is_some_and(|((class, region), at)| may(class, region, at)),
+            promotable: member.promote,
             health: region.map_or(Health::Unknown, |region| region_health(fleet, verdicts, region)),
             // Without a configured load, every member has enough capacity.
             capacity: database.load.map_or(Some(MilliRps(0)), |_| member.capacity),

@@ -6,8 +6,10 @@
 
 mod commands;
 mod follow;
+mod group;
 mod inputs;
 mod metrics;
+mod reload;
 mod render;
 mod risks;
 mod routes;
@@ -22,20 +24,20 @@ pub(crate) use routes::Routes;
 use crate::cluster::Peers;
 use crate::lock;
 use anyhow::{Result, ensure};
-use inputs::{current_input, warn_of_unknown_names};
+use inputs::current_input;
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
-use tidegate_config::{Database, load_databases};
+use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{FailoverPhase, Mono};
-use tidegate_failover::core::coordinator::CoordinatorInput;
+use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
-    AgentAddress, Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, TransitionEvent,
+    Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, GroupCoordinator, TransitionEvent,
 };
 use tidegate_identity::Identity;
 use tidegate_store::Store;
@@ -58,6 +60,8 @@ pub(crate) struct Databases {
     handles: Mutex<Vec<DatabaseHandle>>,
     /// Whether any databases are configured.
     configured: AtomicBool,
+    /// Changes to the files that are not in effect, and why.
+    ignored_changes: Mutex<Vec<String>>,
     /// The databases' TCP routes, which followers serve too.
     pub routes: Arc<Routes>,
 }
@@ -122,6 +126,47 @@ impl Databases {
         all
     }
 
+    /// The lines of `tidegate check`: one for each finding, or one that there is none.
+    pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
+        let line = |grade: &str, found: String, hint: &str| api::CheckLine {
+            name: "databases can fail over".to_owned(),
+            grade: grade.to_owned(),
+            found,
+            hint: hint.to_owned(),
+        };
+        let mut all: Vec<_> = lock(&self.ignored_changes).iter().map(|why| line("warning", why.clone(), "")).collect();
+        if !model.is_leader && self.configured.load(Ordering::Relaxed) {
+            all.push(line(
+                "warning",
+                "only the leader knows the databases".to_owned(),
+                "run this check against the leader",
+            ));
+        }
+        for (database, snapshot) in self.snapshots() {
+            let (status, name) = (render::line(&database, &snapshot), &database.name);
+            let (before, hint) = (all.len(), format!("run `tidegate explain database {name}`"));
+            let failures = status.risks.iter().map(|risk| format!("database {name}: {risk}")).chain(status.outage);
+            all.extend(failures.map(|found| line("failed", found, &hint)));
+            let misplaced = database.residency_errors(&model.fleet).into_iter();
+            all.extend(misplaced.map(|(what, hint)| line("failed", format!("database {name}: {what}"), hint)));
+            for api::BlockerLine { member, why, remedy, .. } in status.outlook {
+                let member = member.unwrap_or_default();
+                if database.named(&member).is_some_and(|member| member.promote) {
+                    all.push(line(
+                        "warning",
+                        format!("database {name}: {member} {why}"),
+                        &format!("clears when: {remedy}"),
+                    ));
+                }
+            }
+            all.extend(
+                status.warnings.iter().map(|warning| line("warning", format!("database {name}: {warning}"), "")),
+            );
+            all.extend((all.len() == before).then(|| line("ok", format!("database {name}"), "")));
+        }
+        all
+    }
+
     /// Renders the database metrics in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
@@ -170,17 +215,65 @@ pub(crate) struct DatabaseDependencies {
     pub peers: Arc<Peers>,
 }
 
-/// A database and the client for its agents.
+/// A database, the client for its agents, and its coordinator while this server is the leader.
 struct ManagedDatabase {
     database: Arc<Database>,
     agents: Arc<Agents>,
+    running: Option<RunningCoordinator>,
 }
 
-/// Tasks that run while this server is the leader.
-struct RunningCoordinators {
-    inputs: Vec<watch::Sender<CoordinatorInput>>,
+struct RunningCoordinator {
+    handle: DatabaseHandle,
+    input: watch::Sender<CoordinatorInput>,
     /// Aborted on drop.
-    _coordinators: JoinSet<()>,
+    _tasks: JoinSet<()>,
+}
+
+impl ManagedDatabase {
+    fn new(database: Database, deps: &DatabaseDependencies) -> Result<Self> {
+        let members = database.members.iter().map(|member| (member.id, member.agent.as_str()));
+        let agents = Agents::new(database.name.as_str(), members, deps.identity.clone(), deps.insecure_plaintext)?;
+        Ok(Self { database: Arc::new(database), agents: Arc::new(agents), running: None })
+    }
+
+    /// Starts the coordinator if it is not running, and passes it the current input.
+    fn coordinate(
+        &mut self,
+        deps: &DatabaseDependencies,
+        input: CoordinatorInput,
+        newest: impl Fn() -> Option<Arc<Model>> + Send + Sync + 'static,
+    ) -> DatabaseHandle {
+        if let Some(running) = &self.running {
+            running.input.send_if_modified(|before| std::mem::replace(before, input.clone()) != input);
+            return running.handle.clone();
+        }
+        let (database, agents) = (Arc::clone(&self.database), Arc::clone(&self.agents));
+        let (input_out, input) = watch::channel(input);
+        let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
+        let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
+        let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
+        let limits = database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag);
+        let task = CoordinatorTask {
+            records: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
+            agents: Arc::clone(&agents),
+            input,
+            requests,
+            transitions,
+            snapshot,
+            protocol: match database.engine {
+                DatabaseEngine::Postgresql => Box::new(Coordinator::new(LeaseTimes::DEFAULT, limits, boot_time())),
+                DatabaseEngine::Mysql => Box::new(GroupCoordinator::new(limits.lag)),
+            },
+            clock: boot_time,
+        };
+        tracing::info!(database = %database.name, "coordinating failover");
+        let mut tasks = JoinSet::new();
+        tasks.spawn(task.run());
+        tasks.spawn(journal_steps(deps.inputs.clone(), Arc::clone(&database), transitions_in));
+        let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
+        tasks.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest));
+        self.running.insert(RunningCoordinator { handle, input: input_out, _tasks: tasks }).handle.clone()
+    }
 }
 
 /// Coordinates the databases in `dir` whenever the latest `model` shows this server as the leader. Their routes are
@@ -191,34 +284,43 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
     databases: Arc<Databases>,
     model: M,
 ) -> Result<impl Future<Output = ()> + Send + use<M>> {
-    let all = dir.map(|dir| load(dir, &deps)).transpose()?.unwrap_or_default();
+    let mut all = dir.map(|dir| load(dir, &deps)).transpose()?.unwrap_or_default();
     databases.configured.store(!all.is_empty(), Ordering::Relaxed);
-    let (mut routing, newest) = (JoinSet::new(), model.clone());
+    let (mut tasks, newest, (changes, mut changed)) = (JoinSet::new(), model.clone(), mpsc::channel(1));
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
-        routing.spawn(databases.routes.follow(&managed.database, &deps)?);
+        tasks.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    routing.spawn(
+    tasks.spawn(
         Arc::clone(&databases.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)),
     );
+    if let Some(dir) = dir {
+        tasks.spawn(reload::watch(dir.to_owned(), changes));
+    }
     Ok(async move {
-        let _abort_on_drop = routing;
-        let (mut running, mut every) = (None::<RunningCoordinators>, interval(POLL_INTERVAL));
+        let (_abort_on_drop, mut every) = (tasks, interval(POLL_INTERVAL));
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
-            let newest = model.clone();
-            let Some(model) = model().filter(|model| model.is_leader && !all.is_empty()) else {
-                if running.take().is_some() {
+            if let Ok(files) = changed.try_recv() {
+                let ignored = reload::apply(files, &mut all, &databases.routes, &deps);
+                ignored.iter().for_each(|why| tracing::error!("{why}"));
+                *lock(&databases.ignored_changes) = ignored;
+            }
+            let Some(current) = model().filter(|model| model.is_leader) else {
+                if all.iter_mut().filter_map(|managed| managed.running.take()).count() > 0 {
                     tracing::warn!("no longer the leader: stopping database coordinators");
                     databases.set(Vec::new());
                 }
                 continue;
             };
-            let running = running.get_or_insert_with(|| start_coordinators(&deps, &all, &databases, &model, &newest));
-            for (managed, senders) in all.iter().zip(&running.inputs) {
-                let now = databases.input_for(&managed.database, &model);
-                senders.send_if_modified(|input| std::mem::replace(input, now.clone()) != now);
-            }
+            let coordinate = |managed: &mut ManagedDatabase| {
+                let (name, errors) = (&managed.database.name, || managed.database.residency_errors(&current.fleet));
+                for (what, hint) in managed.running.is_none().then(errors).unwrap_or_default() {
+                    tracing::error!("database {name}: {what}; {hint}");
+                }
+                managed.coordinate(&deps, databases.input_for(&managed.database, &current), model.clone())
+            };
+            databases.set(all.iter_mut().map(coordinate).collect());
         }
     })
 }
@@ -232,52 +334,7 @@ fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>>
     ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
     let needs_etcd = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
     ensure!(deps.store.is_shared(), "{needs_etcd}");
-    let managed = |database: Database| {
-        let member = |m: &tidegate_config::DatabaseMember| AgentAddress { id: m.id, agent: m.agent.clone() };
-        let members: Vec<AgentAddress> = database.members.iter().map(member).collect();
-        let (identity, plain) = (deps.identity.clone(), deps.insecure_plaintext);
-        let agents = Arc::new(Agents::new(database.name.as_str(), &members, identity, plain)?);
-        Ok(ManagedDatabase { database: Arc::new(database), agents })
-    };
-    all.into_iter().map(managed).collect()
-}
-
-fn start_coordinators(
-    deps: &DatabaseDependencies,
-    all: &[ManagedDatabase],
-    databases: &Databases,
-    model: &Model,
-    newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static),
-) -> RunningCoordinators {
-    let (mut coordinators, mut senders, mut handles) = (JoinSet::new(), Vec::new(), Vec::new());
-    for ManagedDatabase { database, agents } in all {
-        warn_of_unknown_names(database, &model.fleet);
-        let (input_out, input) = watch::channel(databases.input_for(database, model));
-        let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
-        let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
-        let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
-        let task = CoordinatorTask {
-            records: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
-            agents: Arc::clone(agents),
-            input,
-            requests,
-            transitions,
-            snapshot,
-            times: LeaseTimes::DEFAULT,
-            limits: database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag),
-            clock: boot_time,
-        };
-        tracing::info!(database = %database.name, "coordinating failover");
-        coordinators.spawn(task.run());
-        coordinators.spawn(journal_steps(deps.inputs.clone(), Arc::clone(database), transitions_in));
-        senders.push(input_out);
-        let (database, agents) = (Arc::clone(database), Arc::clone(agents));
-        let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
-        coordinators.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest.clone()));
-        handles.push(handle);
-    }
-    databases.set(handles);
-    RunningCoordinators { inputs: senders, _coordinators: coordinators }
+    all.into_iter().map(|database| ManagedDatabase::new(database, deps)).collect()
 }
 
 /// Journals each failover step.

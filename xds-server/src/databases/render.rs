@@ -1,8 +1,8 @@
 //! Converts database state to API types. Only the leader knows the state of the members.
 
-use crate::databases::{boot_time, phase, risks};
+use crate::databases::{boot_time, group, phase, risks};
 use tidegate_api as api;
-use tidegate_config::{Database, DatabaseMember};
+use tidegate_config::{Database, DatabaseEngine, DatabaseMember};
 use tidegate_domain::{
     CandidateRejection, DataLoss, DatabaseRecord, FailoverBlocker, FailoverPhase, MemberId, PromotionDecision,
 };
@@ -35,22 +35,31 @@ pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::Dat
         Some(FailoverPhase::Blocked(why)) => Some(why),
         _ => snapshot.held.as_ref(),
     };
+    let member = |member| match database.engine {
+        DatabaseEngine::Postgresql => replica(member, snapshot),
+        DatabaseEngine::Mysql => group::describe(replica(member, snapshot), snapshot.group.get(&member.id)),
+    };
     api::DatabaseLine {
         name: database.name.to_string(),
+        engine: database.engine.as_str().to_owned(),
         phase: record.map_or("unread", |record| phase(&record.phase)).to_owned(),
         epoch: record.map_or(0, |record| record.stamp.epoch.0),
         primary: record.and_then(|record| record.primary).map(|id| name(database, id)),
         error: snapshot.read_error.clone(),
         blockers: blocker.map(|why| blockers(database, why)).unwrap_or_default(),
         remedies: blocker.map(|why| remedies(database, why)).unwrap_or_default(),
-        members: database.members.iter().map(|member| replica(member, snapshot)).collect(),
+        members: database.members.iter().map(member).collect(),
         serves,
         outage: risks::outage(database, snapshot),
-        writes_wait_for: record.map_or(database.quorum, |record| record.sync.quorum.min(database.quorum)),
+        writes_wait_for: match database.engine {
+            DatabaseEngine::Postgresql => record.map_or(database.quorum, |r| r.sync.quorum.min(database.quorum)),
+            DatabaseEngine::Mysql => (database.members.len() / 2) as u8,
+        },
         outlook: if serves { refusals(database, &snapshot.outlook) } else { Vec::new() },
         routes: Vec::new(),
         timeline: Vec::new(),
         risks: risks::risks(database, snapshot),
+        warnings: risks::warnings(database, snapshot),
         last_promotion: record.and_then(|record| Some(promotion(database, record.last_promotion.as_ref()?))),
     }
 }
@@ -75,7 +84,15 @@ pub(crate) fn promotion(database: &Database, choice: &PromotionDecision) -> api:
 }
 
 pub(crate) fn remedies(database: &Database, why: &FailoverBlocker) -> Vec<String> {
-    why.remedies().iter().map(|fact| with_names(database, fact)).collect()
+    let FailoverBlocker::NoCandidate(all) = why else {
+        return why.remedies().iter().map(|fact| with_names(database, fact)).collect();
+    };
+    let nearest = all.iter().min_by_key(|(_, all)| (all.contains(&CandidateRejection::NeverPromoted), all.len()));
+    let remedy = |line: api::BlockerLine| format!("{}: {}", line.member.unwrap_or_default(), line.remedy);
+    nearest.map_or_else(
+        || why.remedies(),
+        |one| refusals(database, std::slice::from_ref(one)).into_iter().map(remedy).collect(),
+    )
 }
 
 /// One line per blocker, each with its remedy.
@@ -86,6 +103,7 @@ pub(crate) fn blockers(database: &Database, why: &FailoverBlocker) -> Vec<api::B
         FailoverBlocker::MembersUnreachable(_) => "blocked-restored",
         FailoverBlocker::ProxiesUnconfirmed(_) => "blocked-uncut",
         FailoverBlocker::TooFewPositions { .. } => "blocked-too-few",
+        FailoverBlocker::NoMajority(_) => "blocked-no-majority",
     };
     let remedy = remedies(database, why).join("; ");
     vec![api::BlockerLine { member: None, why: with_names(database, why), remedy, runbook: runbook.to_owned() }]
@@ -96,7 +114,15 @@ fn refusals(database: &Database, all: &[(MemberId, Vec<CandidateRejection>)]) ->
     let line = |(id, refusal): (MemberId, &CandidateRejection)| api::BlockerLine {
         member: Some(name(database, id)),
         why: with_names(database, refusal),
-        remedy: refusal.remedy(),
+        remedy: match refusal {
+            // MySQL's lag only ever refuses a switchover, so no loss can be accepted.
+            CandidateRejection::LagUnknown | CandidateRejection::Lagging { .. }
+                if database.engine == DatabaseEngine::Mysql =>
+            {
+                "it applies the primary's heartbeats in time".to_owned()
+            }
+            _ => refusal.remedy(),
+        },
         runbook: runbook(refusal).to_owned(),
     };
     each.map(line).collect()
@@ -109,7 +135,11 @@ fn runbook(refusal: &CandidateRejection) -> &'static str {
         | CandidateRejection::Unresponsive
         | CandidateRejection::Promised
         | CandidateRejection::NoPosition => "blocked-unwell",
-        CandidateRejection::Unacknowledged | CandidateRejection::NothingRecorded => "blocked-uncounted",
+        CandidateRejection::Unacknowledged
+        | CandidateRejection::NothingRecorded
+        | CandidateRejection::NeverPromoted => "blocked-uncounted",
+        CandidateRejection::NotInGroup => "blocked-no-majority",
+        CandidateRejection::Errant(_) => "blocked-errant",
         CandidateRejection::OtherSystem { .. } | CandidateRejection::OtherTimeline { .. } => "blocked-other-history",
         CandidateRejection::RecordTooOld { .. }
         | CandidateRejection::LagUnknown

@@ -1,8 +1,9 @@
 //! Database alarms: writes have stopped, or one more failure would stop them.
 
-use crate::databases::phase;
 use crate::databases::render::{name, with_names};
-use tidegate_config::Database;
+use crate::databases::{group, phase};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_config::{Database, DatabaseEngine};
 use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId, MemberSet};
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{PostgresState, RecordSummary};
@@ -63,15 +64,18 @@ pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option
 /// One message per current risk to a database.
 pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
     if let Some(why) = &snapshot.read_error {
-        return vec![format!(
-            "its record cannot be read ({why}): no member can be promoted, and the primary serves only while every counted member responds"
-        )];
+        let more = match database.engine {
+            DatabaseEngine::Postgresql => ", and the primary serves only while every counted member responds",
+            DatabaseEngine::Mysql => "",
+        };
+        return vec![format!("its record cannot be read ({why}): no member can be promoted{more}")];
     }
     let Some(record) = snapshot.record.as_ref().filter(|_| serves(snapshot)) else { return Vec::new() };
     let mut all = Vec::new();
     if snapshot.outlook.iter().all(|(_, rejections)| !rejections.is_empty()) {
         all.push("no standby could be promoted".to_owned());
     }
+    all.extend(group::risks(database, snapshot));
     if record.sync.quorum < database.quorum {
         all.push(
             "synchronous replication is not in force: check the primary's synchronous_commit and any ALTER SYSTEM settings"
@@ -82,6 +86,9 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
         let who = name(database, *id);
         let forbidden = rejections.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
+        if rejections.contains(&CandidateRejection::NeverPromoted) {
+            continue;
+        }
         if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
             all.push(format!("{who} is unresponsive but still counted: writes would stop if the store failed"));
         } else if let Some(why) =
@@ -93,4 +100,27 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
         }
     }
     all
+}
+
+/// The agents' findings, and the settings that differ between members.
+pub(crate) fn warnings(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
+    let audits =
+        || database.members.iter().filter_map(|member| Some((member.name.as_str(), snapshot.audits.get(&member.id)?)));
+    let (mut found, mut settings) = (Vec::<(Vec<&str>, &str)>::new(), BTreeMap::<&str, Vec<(&str, &str)>>::new());
+    for (who, audit) in audits() {
+        for warning in &audit.warnings {
+            match found.iter_mut().find(|(_, text)| text == warning) {
+                Some((members, _)) => members.push(who),
+                None => found.push((vec![who], warning)),
+            }
+        }
+        audit.settings.iter().for_each(|(name, value)| settings.entry(name).or_default().push((who, value)));
+    }
+    settings.retain(|_, values| values.iter().map(|(_, value)| value).collect::<BTreeSet<_>>().len() > 1);
+    let differences = settings.into_iter().map(|(name, values)| {
+        let values: Vec<String> = values.iter().map(|(who, value)| format!("`{value}` on {who}")).collect();
+        format!("{name} differs ({}): make it equal", values.join(", "))
+    });
+    let found = found.into_iter().map(|(members, text)| format!("{}: {text}", members.join(", ")));
+    group::errant(database, snapshot).chain(found).chain(differences).collect()
 }

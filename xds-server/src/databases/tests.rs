@@ -60,9 +60,9 @@ fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     assert_eq!((status.phase.as_str(), status.epoch, status.primary.as_deref()), ("blocked", 4, Some("pg-0")));
     let reasons: Vec<_> =
         status.blockers.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.remedy.as_str())).collect();
-    assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers report it healthy"));
+    assert_eq!(reasons[0], (Some("pg-0"), "is down", "its agent answers"));
     assert_eq!((reasons[1].0, reasons[2].0, reasons.len()), (Some("pg-1"), Some("pg-1"), 3));
-    assert_eq!(status.remedies, ["pg-0: the probers report it healthy"]);
+    assert_eq!(status.remedies, ["pg-0: its agent answers"]);
     let standby = &status.members[1];
     assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
     assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));

@@ -6,7 +6,7 @@
 use crate::databases::render::{name, with_names};
 use crate::databases::risks::{replicating, running, serves};
 use anyhow::{anyhow, bail};
-use tidegate_config::Database;
+use tidegate_config::{Database, DatabaseEngine};
 use tidegate_domain::MemberSet;
 use tidegate_failover::DatabaseSnapshot;
 
@@ -24,6 +24,9 @@ pub(crate) fn what_if(
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
         bail!("is already not accepting writes");
     };
+    if database.engine == DatabaseEngine::Mysql {
+        return super::group::what_if(database, snapshot, primary, lost);
+    }
     let (who, quorum, left) =
         (name(database, primary), u32::from(record.sync.quorum), replicating(snapshot).difference(lost).len());
     let waits =

@@ -32,6 +32,18 @@ pub(super) const KUBERNETES: Environment = Environment {
     version: "1.34.3",
     purpose: "tests and the demo run real control planes",
 };
+pub(super) const MYSQL: Environment = Environment {
+    name: "mysql",
+    packages: &["mysql-server"],
+    version: "9.6.0",
+    purpose: "tests and the demo kill the primaries of real replication groups",
+};
+pub(super) const POSTGRESQL: Environment = Environment {
+    name: "postgresql",
+    packages: &["postgresql"],
+    version: "18.6",
+    purpose: "tests run the newest supported version beside Debian's",
+};
 pub(super) const HELM: Environment =
     Environment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0", purpose: "tests install the charts" };
 pub(super) const NODE: Environment = Environment {

@@ -22,6 +22,8 @@ pub struct MemberInfo {
     pub jurisdiction: Jurisdiction,
     /// Whether this data is permitted there.
     pub permitted: bool,
+    /// False for a standby that is declared never to become primary.
+    pub promotable: bool,
     /// The probers' verdict on its region.
     pub health: Health,
     /// The load that it can serve.
@@ -164,12 +166,12 @@ impl Coordinator {
         // ranks behind others that lose no writes. It is also Degraded if it was declared lost under synchronous
         // replication, because whatever made its commits hang may recur.
         let lost_while_synchronous = record.switchover_target.is_none() && record.sync.quorum > 0;
-        let region_health =
-            if record.primary == Some(member) && (lost_while_synchronous || region_health != Health::Healthy) {
-                Health::Degraded
-            } else {
-                region_health
-            };
+        let is_old_primary = record.primary == Some(member);
+        // The same holds for any member whose agent answers: the application that probers check may be failing only
+        // because it has no database.
+        let is_degraded = (is_old_primary && lost_while_synchronous)
+            || (region_health != Health::Healthy && (is_old_primary || response.is_some()));
+        let region_health = if is_degraded { Health::Degraded } else { region_health };
         let unreachable = self.renewal.is_some_and(|renewal| renewal.unreachable);
         verdict(region_health, Liveness { serves, unanswered, silent, unreachable, unleased })
     }
@@ -211,11 +213,12 @@ impl Coordinator {
     }
 
     fn facts(&self, record: &DatabaseRecord, info: MemberInfo, now: Mono) -> MemberFacts {
-        let MemberInfo { id, jurisdiction, permitted, health, capacity } = info;
+        let MemberInfo { id, jurisdiction, permitted, promotable, health, capacity } = info;
         let (status, health) = (self.last_status(id), self.health(record, id, health, now));
         let silent: Millis = now.since(self.last_running(id).unwrap_or(self.started));
         let stopped = self.responded.get(&id).and_then(|response| response.stopped);
-        MemberFacts { id, jurisdiction, permitted, health, capacity, silent, destroyed: false, status, stopped }
+        let destroyed = false;
+        MemberFacts { id, jurisdiction, permitted, promotable, health, capacity, silent, destroyed, status, stopped }
     }
 }
 
@@ -274,6 +277,16 @@ mod tests {
     }
 
     #[test]
+    fn region_verdict_does_not_veto_a_standby_that_answers() {
+        let mut coordinator = new_coordinator();
+        assert_eq!(coordinator.health(&fencing(), B, Health::Down, Mono(0)), Health::Down);
+        coordinator.responded(B, answer(Mono(0)), None);
+        for region in [Health::Down, Health::Unknown] {
+            assert_eq!(coordinator.health(&fencing(), B, region, at_ms(5)), Health::Degraded);
+        }
+    }
+
+    #[test]
     fn signs_of_life_are_cleared_when_the_primary_changes() {
         let mut coordinator = new_coordinator();
         coordinator.responded(B, answer(Mono(0)), Some(Wall(300_000)));
@@ -301,6 +314,7 @@ mod tests {
             id: B,
             jurisdiction: Jurisdiction::new("DE").expect("a country"),
             permitted: true,
+            promotable: true,
             health: Health::Healthy,
             capacity: None,
         };

@@ -3,8 +3,8 @@
 use super::facts::{AgentStatus, MemberFacts, PostgresState, ReplicaStatus};
 use super::{FailoverQuery, fence};
 use tidegate_domain::{
-    CandidateRejection, DataLoss, Epoch, FailoverBlocker, Health, LossBound, MemberId, MemberSet, Millis, Mono,
-    PrimarySample, PromotionDecision, WalPosition, Wall,
+    CandidateRejection, DataLoss, Epoch, FailoverBlocker, Health, LossBound, MemberId, MemberSet, MilliRps, Millis,
+    Mono, PrimarySample, PromotionDecision, WalPosition, Wall,
 };
 
 pub(crate) enum Election {
@@ -140,6 +140,9 @@ fn loss_bound(query: &FailoverQuery, member: &MemberFacts) -> Option<DataLoss> {
 pub(crate) fn outlook(query: &FailoverQuery) -> Vec<(MemberId, Vec<CandidateRejection>)> {
     let evaluate = |member: &MemberFacts| {
         let mut reasons = static_rejections(query, member);
+        if !member.promotable {
+            return (member.id, reasons);
+        }
         reasons.extend(member.status.is_some_and(|answer| answer.promised).then_some(CandidateRejection::Promised));
         reasons.extend(match member.status.map(|answer| answer.postgres) {
             Some(PostgresState::Standby(replica)) => match replica.position() {
@@ -234,7 +237,7 @@ fn rejections(
     furthest: Option<(MemberId, WalPosition)>,
 ) -> Vec<CandidateRejection> {
     let mut reasons = static_rejections(query, member);
-    if reasons.contains(&CandidateRejection::Unacknowledged) {
+    if !member.promotable || reasons.contains(&CandidateRejection::Unacknowledged) {
         // Its responses prove nothing, so there is no need to evaluate them.
         return reasons;
     }
@@ -260,18 +263,22 @@ fn rejections(
 
 /// The reasons to reject `member` that do not depend on its WAL.
 fn static_rejections(query: &FailoverQuery, member: &MemberFacts) -> Vec<CandidateRejection> {
-    let capacity = match (member.capacity, query.facts.load) {
-        (Some(capacity), Some(needs)) => (capacity < needs).then_some(CandidateRejection::TooSmall { capacity, needs }),
-        (None, _) | (_, None) => Some(CandidateRejection::CapacityUnknown),
-    };
     let acknowledged = query.record.membership.acknowledged.contains(member.id);
     let found = [
         (!member.permitted).then_some(CandidateRejection::Forbidden(member.jurisdiction)),
         matches!(member.health, Health::Down | Health::Unknown).then_some(CandidateRejection::Unhealthy(member.health)),
-        (!acknowledged).then_some(CandidateRejection::Unacknowledged),
-        capacity,
+        (!member.promotable).then_some(CandidateRejection::NeverPromoted),
+        (member.promotable && !acknowledged).then_some(CandidateRejection::Unacknowledged),
+        lacks_capacity(member.capacity, query.facts.load),
     ];
     found.into_iter().flatten().collect()
+}
+
+pub(super) fn lacks_capacity(capacity: Option<MilliRps>, load: Option<MilliRps>) -> Option<CandidateRejection> {
+    match (capacity, load) {
+        (Some(capacity), Some(needs)) => (capacity < needs).then_some(CandidateRejection::TooSmall { capacity, needs }),
+        (None, _) | (_, None) => Some(CandidateRejection::CapacityUnknown),
+    }
 }
 
 /// The member's replication status, if it was reported after the fence was proven.

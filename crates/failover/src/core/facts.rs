@@ -94,6 +94,8 @@ pub struct MemberFacts {
     pub jurisdiction: Jurisdiction,
     /// Whether this data is permitted there. False if unknown.
     pub permitted: bool,
+    /// False for a standby that is declared never to become primary.
+    pub promotable: bool,
     /// The probers' verdict on it.
     pub health: Health,
     /// The load that it can serve.

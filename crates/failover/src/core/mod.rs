@@ -9,6 +9,7 @@ pub mod coordinator;
 mod elect;
 mod facts;
 mod fence;
+pub mod group;
 mod renew;
 mod request;
 mod table;
@@ -264,10 +265,14 @@ fn membership(query: &FailoverQuery) -> DatabaseMembership {
 }
 
 /// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
-/// silence yet, and trusts the record until it learns otherwise.
+/// silence yet, and trusts the record until it learns otherwise. A member that is never promoted is never present, so
+/// that no write depends on it.
 fn is_present(query: &FailoverQuery, m: &MemberFacts) -> bool {
     let runs = m.status.is_some_and(|answer| answer.postgres != PostgresState::Stopped);
-    m.silent < query.limits.silence && !m.destroyed && (runs || !query.record.membership.leaving.contains(m.id))
+    m.promotable
+        && m.silent < query.limits.silence
+        && !m.destroyed
+        && (runs || !query.record.membership.leaving.contains(m.id))
 }
 
 /// The record after `event`.

@@ -25,10 +25,7 @@ impl RecordSummary {
     /// Summarises `record`. Returns `None` if it belongs to another store incarnation.
     #[must_use]
     pub fn of(record: &DatabaseRecord, store: Incarnation) -> Option<Self> {
-        let primary = match record.phase {
-            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => record.primary,
-            FailoverPhase::Fencing | FailoverPhase::Promoting(_) | FailoverPhase::Blocked(_) => None,
-        };
+        let primary = record.primary.filter(|_| record.is_serving());
         let ours = record.stamp.incarnation == store;
         let handover = record.phase == FailoverPhase::Fencing && record.switchover_target.is_some();
         ours.then_some(Self {

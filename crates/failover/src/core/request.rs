@@ -44,6 +44,8 @@ pub enum RequestDeclinedError {
     InProgress(FailoverStage),
     /// No restore is waiting for these members: there was none, or they have responded.
     NotAwaited(MemberSet),
+    /// These members of a MySQL group answer, so they are not destroyed.
+    NotDestroyed(MemberSet),
     /// The request is blocked for this reason.
     Blocked(FailoverBlocker),
 }

@@ -56,6 +56,7 @@ fn member(id: MemberId, lsn: u64) -> MemberFacts {
         id,
         jurisdiction: Jurisdiction::new("DE").unwrap(),
         permitted: true,
+        promotable: true,
         health: Health::Healthy,
         capacity: Some(MilliRps(500)),
         silent: Millis(0),

@@ -121,6 +121,7 @@ impl Wire<w::promotion::Proof> for FenceProof {
             Self::ConfirmedStop => Proof::ConfirmedStop(w::Nothing {}),
             Self::LeaseWaitedOut => Proof::LeaseWaitedOut(w::Nothing {}),
             Self::RoutesCut => Proof::RoutesCut(w::Nothing {}),
+            Self::GroupMajority => Proof::GroupMajority(w::Nothing {}),
         }
     }
     fn from_wire(_: Field, msg: w::promotion::Proof) -> Result<Self, RecordError> {
@@ -129,6 +130,7 @@ impl Wire<w::promotion::Proof> for FenceProof {
             Proof::ConfirmedStop(w::Nothing {}) => Self::ConfirmedStop,
             Proof::LeaseWaitedOut(w::Nothing {}) => Self::LeaseWaitedOut,
             Proof::RoutesCut(w::Nothing {}) => Self::RoutesCut,
+            Proof::GroupMajority(w::Nothing {}) => Self::GroupMajority,
         })
     }
 }
@@ -219,6 +221,7 @@ impl Wire<w::FailoverBlocker> for FailoverBlocker {
             Self::TooFewPositions { read, needed, silent } => {
                 Kind::TooFewPositions(w::TooFewPositions { read: *read, needed: *needed, silent: silent.bits() })
             }
+            Self::NoMajority(absent) => Kind::NoMajority(absent.bits()),
             Self::NoCandidate(rejected) => Kind::NoCandidate(w::NoCandidate { rejected: rejected.to_wire() }),
         };
         w::FailoverBlocker { kind: Some(kind) }
@@ -231,6 +234,7 @@ impl Wire<w::FailoverBlocker> for FailoverBlocker {
             Kind::TooFewPositions(w::TooFewPositions { read, needed, silent }) => {
                 Self::TooFewPositions { read, needed, silent: MemberSet::from_bits(silent) }
             }
+            Kind::NoMajority(absent) => Self::NoMajority(MemberSet::from_bits(absent)),
             Kind::NoCandidate(w::NoCandidate { rejected }) => {
                 Self::NoCandidate(parse("FailoverBlocker.rejected", rejected)?)
             }
@@ -265,6 +269,9 @@ impl Wire<w::CandidateRejection> for CandidateRejection {
             Self::Behind { of, bytes } => Kind::Behind(w::Behind { of: of.to_wire(), bytes: *bytes }),
             Self::CapacityUnknown => Kind::CapacityUnknown(nothing),
             Self::TooSmall { capacity: actual, needs } => Kind::TooSmall(mismatch(actual.0, needs.0)),
+            Self::NeverPromoted => Kind::NeverPromoted(nothing),
+            Self::NotInGroup => Kind::NotInGroup(nothing),
+            Self::Errant(count) => Kind::Errant(*count),
         };
         w::CandidateRejection { kind: Some(kind) }
     }
@@ -293,6 +300,9 @@ impl Wire<w::CandidateRejection> for CandidateRejection {
             }
             Kind::Behind(w::Behind { of, bytes }) => Self::Behind { of: parse("CandidateRejection.of", of)?, bytes },
             Kind::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
+            Kind::NeverPromoted(w::Nothing {}) => Self::NeverPromoted,
+            Kind::NotInGroup(w::Nothing {}) => Self::NotInGroup,
+            Kind::Errant(count) => Self::Errant(count),
             Kind::TooSmall(w::Mismatch { actual, expected }) => {
                 Self::TooSmall { capacity: MilliRps(actual), needs: MilliRps(expected) }
             }

@@ -26,14 +26,13 @@ pub(crate) const PARTS: [&str; 9] = [
 /// Outages, each with the divisor applied to `--runs`.
 const OUTAGES: [(&str, Outage, u32); 5] = [
     ("machine-killed", Outage::MachineKilled, 1),
-    ("black-holed", Outage::BlackHoled, 7),
-    ("gray", Outage::Gray, 7),
-    ("postgres-killed", Outage::PostgresKilled, 7),
+    ("black-holed", Outage::BlackHoled, 4),
+    ("gray", Outage::Gray, 4),
+    ("postgres-killed", Outage::PostgresKilled, 4),
     ("switchover", Outage::Switchover, 4),
 ];
-/// For faults that wait for a lease to expire, Patroni runs once per this many Tidegate runs, because it takes three
-/// times as long.
-const PEER_EVERY: u32 = 7;
+/// Patroni takes three times as long, so it runs each fault only about this often.
+const PEER_RUNS: u32 = 5;
 const PEER: &str = "Patroni 4.1.5";
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -108,7 +107,7 @@ impl Bench<'_> {
             let ms = both.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
             self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
             ours.push(ms as f64);
-            if run % PEER_EVERY == 0 || matches!(outage, Outage::PostgresKilled | Outage::Switchover) {
+            if run % (runs / PEER_RUNS).max(1) == 0 {
                 let ms = both.outage(Side::Patroni, outage, run).await?;
                 let never = || format!("no commit within {PEER_TIMEOUT:?}; recording the timeout as its result");
                 self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));

@@ -2,7 +2,7 @@
 
 use super::fleet::{self, EUROPE, Fleet, Region};
 use super::load::{SCHEMA, WriteLoad, app};
-use super::postgres::{bin, chown_to_postgres, init, run_single_user};
+use super::postgres::{bin, chown_to_postgres, init, newest_bin, run_single_user};
 use super::proxy::Routes;
 use super::{DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, output, until};
 use crate::etcd::Etcd;
@@ -13,7 +13,7 @@ use crate::timeline::{Icon, Timeline};
 use anyhow::{Context, Result, ensure};
 use futures::future::select_ok;
 use std::sync::Arc;
-use tidegate_api::DatabaseLine;
+use tidegate_api::{DatabaseLine, ReplicaLine};
 use tokio::process::Command;
 use tokio_postgres::Client;
 
@@ -33,11 +33,24 @@ pub struct TestDatabaseSpec {
     pub servers: usize,
     /// TCP routes declared in the database's configuration.
     pub routes: Option<Routes>,
+    /// Use the newest supported PostgreSQL instead of Debian's.
+    pub newest: bool,
+    /// PostgreSQL settings, as `NAME = VALUE`.
+    pub settings: &'static [&'static str],
 }
 
 impl Default for TestDatabaseSpec {
     fn default() -> Self {
-        Self { regions: EUROPE.to_vec(), writes_wait_for: 1, lag_max: None, store_members: 1, servers: 1, routes: None }
+        Self {
+            regions: EUROPE.to_vec(),
+            writes_wait_for: 1,
+            lag_max: None,
+            store_members: 1,
+            servers: 1,
+            routes: None,
+            newest: false,
+            settings: &[],
+        }
     }
 }
 
@@ -61,9 +74,9 @@ impl TestDatabaseSpec {
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
-pub struct TestDatabase {
-    /// `pg-a`, `pg-b` and `pg-c`.
-    pub members: Vec<Member>,
+pub struct TestDatabase<M = Member> {
+    /// `pg-a`, `pg-b` and `pg-c`, or `my-a`, `my-b` and `my-c`.
+    pub members: Vec<M>,
     /// One of these is the failover coordinator.
     pub servers: Vec<Server>,
     /// The shared etcd. Each agent tries the member with its own index first.
@@ -71,69 +84,40 @@ pub struct TestDatabase {
     pub fleet: Fleet,
     pub(super) api: server_api::ApiClient,
     secrets: Secrets,
+    /// The keys of the database's `spec`, apart from its members and routes.
+    pub(super) head: Vec<String>,
+    pub(super) routes: Option<Routes>,
     pub testbed: Arc<DatabaseTestbed>,
 }
 
-impl TestDatabase {
-    /// Whether PostgreSQL and etcd are installed.
-    #[must_use]
-    pub fn is_available() -> bool {
-        bin().is_some() && on_path("etcd").is_some()
-    }
-
-    /// Creates the database, starts everything, and waits until it is [steady](Self::steady).
-    pub async fn start(testbed: Arc<DatabaseTestbed>, spec: &TestDatabaseSpec) -> Result<Self> {
-        let mut db = Self::start_unmanaged(testbed, spec, "payroll/eu").await?;
-        db.fleet = Fleet::start(&db.testbed, &db.servers, &db.secrets)?;
-        db.servers.iter_mut().try_for_each(Server::start)?;
-        db.steady().await.with_context(|| db.logs())?;
-        Ok(db)
-    }
-
-    /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
-    pub(crate) async fn start_unmanaged(
+impl<M: Sync> TestDatabase<M> {
+    /// Starts etcd, and prepares the CA and the servers.
+    pub(super) async fn without_members(
         testbed: Arc<DatabaseTestbed>,
         spec: &TestDatabaseSpec,
-        class: &str,
+        head: Vec<String>,
     ) -> Result<Self> {
-        let store = testbed.etcd(spec.store_members).await?;
-        let store_url = |i: usize| store.store_url_preferring(i % spec.store_members, PREFIX);
-        let secrets = programs::secrets(&testbed.paths)?;
+        let (store, secrets) = (testbed.etcd(spec.store_members).await?, programs::secrets(&testbed.paths)?);
         output(Command::new(testbed.program("tidegate")?).args(["pki", "init", "--dir"]).arg(testbed.folder())).await?;
         chown_to_postgres(&testbed.paths.file("ca.pem"))?;
-        let (mut members, mut servers) = (Vec::new(), Vec::new());
-        for (i, region) in spec.regions.iter().enumerate() {
-            members.push(Member::new(&testbed, i, *region, store_url(i)).await?);
-        }
+        let mut servers = Vec::new();
         for i in 0..spec.servers {
-            servers.push(Server::new(&testbed, i, store_url(i), secrets.clone()).await?);
+            let store_url = store.store_url_preferring(i % spec.store_members, PREFIX);
+            servers.push(Server::new(&testbed, i, store_url, secrets.clone()).await?);
         }
-        fleet::write_database(&testbed, &members, spec, class)?;
-        let first = members.first().context("a database needs a member")?;
-        init(&first.data()).await?;
-        run_single_user(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}"))
-            .await?;
-        // The evidence parser expects Unix timestamps.
-        run_single_user(&first.data(), "alter system set log_line_prefix = '%n '").await?;
-        first.bootstrap().await?;
-        members.iter_mut().try_for_each(Member::start)?;
         let api = server_api::ApiClient::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
-        Ok(Self { members, servers, store, fleet: Fleet::default(), api, secrets, testbed })
+        let (members, fleet, routes) = (Vec::new(), Fleet::default(), spec.routes);
+        Ok(Self { members, servers, store, fleet, api, secrets, head, routes, testbed })
     }
 
-    /// Flags that let another deployment's server replace the first server here.
-    pub(crate) fn coordinator_flags(&self) -> Vec<String> {
-        let own = vec![
-            format!("--store={}", self.servers[0].store),
-            format!("--cost-dir={}", self.testbed.paths.file("cost").display()),
-        ];
-        [own, self.servers[0].coordinator_flags()].concat()
+    /// The `--store` of the member with this index.
+    pub(super) fn store_url(&self, i: usize) -> String {
+        self.store.store_url_preferring(i % self.store.clients().len(), PREFIX)
     }
 
-    /// Directs further queries to `api` and waits until the database is steady.
-    pub(crate) async fn managed_by(&mut self, api: server_api::ApiClient) -> Result<()> {
-        self.api = api;
-        self.steady().await.map(drop).with_context(|| self.logs())
+    pub(super) fn start_servers(&mut self) -> Result<()> {
+        self.fleet = Fleet::start(&self.testbed, &self.servers, &self.secrets)?;
+        self.servers.iter_mut().try_for_each(Server::start)
     }
 
     /// Runs `tidegate` with an admin token and returns its standard output.
@@ -159,14 +143,95 @@ impl TestDatabase {
         })
         .await
     }
+}
+
+impl TestDatabase {
+    /// Whether PostgreSQL and etcd are installed.
+    #[must_use]
+    pub fn is_available() -> bool {
+        bin().is_some() && on_path("etcd").is_some()
+    }
+
+    /// Creates the database, starts everything, and waits until it is [steady](Self::steady).
+    pub async fn start(testbed: Arc<DatabaseTestbed>, spec: &TestDatabaseSpec) -> Result<Self> {
+        let mut db = Self::start_unmanaged(testbed, spec, "payroll/eu").await?;
+        db.start_servers()?;
+        db.steady().await.with_context(|| db.logs())?;
+        Ok(db)
+    }
+
+    /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
+    pub(crate) async fn start_unmanaged(
+        testbed: Arc<DatabaseTestbed>,
+        spec: &TestDatabaseSpec,
+        class: &str,
+    ) -> Result<Self> {
+        let bin = if spec.newest { newest_bin(testbed.folder()).await? } else { bin().context("no PostgreSQL")? };
+        let lag = spec.lag_max.map(|lag| format!("lagMax: {lag}"));
+        let head =
+            [format!("writesWaitFor: {}", spec.writes_wait_for), format!("class: {class}")].into_iter().chain(lag);
+        let mut db = Self::without_members(testbed, spec, head.collect()).await?;
+        for (i, region) in spec.regions.iter().enumerate() {
+            db.members.push(Member::new(&db.testbed, i, *region, db.store_url(i), bin.clone()).await?);
+        }
+        db.write_file()?;
+        let first = db.members.first().context("a database needs a member")?;
+        init(&bin, &first.data()).await?;
+        // The evidence parser expects Unix timestamps.
+        let settings = ["log_line_prefix = '%n '"]
+            .iter()
+            .chain(spec.settings)
+            .map(|setting| format!("\nalter system set {setting}"));
+        let roles = format!("create role tidegate_standby superuser replication login; {SCHEMA}");
+        run_single_user(&bin, &first.data(), &(roles + &settings.collect::<String>())).await?;
+        first.bootstrap().await?;
+        db.members.iter_mut().try_for_each(Member::start)?;
+        Ok(db)
+    }
+
+    /// Writes the current members into the database's file, which running agents and servers reread.
+    pub fn write_file(&self) -> Result<()> {
+        fleet::write_database(&self.testbed, &self.head, self.members.iter().map(Member::entry), self.routes)
+    }
+
+    /// Declares and starts one more member.
+    pub async fn add_member(&mut self, promote: bool) -> Result<()> {
+        let (i, bin) = (self.members.len(), self.members[0].bin.clone());
+        let mut member = Member::new(&self.testbed, i, EUROPE[i], self.store_url(i), bin).await?;
+        member.promote = promote;
+        self.members.push(member);
+        self.write_file()?;
+        self.members[i].start()
+    }
+
+    /// Flags that let another deployment's server replace the first server here.
+    pub(crate) fn coordinator_flags(&self) -> Vec<String> {
+        let own = vec![
+            format!("--store={}", self.servers[0].store),
+            format!("--cost-dir={}", self.testbed.paths.file("cost").display()),
+        ];
+        [own, self.servers[0].coordinator_flags()].concat()
+    }
+
+    /// Directs further queries to `api` and waits until the database is steady.
+    pub(crate) async fn managed_by(&mut self, api: server_api::ApiClient) -> Result<()> {
+        self.api = api;
+        self.steady().await.map(drop).with_context(|| self.logs())
+    }
 
     /// Waits until the primary accepts writes and all other members are streaming and promotable. Returns the primary's
     /// index.
     pub async fn steady(&self) -> Result<usize> {
         until("the database is steady", TIMEOUT, || async {
             let (_, line) = self.coordinator().await?;
-            let ready = line.outlook.iter().all(|blocker| blocker.runbook == "blocked-forbidden");
-            let healthy = line.members.iter().all(|m| m.counted && m.health == "healthy" && m.position.is_some());
+            let ready =
+                line.outlook.iter().all(|b| b.runbook == "blocked-forbidden" || b.why.contains("promote: false"));
+            let is_fit = |(shown, member): (&ReplicaLine, &Member)| {
+                let is_healthy = shown.health == "healthy" || (shown.health == "degraded" && self.fleet.is_down);
+                is_healthy && shown.counted == member.promote && shown.position.is_some()
+            };
+            let healthy =
+                line.members.len() == self.members.len() && line.members.iter().zip(&self.members).all(is_fit);
             ensure!(line.phase == "steady" && line.error.is_none() && ready && healthy, "{line:?}");
             let primary = self.members.iter().position(|m| Some(&m.name) == line.primary.as_ref());
             let primary = primary.context("no primary")?;

@@ -57,6 +57,18 @@ impl WriteEvidence {
         Ok(all)
     }
 
+    /// Evidence about a MySQL group, from the agents' logs in member order. A member counts as open until the next one is.
+    pub(super) fn of_group(mut acks: Vec<Ack>, surviving: BTreeSet<i64>, logs: &[String]) -> Result<Self> {
+        let opened = logs.iter().enumerate().map(|(member, log)| spans(member, log, &[]));
+        let mut spans = opened.collect::<Result<Vec<_>>>()?.concat();
+        spans.sort_by_key(|span| span.from_ns);
+        for i in 1..spans.len() {
+            spans[i - 1].to_ns = spans[i].from_ns;
+        }
+        acks.sort_by_key(|ack| ack.acked_ns);
+        Ok(Self { acks, surviving, spans, ..Self::default() })
+    }
+
     /// Acknowledged rows that the primary does not have.
     pub fn lost(&self) -> impl Iterator<Item = &Ack> {
         self.acks.iter().filter(|ack| !self.surviving.contains(&ack.id))
@@ -110,7 +122,7 @@ fn spans(member_index: usize, log: &str, killed_ns: &[u64]) -> Result<Vec<GateIn
             let value = line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
             value.with_context(|| format!("no `{key}` in: {line}"))
         };
-        if line.contains("the gate opens") {
+        if line.contains("the gate opens") || line.contains("the primary accepts writes") {
             let from_ns = field("boottime_ns=")?;
             let to_ns = killed_ns.iter().copied().find(|at| *at >= from_ns).unwrap_or(u64::MAX);
             all.push(GateInterval { member: member_index, epoch: field("epoch=")?, from_ns, to_ns });

@@ -1,11 +1,12 @@
 //! The fleet that hosts the members: its configuration, one endpoint per region, and the probers that check them.
 
 use super::postgres::chown_to_postgres;
+use super::proxy::Routes;
 use super::testbed::{DatabaseTestbed, Host, flags};
-use super::{DATABASE, Member, Server, TestDatabaseSpec};
+use super::{DATABASE, Server};
 use crate::process::ChildProcess;
 use crate::programs::Secrets;
-use anyhow::Result;
+use anyhow::{Result, bail};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -33,6 +34,8 @@ const OUTSIDE: &str = "outside/lab";
 pub struct Fleet {
     /// One per region of [`EUROPE`], then one for [`FORBIDDEN`]. Killing an endpoint takes its region down.
     pub endpoints: Vec<ChildProcess>,
+    /// The application fails everywhere.
+    pub(super) is_down: bool,
     _probers_and_references: Vec<ChildProcess>,
 }
 
@@ -76,7 +79,15 @@ impl Fleet {
         std::fs::create_dir(testbed.paths.file("fleet"))?;
         std::fs::write(testbed.paths.file("fleet/places.yaml"), locations)?;
         std::fs::write(testbed.paths.file("fleet/service.yaml"), service)?;
-        Ok(Self { endpoints, _probers_and_references: others })
+        Ok(Self { endpoints, is_down: false, _probers_and_references: others })
+    }
+
+    /// Kills every endpoint, as if the application's health check needed a database that is gone.
+    pub async fn fail_everywhere(&mut self) {
+        for endpoint in &mut self.endpoints {
+            endpoint.kill().await;
+        }
+        self.is_down = true;
     }
 }
 
@@ -85,32 +96,37 @@ pub(super) fn database_file(testbed: &DatabaseTestbed) -> PathBuf {
     testbed.paths.file(&format!("{DATABASE}.yaml"))
 }
 
-pub(super) fn write_database(
+/// A member's line in that file.
+pub(super) struct MemberEntry<'a> {
+    pub(super) name: &'a str,
+    pub(super) host: Host,
+    pub(super) region: Region,
+    pub(super) agent: SocketAddr,
+    /// Its other keys.
+    pub(super) more: String,
+}
+
+/// Replaces the file. `head` has the keys of `spec` apart from the members and routes.
+pub(super) fn write_database<'a>(
     testbed: &DatabaseTestbed,
-    members: &[Member],
-    layout: &TestDatabaseSpec,
-    class: &str,
+    head: &[String],
+    members: impl Iterator<Item = MemberEntry<'a>>,
+    routes: Option<Routes>,
 ) -> Result<()> {
-    let lag = layout.lag_max.map(|lag| format!("\n  lagMax: {lag}")).unwrap_or_default();
-    let mut spec = format!("{lag}\n  writesWaitFor: {}\n  class: {class}\n  members:\n", layout.writes_wait_for);
-    for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
-        spec += &format!(
-            "    - name: {name}
-      number: {number}
-      region: {}
-      agent: https://{agent}
-      writer: {writer}
-      replication: {replication}
-      reader: {reader}
-",
-            region.name
-        );
+    let mut spec: String = head.iter().flat_map(|line| ["\n  ", line]).collect();
+    spec.extend(
+        routes.map(|Routes { writer, reader }| format!("\n  routes: {{ writer: {writer}, reader: {reader} }}")),
+    );
+    spec += "\n  members:\n";
+    for MemberEntry { name, host, region: Region { name: region, .. }, agent, more } in members {
+        let Host::Member(number) = host else { bail!("{name} is not on a member's host") };
+        spec +=
+            &format!("    - {{ name: {name}, number: {number}, region: {region}, agent: https://{agent}, {more} }}\n");
     }
-    if let Some(routes) = layout.routes {
-        spec += &format!("  routes:\n    writer: {}\n    reader: {}\n", routes.writer, routes.reader);
-    }
-    std::fs::write(database_file(testbed), document("Database", DATABASE, &spec))?;
-    chown_to_postgres(&database_file(testbed))
+    let next = database_file(testbed).with_extension("new");
+    std::fs::write(&next, document("Database", DATABASE, &spec))?;
+    chown_to_postgres(&next)?;
+    Ok(std::fs::rename(next, database_file(testbed))?)
 }
 
 fn document(kind: &str, name: &str, spec: &str) -> String {

@@ -59,9 +59,13 @@ impl WriteLoad {
     /// Starts one client per address.
     #[must_use]
     pub fn start(addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
+        Self::of::<Client>(addresses)
+    }
+
+    pub(super) fn of<S: Session>(addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
         let log = Arc::default();
-        let clients =
-            addresses.into_iter().enumerate().map(|(target, at)| write(target, at, Arc::clone(&log))).collect();
+        let clients = addresses.into_iter().enumerate().map(|(target, at)| write::<S>(target, at, Arc::clone(&log)));
+        let clients = clients.collect();
         Self { log, _clients: clients }
     }
 
@@ -114,18 +118,39 @@ pub async fn app(target: SocketAddr) -> Result<Client> {
     connect(config.keepalives_idle(Duration::from_secs(1)).keepalives_interval(Duration::from_secs(1))).await
 }
 
-async fn write(target: usize, at: SocketAddr, log: Arc<Mutex<WriteLog>>) {
+/// A client's connection to one kind of database.
+pub(super) trait Session: Sized + Send + 'static {
+    /// Also returns the index of the member that serves it, if that can differ from the address's index.
+    fn open(at: SocketAddr) -> impl Future<Output = Result<(Self, Option<usize>)>> + Send;
+    /// Returns whether the statement was acknowledged.
+    fn run(&mut self, statement: String) -> impl Future<Output = bool> + Send;
+    fn has_ended(&self) -> bool;
+}
+
+impl Session for Client {
+    async fn open(at: SocketAddr) -> Result<(Self, Option<usize>)> {
+        Ok((app(at).await?, None))
+    }
+    async fn run(&mut self, statement: String) -> bool {
+        self.batch_execute(&statement).await.is_ok()
+    }
+    fn has_ended(&self) -> bool {
+        self.is_closed()
+    }
+}
+
+async fn write<S: Session>(target: usize, at: SocketAddr, log: Arc<Mutex<WriteLog>>) {
     loop {
-        let Ok(client) = app(at).await else {
+        let Ok((mut client, member)) = S::open(at).await else {
             sleep(RETRY).await;
             continue;
         };
         let mut served = false;
-        while served || !client.is_closed() {
+        while served || !client.has_ended() {
             let (id, sent_ns) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), now_ns());
-            let acked = client.batch_execute(&format!("insert into written values ({id})")).await.is_ok();
+            let acked = client.run(format!("insert into written values ({id})")).await;
             if acked {
-                lock(&log).acks.push(Ack { id, member: target, sent_ns, acked_ns: now_ns() });
+                lock(&log).acks.push(Ack { id, member: member.unwrap_or(target), sent_ns, acked_ns: now_ns() });
             } else if served {
                 lock(&log).failed += 1;
             }

@@ -1,11 +1,12 @@
 //! A database member: its watchdog, agent and PostgreSQL, each of which can be killed, paused and restarted.
 
-use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all, unprivileged_command};
+use super::fleet::MemberEntry;
+use super::postgres::{chown_to_postgres, connect, processes, signal_all, unprivileged_command};
 use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Region, certificate, output};
 use crate::clock::now_ns;
 use crate::process::ChildProcess;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,9 @@ pub enum MemberProcess {
 /// Every component on a member's host.
 pub const ALL_PROCESSES: &[MemberProcess] = &[MemberProcess::Agent, MemberProcess::Watchdog, MemberProcess::Postgres];
 
+/// A path at which each member sees its own directory, as separate hosts would. Tablespaces need that.
+pub const OWN_DIRECTORY: &str = "/proc/self/fd/9";
+
 #[derive(Debug)]
 pub struct Member {
     /// `pg-a`, `pg-b` or `pg-c`.
@@ -41,6 +45,12 @@ pub struct Member {
     /// Gate address for readers.
     pub reader: SocketAddr,
     pub metrics: SocketAddr,
+    /// Whether it may become primary.
+    pub promote: bool,
+    /// Directory of PostgreSQL's programs.
+    pub bin: PathBuf,
+    /// More flags for the agent, applied at its next start.
+    pub flags: Vec<String>,
     /// The agent's environment, applied at its next start.
     pub env: Vec<(String, String)>,
     /// Value of `--store`, applied at the next start.
@@ -58,6 +68,7 @@ impl Member {
         number: usize,
         region: Region,
         store: String,
+        bin: PathBuf,
     ) -> Result<Self> {
         let host = Host::Member(number);
         let member = Self {
@@ -69,6 +80,9 @@ impl Member {
             replication: testbed.address(host)?,
             reader: testbed.address(host)?,
             metrics: testbed.address(host)?,
+            promote: true,
+            bin,
+            flags: Vec::new(),
             env: Vec::new(),
             store,
             killed_ns: Vec::new(),
@@ -82,6 +96,12 @@ impl Member {
         }
         certificate(testbed, "agent", &format!("{DATABASE}.{}", member.name), host, &member.file("own.pem")).await?;
         Ok(member)
+    }
+
+    pub(super) fn entry(&self) -> MemberEntry<'_> {
+        let Self { name, region, host, agent, writer, replication, reader, promote, .. } = self;
+        let more = format!("writer: {writer}, replication: {replication}, reader: {reader}, promote: {promote}");
+        MemberEntry { name, host: *host, region: *region, agent: *agent, more }
     }
 
     /// A path in the member's directory. `state` is the agent's `--state-dir`, and `run` holds the sockets.
@@ -144,33 +164,48 @@ impl Member {
 
     /// Starts the watchdog and agent if they are not running.
     pub fn start(&mut self) -> Result<()> {
-        let (testbed, program) = (&self.testbed, self.testbed.shared_program("replica-agent")?);
+        let program = vec![self.testbed.shared_program("replica-agent")?.display().to_string()];
         if self.watchdog_process.is_none() {
-            let name = format!("{} guard", self.name);
             self.watchdog_process =
-                Some(testbed.start_unprivileged(&name, self.host, &program, self.subcommand_args("guard")?)?);
+                Some(self.spawn("guard", [program.clone(), self.subcommand_args("guard")].concat())?);
         }
         if self.agent_process.is_none() {
             // Set the environment after switching user; otherwise a preloaded library would create its files as root.
-            let env = self.env.iter().map(|(name, value)| format!("{name}={value}"));
-            let command = env.chain([program.display().to_string()]).collect();
-            let args = [command, self.subcommand_args("run")?, self.identity_args(), self.listener_args()];
-            let name = format!("{} agent", self.name);
-            self.agent_process = Some(testbed.start_unprivileged(&name, self.host, Path::new("env"), args.concat())?);
+            let env = self.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let args = [
+                env,
+                program,
+                self.subcommand_args("run"),
+                self.identity_args(),
+                self.listener_args(),
+                self.flags.clone(),
+            ];
+            self.agent_process = Some(self.spawn("agent", args.concat())?);
         }
         Ok(())
+    }
+
+    /// Runs `env` with these arguments, and with [`OWN_DIRECTORY`].
+    fn spawn(&self, part: &str, args: Vec<String>) -> Result<ChildProcess> {
+        let shell = vec!["-c".to_owned(), "exec env \"$@\" 9<\"$0\"".to_owned(), self.file("").display().to_string()];
+        self.testbed.start_unprivileged(
+            &format!("{} {part}", self.name),
+            self.host,
+            Path::new("sh"),
+            [shell, args].concat(),
+        )
     }
 
     /// Writes the database's initial record, with this member as primary.
     pub(super) async fn bootstrap(&self) -> Result<()> {
         let mut command = unprivileged_command(&self.testbed.shared_program("replica-agent")?, "KILL");
-        output(command.args(self.subcommand_args("found")?).args(self.identity_args())).await.map(drop)
+        output(command.args(self.subcommand_args("found")).args(self.identity_args())).await.map(drop)
     }
 
-    fn subcommand_args(&self, verb: &str) -> Result<Vec<String>> {
-        let (data, bin, run) = (self.data(), bin().context("no PostgreSQL")?, self.file("run"));
+    fn subcommand_args(&self, verb: &str) -> Vec<String> {
+        let (data, bin, run) = (self.data(), &self.bin, self.file("run"));
         let owned = flags(&[("--data", &data.display()), ("--bin", &bin.display()), ("--run", &run.display())]);
-        Ok([vec![verb.to_owned()], owned].concat())
+        [vec![verb.to_owned()], owned].concat()
     }
 
     fn identity_args(&self) -> Vec<String> {

@@ -17,11 +17,27 @@ const USER: &str = "postgres";
 /// Debian's installation root, with one directory per version.
 const INSTALLED: &str = "/usr/lib/postgresql";
 
-/// Binary directory of the newest installed PostgreSQL.
+/// Binary directory of the PostgreSQL that most tests use: `TIDEGATE_POSTGRES_BIN`, or else the newest of Debian's.
 #[must_use]
 pub fn bin() -> Option<PathBuf> {
+    if let Some(named) = std::env::var_os("TIDEGATE_POSTGRES_BIN") {
+        return Some(named.into());
+    }
     let found = std::fs::read_dir(INSTALLED).ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     found.filter(|bin| bin.join("postgres").is_file()).max()
+}
+
+/// Binary directory of the newest supported PostgreSQL, which `cargo xtask setup` installs. If the PostgreSQL user cannot
+/// reach it, it is copied into `folder`.
+pub async fn newest_bin(folder: &Path) -> Result<PathBuf> {
+    let installed = crate::kubernetes::tools().join("postgresql");
+    ensure!(installed.exists(), "no {}: run `cargo xtask setup`", installed.display());
+    if output(unprivileged_command(&installed.join("bin/postgres"), "KILL").arg("--version")).await.is_ok() {
+        return Ok(installed.join("bin"));
+    }
+    output(Command::new("cp").arg("-a").arg(installed).arg(folder)).await?;
+    output(Command::new("chmod").args(["-R", "a+rX"]).arg(folder.join("postgresql"))).await?;
+    Ok(folder.join("postgresql/bin"))
 }
 
 /// Builds a command that runs as a user PostgreSQL accepts and receives `death_signal` when this process exits.
@@ -48,10 +64,9 @@ pub(super) fn unprivileged(program: &Path, death_signal: &str) -> Vec<String> {
 pub fn processes(folder: &Path) -> Vec<i32> {
     let all = std::fs::read_dir("/proc").into_iter().flatten();
     let pids = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let below = |pid: i32, link, dir: &Path| {
-        std::fs::read_link(format!("/proc/{pid}/{link}")).is_ok_and(|to| to.starts_with(dir))
-    };
-    pids.filter(|pid| below(*pid, "cwd", folder) && below(*pid, "exe", Path::new(INSTALLED))).collect()
+    let link = |pid: i32, name| std::fs::read_link(format!("/proc/{pid}/{name}"));
+    let is_postgres = |pid| link(pid, "exe").is_ok_and(|exe| exe.with_file_name("postgres").is_file());
+    pids.filter(|pid| link(*pid, "cwd").is_ok_and(|cwd| cwd.starts_with(folder)) && is_postgres(*pid)).collect()
 }
 
 /// Signals all PostgreSQL processes under `folder`.
@@ -72,17 +87,16 @@ pub fn chown_to_postgres(path: &Path) -> Result<()> {
 }
 
 /// Creates an empty database cluster in `data`.
-pub async fn init(data: &Path) -> Result<()> {
-    let program = bin().context("no PostgreSQL")?.join("initdb");
-    let mut command = unprivileged_command(&program, "KILL");
+pub async fn init(bin: &Path, data: &Path) -> Result<()> {
+    let mut command = unprivileged_command(&bin.join("initdb"), "KILL");
     command.args(["--no-sync", "--data-checksums", "--auth=trust", "--username=postgres", "--pgdata"]).arg(data);
     // Keep segments small: each promotion starts a new one, and each rewind copies them all.
     output(command.arg("--wal-segsize=1")).await.map(drop)
 }
 
 /// Runs statements in single-user mode on a stopped cluster.
-pub async fn run_single_user(data: &Path, statements: &str) -> Result<()> {
-    let mut command = unprivileged_command(&bin().context("no PostgreSQL")?.join("postgres"), "KILL");
+pub async fn run_single_user(bin: &Path, data: &Path, statements: &str) -> Result<()> {
+    let mut command = unprivileged_command(&bin.join("postgres"), "KILL");
     command.args(["--single", "-F", "-D"]).arg(data).arg("postgres");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().context("no input")?.write_all(format!("{statements}\n").as_bytes()).await?;
@@ -104,9 +118,9 @@ impl Postgres {
     pub async fn start() -> Result<Self> {
         let folder = tempfile::tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
-        let data = folder.path().join("data");
-        init(&data).await?;
-        let mut command = unprivileged_command(&bin().context("no PostgreSQL")?.join("postgres"), "QUIT");
+        let (bin, data) = (bin().context("no PostgreSQL")?, folder.path().join("data"));
+        init(&bin, &data).await?;
+        let mut command = unprivileged_command(&bin.join("postgres"), "QUIT");
         let log = std::fs::File::create(folder.path().join("log"))?;
         command.stdout(log.try_clone()?).stderr(log).arg("-D").arg(&data);
         command.args(["-c", "listen_addresses=", "-c", "fsync=off", "-k"]).arg(folder.path());

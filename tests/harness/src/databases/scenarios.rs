@@ -1,6 +1,7 @@
 //! The demo's database scenarios. Each runs on its own test database under a write load, and [`outcome`] computes the
 //! results.
 
+mod mysql;
 pub(crate) mod outcome;
 
 use super::{
@@ -22,10 +23,12 @@ pub(crate) enum DatabaseScenario {
     Switchover,
     LagRefused,
     ForbiddenCandidate,
+    MysqlFailover,
 }
 
 impl DatabaseScenario {
-    pub(crate) const ALL: [Self; 4] = [Self::Failover, Self::Switchover, Self::LagRefused, Self::ForbiddenCandidate];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Failover, Self::Switchover, Self::LagRefused, Self::ForbiddenCandidate, Self::MysqlFailover];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -33,6 +36,7 @@ impl DatabaseScenario {
             Self::Switchover => "database-switchover",
             Self::LagRefused => "lag-refused",
             Self::ForbiddenCandidate => "forbidden-candidate",
+            Self::MysqlFailover => "mysql-failover",
         }
     }
 
@@ -42,13 +46,14 @@ impl DatabaseScenario {
             Self::Switchover => "An operator moves the primary to another cloud under load",
             Self::LagRefused => "The standbys lag by over 10 s: promotion waits until an operator accepts the loss",
             Self::ForbiddenCandidate => "The most up-to-date standby is in a forbidden region and is never promoted",
+            Self::MysqlFailover => "A MySQL primary dies; its group elects another, and both proxies follow",
         }
     }
 
     fn spec(self) -> TestDatabaseSpec {
         let asynchronous = TestDatabaseSpec::asynchronous();
         match self {
-            Self::Failover => TestDatabaseSpec::default(),
+            Self::Failover | Self::MysqlFailover => TestDatabaseSpec::default(),
             Self::Switchover | Self::LagRefused => asynchronous,
             Self::ForbiddenCandidate => {
                 TestDatabaseSpec { regions: vec![EUROPE[0], FORBIDDEN, EUROPE[2]], ..asynchronous }
@@ -58,8 +63,11 @@ impl DatabaseScenario {
 
     /// Runs the scenario and writes its raw file into `runs`. Failures are recorded in that file.
     pub(crate) async fn run(self, runs: &Path, timeline: &Timeline) -> Result<()> {
-        ensure!(TestDatabase::is_available(), "`{}` needs PostgreSQL and etcd: run `cargo xtask setup`", self.name());
         timeline.title(self.name(), self.headline());
+        if self == Self::MysqlFailover {
+            return mysql::run(timeline).await?.write(runs, self.name());
+        }
+        ensure!(TestDatabase::is_available(), "`{}` needs PostgreSQL and etcd: run `cargo xtask setup`", self.name());
         let db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &self.spec()).await?;
         let api = db.api.clone();
         let mut execution = ScenarioRun { load: db.load(), db, timeline, outcome: DatabaseOutcome::default() };
@@ -102,7 +110,7 @@ impl ScenarioRun<'_> {
         self.load.run_for(2 * SECOND).await?;
         self.timeline.block(&self.db.tidegate(&["replicas"]).await?);
         match scenario {
-            DatabaseScenario::Failover => self.kill_primary().await,
+            DatabaseScenario::Failover | DatabaseScenario::MysqlFailover => self.kill_primary().await,
             DatabaseScenario::Switchover => {
                 self.begin();
                 self.run_cli(&["switchover", DATABASE, "--to", EUROPE[1].name, "--reason", "maintenance"]).await?;

@@ -129,6 +129,17 @@ impl DatabaseTestbed {
         PORTS.map(next).find(free).with_context(|| format!("no free port at {}", self.ip(host)))
     }
 
+    /// Like [`Self::address`] for the member with this index, but with an address that a network interface has. MySQL accepts no
+    /// other for its group. On loopback that is only 127.0.0.1, where each testbed has ports of its own.
+    pub(super) fn interface_address(&self, member: usize) -> Result<SocketAddr> {
+        if self.can_cut() {
+            return self.address(Host::Member(member));
+        }
+        let first = PORTS.end + u16::from(self.slot.number) * HOSTS as u16 + member as u16;
+        let mut candidates = (first..32_000).step_by(1_000).map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        candidates.find(|at| TcpListener::bind(at).is_ok()).context("no free port at 127.0.0.1")
+    }
+
     /// Starts `program` at `host`. Its output is appended to the log called `name`.
     pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<ChildProcess> {
         self.run(&self.paths.process(name, &host.site().0, program.to_owned(), args).without_colour())

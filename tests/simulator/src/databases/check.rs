@@ -246,6 +246,7 @@ impl World {
             FailoverBlocker::MembersUnreachable(_) => blocked.extend(["no contact after a restore"]),
             FailoverBlocker::ProxiesUnconfirmed(_) => blocked.extend(["routes not cut"]),
             FailoverBlocker::TooFewPositions { .. } => blocked.extend(["too few standbys read"]),
+            FailoverBlocker::NoMajority(_) => blocked.extend(["no majority"]),
             FailoverBlocker::NoCandidate(all) => {
                 let others = all.iter().filter(|(member, _)| Some(*member) != lost);
                 blocked.extend(others.flat_map(|(_, refusals)| refusals).map(reason));
@@ -258,7 +259,8 @@ fn reason(refusal: &CandidateRejection) -> &'static str {
     match refusal {
         CandidateRejection::Forbidden(_) => "forbidden location",
         CandidateRejection::Unhealthy(_) => "candidate down",
-        CandidateRejection::Unacknowledged => "never counted",
+        CandidateRejection::Unacknowledged | CandidateRejection::NeverPromoted => "never counted",
+        CandidateRejection::NotInGroup | CandidateRejection::Errant(_) => "not in the group",
         CandidateRejection::Unresponsive => "agent silent",
         CandidateRejection::Promised => "under a promise",
         CandidateRejection::NoPosition => "no position",

@@ -168,6 +168,7 @@ impl World {
                 id: id(member),
                 jurisdiction: Jurisdiction::new(if forbidden { "US" } else { "DE" }).ok()?,
                 permitted: !forbidden || self.mutation == Some(Mutation::NoResidency),
+                promotable: true,
                 health: Health::Healthy,
                 capacity: Some(MilliRps(0)),
             })

@@ -69,6 +69,13 @@ impl Routes {
         self.all().iter_mut().flat_map(offer).collect()
     }
 
+    /// Takes the members and addresses of a changed file. Returns false if the database's routes are not served.
+    pub(crate) fn reconfigure(&self, database: &Arc<Database>) -> bool {
+        let mut all = self.all();
+        let routed = all.iter_mut().find(|routed| routed.database.name == database.name);
+        routed.map(|routed| routed.database = Arc::clone(database)).is_some()
+    }
+
     /// Records that `engine` now serves the last offered routes.
     pub(crate) fn published(&self, engine: &Engine) {
         let Some(newest) = engine.published() else { return };

@@ -494,6 +494,7 @@ impl Bounds {
             id: m,
             jurisdiction,
             permitted: true,
+            promotable: true,
             health: Health::Healthy,
             capacity: Some(MilliRps(1)),
             silent: Millis(0),

@@ -26,6 +26,9 @@ pub(crate) struct DatabaseOutcome {
     /// The error that ended the scenario early.
     pub failure: Option<String>,
     pub evidence: WriteEvidence,
+    /// Set if clients connected through Envoy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub envoy_version: Option<String>,
 }
 
 /// One row per scenario that has a file under `runs`.
@@ -33,11 +36,19 @@ pub(crate) fn rows(runs: &Path) -> Result<Vec<ScenarioRow>> {
     DatabaseScenario::ALL.into_iter().filter_map(|scenario| row(runs, scenario.name()).transpose()).collect()
 }
 
+/// The Envoy of the only scenario that has one.
+pub(crate) fn envoy_version(runs: &Path) -> Result<Option<String>> {
+    Ok(read(runs, DatabaseScenario::MysqlFailover.name())?.and_then(|outcome| outcome.envoy_version))
+}
+
+fn read(runs: &Path, scenario: &str) -> Result<Option<DatabaseOutcome>> {
+    let Some(path) = Some(file(runs, scenario)).filter(|path| path.exists()) else { return Ok(None) };
+    serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())
+}
+
 /// Returns `None` if the scenario has no file.
 pub(crate) fn row(runs: &Path, scenario: &str) -> Result<Option<ScenarioRow>> {
-    let Some(path) = Some(file(runs, scenario)).filter(|path| path.exists()) else { return Ok(None) };
-    let outcome: DatabaseOutcome =
-        serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string())?;
+    let Some(outcome) = read(runs, scenario)? else { return Ok(None) };
     let (database, violations) = (outcome.measures(), outcome.violations());
     let measures = Measures { database, ..Measures::default() };
     Ok(Some(ScenarioRow { name: scenario.to_owned(), measures, violations, ..ScenarioRow::default() }))

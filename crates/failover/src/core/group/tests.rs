@@ -1,0 +1,290 @@
+//! Tests of the decisions about a MySQL group.
+
+use super::*;
+use crate::core::coordinator::{CoordinatorInput, MemberInfo};
+use std::collections::BTreeMap;
+use tidegate_domain::{DatabaseMembership, Epoch, FencedBy, Jurisdiction, MilliRps, SyncMode, Wall};
+
+const A: MemberId = MemberId(0);
+const B: MemberId = MemberId(1);
+const C: MemberId = MemberId(2);
+const STORE: Incarnation = Incarnation(1);
+
+struct Case {
+    record: DatabaseRecord,
+    input: CoordinatorInput,
+    reports: BTreeMap<MemberId, GroupReport>,
+    age: Millis,
+}
+
+impl Case {
+    /// Three members online, of which A is the open primary of epoch 5.
+    fn steady() -> Self {
+        let all: MemberSet = [A, B, C].into_iter().collect();
+        let info = |id| MemberInfo {
+            id,
+            jurisdiction: Jurisdiction::new("DE").unwrap(),
+            permitted: true,
+            promotable: true,
+            health: Health::Down,
+            capacity: Some(MilliRps(0)),
+        };
+        let record = DatabaseRecord {
+            stamp: EpochStamp { incarnation: STORE, epoch: Epoch(5) },
+            phase: FailoverPhase::Steady,
+            primary: Some(A),
+            tried: MemberSet::NONE,
+            membership: DatabaseMembership { members: all, acknowledged: all, leaving: MemberSet::NONE },
+            sample: None,
+            sync: SyncMode::default(),
+            fenced_by: FencedBy::Lease,
+            accepted_loss: None,
+            switchover_target: None,
+            last_promotion: None,
+            peak_rate: 0,
+        };
+        let input =
+            CoordinatorInput { members: all.iter().map(info).collect(), load: Some(MilliRps(0)), ..Default::default() };
+        let mut case = Self { record, input, reports: BTreeMap::new(), age: Millis(0) };
+        case.group(&[A, B, C], A);
+        case.of(A).writable = true;
+        case
+    }
+
+    fn report(&mut self, id: MemberId, status: GroupStatus) {
+        let status = GroupStatus { uuid: id.to_string(), ..status };
+        self.reports.insert(id, GroupReport { status, seen: self.record.stamp, sent_at: Mono(0) + Millis(100_000) });
+    }
+
+    /// These members report one group with this primary, which is still read-only.
+    fn group(&mut self, members: &[MemberId], primary: MemberId) {
+        let status = GroupStatus {
+            state: GroupState::Online,
+            primary: Some(primary.to_string()),
+            view: members.iter().map(|id| (id.to_string(), true)).collect(),
+            transactions: "g:1-9".parse().unwrap(),
+            heartbeat: Some(Wall(60_000)),
+            ..GroupStatus::default()
+        };
+        members.iter().for_each(|id| self.report(*id, status.clone()));
+    }
+
+    fn offline(&mut self, id: MemberId, transactions: &str) {
+        self.report(
+            id,
+            GroupStatus {
+                state: GroupState::Offline,
+                transactions: transactions.parse().unwrap(),
+                ..Default::default()
+            },
+        );
+    }
+
+    fn silence(&mut self, id: MemberId) {
+        self.reports.get_mut(&id).unwrap().sent_at = Mono(0);
+    }
+
+    fn of(&mut self, id: MemberId) -> &mut GroupStatus {
+        &mut self.reports.get_mut(&id).unwrap().status
+    }
+
+    fn query(&self) -> GroupQuery<'_> {
+        let now = Mono(0) + Millis(100_000);
+        let view = GroupView {
+            record: &self.record,
+            input: &self.input,
+            reports: &self.reports,
+            lag_max: Millis(10_000),
+            now,
+        };
+        GroupQuery { view, store: STORE, since: Mono(0) + Millis(100_000 - self.age.0) }
+    }
+
+    /// Takes steps until none is left, with every agent sealed at once. Returns the commands other than seals.
+    fn settle(&mut self) -> Vec<(MemberId, GroupAction)> {
+        while let Some((next, _)) = self.query().step() {
+            self.store(next);
+        }
+        self.query().actions().into_iter().filter(|(_, action)| *action != GroupAction::Seal).collect()
+    }
+
+    fn store(&mut self, next: DatabaseRecord) {
+        if next.stamp != self.record.stamp {
+            self.age = Millis(0);
+            for report in self.reports.values_mut() {
+                (report.seen, report.status.election_failed) = (next.stamp, false);
+            }
+        }
+        self.record = next;
+    }
+
+    fn request(&mut self, request: OperatorRequest) -> Result<(), RequestDeclinedError> {
+        let (next, _) = self.query().grant(request)?;
+        self.store(next);
+        Ok(())
+    }
+}
+
+#[test]
+fn elected_primary_is_opened_under_a_higher_epoch_and_then_routed() {
+    let mut case = Case::steady();
+    assert_eq!(case.settle(), []);
+    case.silence(A);
+    assert_eq!((case.settle(), case.record.stamp.epoch), (vec![], Epoch(5)), "silence is no evidence");
+    case.group(&[B, C], B);
+    assert_eq!((case.settle(), case.record.stamp.epoch), (vec![(B, GroupAction::Open)], Epoch(6)));
+    assert!(!case.record.is_serving(), "writers are routed only to a writable member");
+    case.of(B).writable = true;
+    assert_eq!((case.settle(), case.record.primary, &case.record.phase), (vec![], Some(B), &FailoverPhase::Steady));
+    assert_eq!(case.record.membership.acknowledged, [B, C].into_iter().collect());
+}
+
+#[test]
+fn minority_that_names_a_primary_is_not_believed() {
+    let mut case = Case::steady();
+    case.group(&[B], B);
+    assert_eq!((case.settle(), case.record.stamp.epoch), (vec![], Epoch(5)));
+    case.report(A, GroupStatus::default());
+    case.silence(C);
+    assert_eq!(case.settle(), []);
+    case.age = ELECTION_TIMEOUT;
+    assert_eq!(case.settle(), []);
+    assert_eq!(case.record.phase, FailoverPhase::Blocked(FailoverBlocker::NoMajority([A, C].into_iter().collect())));
+}
+
+#[test]
+fn majority_outvotes_a_primary_that_still_names_itself() {
+    let mut case = Case::steady();
+    case.group(&[B, C], C);
+    assert_eq!(case.settle(), [(C, GroupAction::Open)]);
+}
+
+#[test]
+fn forbidden_or_unpromotable_winner_is_replaced_and_never_opened() {
+    for forbid in [true, false] {
+        let mut case = Case::steady();
+        (case.input.members[1].permitted, case.input.members[1].promotable) = (!forbid, forbid);
+        case.silence(A);
+        case.group(&[B, C], B);
+        assert_eq!(case.settle(), [(C, GroupAction::TakeOver)]);
+        case.group(&[B, C], C);
+        assert_eq!(case.settle(), [(C, GroupAction::Open)]);
+        case.of(C).writable = true;
+        assert_eq!(case.settle(), if forbid { vec![(B, GroupAction::Leave)] } else { vec![] });
+    }
+}
+
+#[test]
+fn narrowing_moves_the_primary_and_keeps_the_member_out() {
+    let mut case = Case::steady();
+    case.input.members[0].permitted = false;
+    assert_eq!(case.settle(), [(B, GroupAction::TakeOver)]);
+    case.group(&[B, C], B);
+    case.of(B).writable = true;
+    case.offline(A, "g:1-9");
+    assert_eq!((case.settle(), case.record.primary), (vec![], Some(B)));
+}
+
+#[test]
+fn member_joins_only_once_expelled_and_without_errant_transactions() {
+    let mut case = Case::steady();
+    case.offline(C, "g:1-7");
+    assert_eq!(case.settle(), []);
+    case.group(&[A, B], A);
+    case.of(A).writable = true;
+    assert_eq!(case.settle(), [(C, GroupAction::Join)]);
+    case.offline(C, "g:1-7,c:1-2");
+    assert_eq!(case.settle(), []);
+    assert_eq!(case.query().view.outlook()[1], (C, vec![CandidateRejection::Errant(2)]));
+}
+
+#[test]
+fn switchover_is_refused_over_the_lag_limit_or_with_unknown_lag() {
+    let lagging = CandidateRejection::Lagging { lag: Millis(10_001), limit: Millis(10_000), bytes: 0 };
+    for (member, heartbeat, rejection) in [
+        (B, Some(Wall(50_000)), None),
+        (B, Some(Wall(49_999)), Some(lagging)),
+        (B, None, Some(CandidateRejection::LagUnknown)),
+        (A, None, Some(CandidateRejection::LagUnknown)),
+    ] {
+        let mut case = Case::steady();
+        case.of(member).heartbeat = heartbeat;
+        let refusal =
+            rejection.map(|why| RequestDeclinedError::Blocked(FailoverBlocker::NoCandidate(vec![(B, vec![why])])));
+        assert_eq!(case.request(OperatorRequest::Switchover(MemberSet::only(B))).err(), refusal);
+    }
+}
+
+#[test]
+fn election_is_followed_whatever_the_lag() {
+    let mut case = Case::steady();
+    case.group(&[B, C], B);
+    case.of(B).heartbeat = Some(Wall(0));
+    assert_eq!(case.settle(), [(B, GroupAction::Open)]);
+}
+
+#[test]
+fn old_primary_resumes_after_a_refused_switchover() {
+    let mut case = Case::steady();
+    case.request(OperatorRequest::Switchover(MemberSet::only(B))).unwrap();
+    assert_eq!(case.settle(), [(B, GroupAction::TakeOver)]);
+    case.of(B).election_failed = true;
+    assert_eq!((case.settle(), case.record.primary, case.record.is_serving()), (vec![], Some(A), true));
+}
+
+#[test]
+fn dissolved_group_restarts_from_the_member_with_every_transaction() {
+    let dissolved = |sets: [Option<&str>; 3]| {
+        let mut case = Case::steady();
+        case.report(A, GroupStatus::default());
+        case.settle();
+        for (id, set) in [A, B, C].into_iter().zip(sets) {
+            match set {
+                Some(set) => case.offline(id, set),
+                None => case.silence(id),
+            }
+        }
+        case
+    };
+    assert_eq!(dissolved([Some("g:1-8"), Some("g:1-9"), Some("g:1-7")]).settle(), [(B, GroupAction::Bootstrap)]);
+    assert_eq!(dissolved([Some("g:1-9"), None, Some("g:1-7")]).settle(), [(A, GroupAction::Bootstrap)]);
+    assert_eq!(dissolved([Some("g:1-9"), None, None]).settle(), [], "no majority");
+    assert_eq!(dissolved([Some("g:1-9"), Some("g:1-7,b:1"), None]).settle(), [], "neither has everything");
+
+    let mut case = dissolved([None, Some("g:1-8"), Some("g:1-7")]);
+    assert_eq!(case.settle(), [], "only the last primary is sure to have every acknowledged write");
+    let attest = |id| OperatorRequest::AttestDestroyed(MemberSet::only(id));
+    assert_eq!(case.request(attest(B)), Err(RequestDeclinedError::NotDestroyed(MemberSet::only(B))));
+    case.request(attest(A)).unwrap();
+    assert_eq!(case.settle(), [(B, GroupAction::Bootstrap)]);
+    case.group(&[B, C], B);
+    assert_eq!(case.settle(), [(B, GroupAction::Open)]);
+    assert_eq!(case.record.last_promotion.unwrap().loss, DataLoss::Unknown);
+}
+
+#[test]
+fn paused_automation_waits_for_an_operator() {
+    let mut case = Case::steady();
+    case.input.paused = true;
+    case.group(&[B, C], B);
+    assert_eq!(case.settle(), []);
+    case.request(OperatorRequest::Promote { candidates: None, loss: None }).unwrap();
+    assert_eq!(case.settle(), [(B, GroupAction::Open)]);
+}
+
+#[test]
+fn epoch_rises_above_all_that_agents_saw_after_a_store_restore() {
+    let mut case = Case::steady();
+    case.record.stamp = EpochStamp { incarnation: Incarnation(0), epoch: Epoch(2) };
+    case.record.primary = Some(C);
+    assert_eq!(case.query().actions(), []);
+    case.settle();
+    assert_eq!((case.record.stamp, case.record.primary), (EpochStamp { incarnation: STORE, epoch: Epoch(6) }, Some(A)));
+}
+
+#[test]
+fn undeclared_server_in_the_group_is_reported() {
+    let mut case = Case::steady();
+    case.of(A).view.insert("other".to_owned(), true);
+    assert_eq!(case.query().view.undeclared(), ["other".to_owned()].into());
+}

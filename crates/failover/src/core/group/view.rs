@@ -1,0 +1,223 @@
+//! The agents' reports on a MySQL group, and what follows from them.
+
+use super::GtidSet;
+use crate::core::coordinator::{CoordinatorInput, MemberInfo};
+use crate::core::elect::lacks_capacity;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{
+    CandidateRejection, DatabaseRecord, EpochStamp, Health, MemberId, MemberSet, Millis, Mono, Wall,
+};
+
+/// A report older than this is not evidence.
+const REPORT_TTL: Millis = Millis(2_500);
+
+/// A MySQL server's own state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum GroupState {
+    /// MySQL is not running.
+    #[default]
+    Stopped,
+    /// It is in no group.
+    Offline,
+    /// It is joining or leaving a group, or catching up.
+    Joining,
+    Online,
+}
+
+/// One MySQL server's view of its group. Servers are named by `server_uuid`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GroupStatus {
+    pub state: GroupState,
+    /// Empty if MySQL is stopped.
+    pub uuid: String,
+    /// `None` unless it is online and reaches a majority of its view.
+    pub primary: Option<String>,
+    /// Every server in its view, and whether that one is online.
+    pub view: BTreeMap<String, bool>,
+    pub writable: bool,
+    /// The transactions that it has executed or received.
+    pub transactions: GtidSet,
+    /// The newest heartbeat that it has applied. A primary omits it while it cannot write new ones.
+    pub heartbeat: Option<Wall>,
+    /// The group refused to elect it in the current epoch.
+    pub election_failed: bool,
+}
+
+impl GroupStatus {
+    #[must_use]
+    pub fn is_primary(&self) -> bool {
+        self.primary.as_ref() == Some(&self.uuid)
+    }
+}
+
+/// An agent's latest report.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupReport {
+    pub status: GroupStatus,
+    /// The newest stamp that the agent has persisted.
+    pub seen: EpochStamp,
+    /// When the request was sent, by the coordinator's clock.
+    pub sent_at: Mono,
+}
+
+/// Everything known about a group at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupView<'a> {
+    pub record: &'a DatabaseRecord,
+    pub input: &'a CoordinatorInput,
+    pub reports: &'a BTreeMap<MemberId, GroupReport>,
+    /// The largest lag of a switchover's target.
+    pub lag_max: Millis,
+    pub now: Mono,
+}
+
+impl<'a> GroupView<'a> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = MemberId> + use<'a> {
+        self.input.members.iter().map(|info| info.id)
+    }
+
+    pub(super) fn info(&self, id: MemberId) -> Option<&'a MemberInfo> {
+        self.input.members.iter().find(|info| info.id == id)
+    }
+
+    /// The member's status, if it is recent.
+    #[must_use]
+    pub fn status(&self, id: MemberId) -> Option<&'a GroupStatus> {
+        self.reports.get(&id).filter(|report| self.now.since(report.sent_at) < REPORT_TTL).map(|report| &report.status)
+    }
+
+    pub(super) fn state(&self, id: MemberId) -> Option<GroupState> {
+        self.status(id).map(|status| status.state)
+    }
+
+    /// The member's last known `server_uuid`.
+    pub(super) fn uuid(&self, id: MemberId) -> Option<&'a str> {
+        self.reports.get(&id).map(|report| report.status.uuid.as_str()).filter(|uuid| !uuid.is_empty())
+    }
+
+    pub(super) fn member(&self, uuid: &str) -> Option<MemberId> {
+        self.ids().find(|id| self.uuid(*id) == Some(uuid))
+    }
+
+    /// The configured members, except those that an operator has attested as destroyed.
+    pub(super) fn voters(&self) -> MemberSet {
+        self.ids().collect::<MemberSet>().difference(self.record.membership.leaving)
+    }
+
+    pub(super) fn is_majority(&self, members: MemberSet) -> bool {
+        members.intersection(self.voters()).len() * 2 > self.voters().len()
+    }
+
+    /// The statuses of the members that are in a group which can commit.
+    pub(super) fn working(self) -> impl Iterator<Item = &'a GroupStatus> {
+        self.ids().filter_map(move |id| self.status(id)).filter(|status| status.primary.is_some())
+    }
+
+    /// The server that a majority of the configured members names as primary.
+    pub(super) fn elected(&self) -> Option<&'a str> {
+        let named_by = |id| self.status(id)?.primary.as_deref();
+        let votes = |uuid: &str| self.ids().filter(|id| named_by(*id) == Some(uuid)).collect();
+        self.ids().filter_map(named_by).find(|uuid| self.is_majority(votes(uuid)))
+    }
+
+    /// Whether there is evidence that the member is not the primary. Silence is none.
+    pub(super) fn is_deposed(&self, id: MemberId) -> bool {
+        let is_another = |elected: &str| match self.uuid(id) {
+            Some(own) => own != elected,
+            None => self.member(elected).is_some(),
+        };
+        self.elected().is_some_and(is_another) || self.status(id).is_some_and(|own| !own.is_primary())
+    }
+
+    /// Whether there is evidence that the member does not accept writes.
+    pub(super) fn is_lost(&self, id: MemberId) -> bool {
+        self.is_deposed(id) || self.status(id).is_some_and(|own| !own.writable)
+    }
+
+    /// Whether the member is online in a group that can commit. `None` if that is unknown.
+    pub(super) fn is_online(&self, id: MemberId) -> Option<bool> {
+        if let Some(own) = self.status(id) {
+            return Some(own.primary.is_some());
+        }
+        let (uuid, peer) = (self.uuid(id)?, self.working().next()?);
+        Some(peer.view.get(uuid) == Some(&true))
+    }
+
+    /// The members that no report shows online.
+    pub(super) fn absent(&self) -> MemberSet {
+        self.voters().iter().filter(|id| self.status(*id).is_none_or(|own| own.primary.is_none())).collect()
+    }
+
+    /// The age of the member's newest heartbeat, measured against the primary's.
+    #[must_use]
+    pub fn lag(&self, id: MemberId) -> Option<Millis> {
+        let primary = self.status(self.record.primary?).filter(|primary| primary.is_primary())?;
+        Some(primary.heartbeat? - self.status(id)?.heartbeat?)
+    }
+
+    /// The transactions of an offline member that the group lacks.
+    #[must_use]
+    pub fn errant(&self, id: MemberId) -> Option<GtidSet> {
+        let own = self.status(id).filter(|own| own.state == GroupState::Offline)?;
+        self.working().next()?;
+        let rest = self.working().fold(own.transactions.clone(), |rest, peer| rest.difference(&peer.transactions));
+        (!rest.is_empty()).then_some(rest)
+    }
+
+    /// Servers in the group that are no configured member. Empty until every member's identity is known.
+    #[must_use]
+    pub fn undeclared(&self) -> BTreeSet<String> {
+        let Some(known) = self.ids().map(|id| self.uuid(id)).collect::<Option<Vec<_>>>() else {
+            return BTreeSet::new();
+        };
+        self.working()
+            .flat_map(|peer| peer.view.keys())
+            .filter(|uuid| !known.contains(&uuid.as_str()))
+            .cloned()
+            .collect()
+    }
+
+    #[must_use]
+    pub fn health(&self, id: MemberId) -> Health {
+        let is_lost = self.record.is_serving() && self.record.primary == Some(id) && self.is_lost(id);
+        match self.status(id) {
+            _ if is_lost => Health::Down,
+            Some(own) if own.primary.is_some() => Health::Healthy,
+            Some(own) if own.state == GroupState::Joining => Health::Degraded,
+            None if self.is_online(id) == Some(true) => Health::Degraded,
+            None if !self.reports.contains_key(&id) => Health::Unknown,
+            Some(_) | None => Health::Down,
+        }
+    }
+
+    /// The reasons why the member may not be primary, apart from its lag.
+    pub(super) fn rejections(&self, info: &MemberInfo) -> Vec<CandidateRejection> {
+        let state = match (self.status(info.id), self.errant(info.id)) {
+            (None, _) => Some(CandidateRejection::Unhealthy(Health::Down)),
+            (_, Some(errant)) => Some(CandidateRejection::Errant(errant.len())),
+            (Some(own), None) => own.primary.is_none().then_some(CandidateRejection::NotInGroup),
+        };
+        let found = [
+            (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),
+            (!info.promotable).then_some(CandidateRejection::NeverPromoted),
+            lacks_capacity(info.capacity, self.input.load),
+            state,
+        ];
+        found.into_iter().flatten().collect()
+    }
+
+    /// Every member but the primary, with the reasons why a switchover to it would be refused.
+    #[must_use]
+    pub fn outlook(&self) -> Vec<(MemberId, Vec<CandidateRejection>)> {
+        let evaluate = |info: &MemberInfo| {
+            let (mut reasons, limit) = (self.rejections(info), self.lag_max);
+            reasons.extend(match self.lag(info.id) {
+                _ if !reasons.is_empty() => None,
+                None => Some(CandidateRejection::LagUnknown),
+                Some(lag) => (lag > limit).then_some(CandidateRejection::Lagging { lag, limit, bytes: 0 }),
+            });
+            (info.id, reasons)
+        };
+        self.input.members.iter().filter(|info| Some(info.id) != self.record.primary).map(evaluate).collect()
+    }
+}

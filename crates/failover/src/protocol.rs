@@ -1,0 +1,198 @@
+//! Connects each engine's state machine to the coordinator's loop.
+
+use crate::coordinator::{DatabaseSnapshot, GroupMember};
+use crate::core::coordinator::{Coordinator, CoordinatorInput};
+use crate::core::group::{GroupAction, GroupQuery, GroupReport, GroupView, Transition};
+use crate::core::{FailoverAction, FailoverEffect, FailoverStep, OperatorRequest, RequestDeclinedError, StageTimer};
+use crate::wire::{AgentCommand, AgentResponse};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tidegate_domain::{
+    DatabaseRecord, FailoverBlocker, FailoverPhase, Health, Incarnation, MemberId, MemberSet, Millis, Mono,
+};
+
+/// The inputs of one step that come from outside the state machine.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment<'a> {
+    pub(crate) record: &'a DatabaseRecord,
+    pub(crate) store: Incarnation,
+    pub(crate) input: &'a CoordinatorInput,
+    pub(crate) now: Mono,
+}
+
+/// The result of one step.
+#[derive(Debug)]
+pub struct Step {
+    pub(crate) transition: Option<Transition>,
+    /// Sent once the transition is stored.
+    pub(crate) commands: BTreeMap<MemberId, AgentCommand>,
+    /// The next time at which the result could change without new facts.
+    pub(crate) wake: Option<Mono>,
+    /// Why a primary that is down is not being replaced.
+    pub(crate) held: Option<FailoverBlocker>,
+}
+
+/// The failover rules of one database engine.
+pub trait FailoverProtocol: std::fmt::Debug + Send + Sync {
+    /// Notes a record that was just read or written.
+    fn read(&mut self, record: &DatabaseRecord, store: Incarnation, now: Mono);
+    /// Notes the outcome of a call, with the times at which it began and ended.
+    fn responded(&mut self, member: MemberId, call: (Mono, Mono), response: Option<AgentResponse>);
+    fn step(&self, moment: Moment) -> Step;
+    fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError>;
+    /// The parts of a snapshot that describe the members.
+    fn describe(&self, moment: Moment) -> DatabaseSnapshot;
+    /// The more depends on a member's answer, the shorter this is.
+    fn poll_interval(&self, record: &DatabaseRecord, member: MemberId) -> Duration;
+}
+
+fn transition(step: &FailoverStep) -> Option<Transition> {
+    Some((step.record.clone()?, step.transition.map_or("", |transition| transition.message)))
+}
+
+impl FailoverProtocol for Coordinator {
+    fn read(&mut self, record: &DatabaseRecord, store: Incarnation, now: Mono) {
+        Self::read(self, record, store, now);
+    }
+
+    fn responded(&mut self, member: MemberId, (sent, now): (Mono, Mono), response: Option<AgentResponse>) {
+        match response {
+            Some(AgentResponse { status, replica, .. }) => {
+                Self::responded(self, member, status.into_status(sent, now, replica), status.alive);
+            }
+            None => self.missed_response(member),
+        }
+    }
+
+    fn step(&self, Moment { record, store, input, now }: Moment) -> Step {
+        let (step, mut commands) = (Self::step(self, record, store, input, now), BTreeMap::new());
+        let mut send = |members: MemberSet, command| commands.extend(members.iter().map(|member| (member, command)));
+        for &FailoverEffect { stamp, action } in &step.effects {
+            match action {
+                FailoverAction::QueryEpochs(members) => send(members, AgentCommand::Status),
+                FailoverAction::Seal(members) => send(members, AgentCommand::Seal(stamp)),
+                FailoverAction::HandOver(members) => send(members, AgentCommand::HandOver(stamp)),
+                FailoverAction::Promote(member) => send(MemberSet::only(member), AgentCommand::Promote(stamp)),
+                // Every server derives the routes from the record.
+                FailoverAction::CutRoutes | FailoverAction::Route(_) => {}
+                // Agents rebuild by themselves when they find that they are not replicating.
+                FailoverAction::Rebuild(_) => {}
+            }
+        }
+        Step { transition: transition(&step), commands, wake: step.wake, held: step.held }
+    }
+
+    fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError> {
+        let Moment { record, store, input, now } = moment;
+        self.with_query(record, store, input, now, |query| query.grant(request)).map(|step| transition(&step))
+    }
+
+    fn describe(&self, Moment { record, store, input, now }: Moment) -> DatabaseSnapshot {
+        let members = input.members.iter();
+        DatabaseSnapshot {
+            alive: self.alive(),
+            members: members
+                .map(|m| (m.id, (self.health(record, m.id, m.health, now), self.last_status(m.id))))
+                .collect(),
+            outlook: self.with_query(record, store, input, now, |query| query.outlook()),
+            ..DatabaseSnapshot::default()
+        }
+    }
+
+    fn poll_interval(&self, record: &DatabaseRecord, member: MemberId) -> Duration {
+        Duration::from_millis(match record.phase {
+            FailoverPhase::Fencing if record.switchover_target.is_some() => 20,
+            FailoverPhase::Fencing => 50,
+            FailoverPhase::Promoting(_) | FailoverPhase::Blocked(_) => 250,
+            _ if record.primary == Some(member) => 500,
+            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => 1000,
+        })
+    }
+}
+
+/// The coordinator of a MySQL group. Like that of PostgreSQL, it starts without knowledge and measures every wait itself.
+#[derive(Debug)]
+pub struct GroupCoordinator {
+    lag_max: Millis,
+    timer: Option<StageTimer>,
+    reports: BTreeMap<MemberId, GroupReport>,
+}
+
+impl GroupCoordinator {
+    /// `lag_max` is the largest lag of a switchover's target.
+    #[must_use]
+    pub fn new(lag_max: Millis) -> Self {
+        Self { lag_max, timer: None, reports: BTreeMap::new() }
+    }
+
+    fn query<'a>(&'a self, Moment { record, store, input, now }: Moment<'a>) -> GroupQuery<'a> {
+        let view = GroupView { record, input, reports: &self.reports, lag_max: self.lag_max, now };
+        GroupQuery { view, store, since: self.timer.map_or(now, |timer| timer.continued(record, store, now).since) }
+    }
+}
+
+impl FailoverProtocol for GroupCoordinator {
+    fn read(&mut self, record: &DatabaseRecord, store: Incarnation, now: Mono) {
+        let timer = self.timer.map(|timer| timer.continued(record, store, now));
+        self.timer = Some(timer.unwrap_or_else(|| StageTimer::begin(record, store, now)));
+    }
+
+    fn responded(&mut self, member: MemberId, (sent_at, _): (Mono, Mono), response: Option<AgentResponse>) {
+        let Some(AgentResponse { status: agent, group: Some(mut status), .. }) = response else { return };
+        // The others may still name a server that has stopped.
+        if let Some(before) = self.reports.get(&member).filter(|_| status.uuid.is_empty()) {
+            status.uuid.clone_from(&before.status.uuid);
+        }
+        self.reports.insert(member, GroupReport { status, seen: agent.seen, sent_at });
+    }
+
+    fn step(&self, moment: Moment) -> Step {
+        let transition = self.query(moment).step();
+        let record = transition.as_ref().map_or(moment.record, |(next, _)| next);
+        let command = |(member, action)| {
+            let command = match action {
+                GroupAction::Seal => AgentCommand::Seal,
+                GroupAction::TakeOver => AgentCommand::HandOver,
+                GroupAction::Open => AgentCommand::Promote,
+                GroupAction::Join => AgentCommand::Join,
+                GroupAction::Leave => AgentCommand::Leave,
+                GroupAction::Bootstrap => AgentCommand::Bootstrap,
+            };
+            (member, command(record.stamp))
+        };
+        let commands = self.query(Moment { record, ..moment }).actions().into_iter().map(command).collect();
+        Step { commands, wake: None, held: self.query(moment).held(), transition }
+    }
+
+    fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError> {
+        self.query(moment).grant(request).map(Some)
+    }
+
+    fn describe(&self, moment: Moment) -> DatabaseSnapshot {
+        let (query, ids) = (self.query(moment), moment.input.members.iter().map(|info| info.id));
+        let (view, held) = (query.view, moment.record.primary.filter(|_| query.held().is_some()));
+        let health = |id| if held == Some(id) { Health::Down } else { view.health(id) };
+        let member = |id| {
+            let (report, is_current) = (self.reports.get(&id)?.clone(), view.status(id).is_some());
+            Some((id, GroupMember { report, is_current, lag: view.lag(id), errant: view.errant(id) }))
+        };
+        DatabaseSnapshot {
+            members: ids.clone().map(|id| (id, (health(id), None))).collect(),
+            outlook: view.outlook(),
+            group: ids.filter_map(member).collect(),
+            undeclared: view.undeclared(),
+            ..DatabaseSnapshot::default()
+        }
+    }
+
+    fn poll_interval(&self, record: &DatabaseRecord, _: MemberId) -> Duration {
+        Duration::from_millis(match record.phase {
+            FailoverPhase::Promoting(_) => 20,
+            FailoverPhase::Fencing if record.switchover_target.is_some() => 20,
+            FailoverPhase::Fencing => 100,
+            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding | FailoverPhase::Blocked(_) => {
+                400
+            }
+        })
+    }
+}

@@ -1,0 +1,49 @@
+//! Replication slots, which make a primary keep the WAL that a standby still needs.
+//!
+//! Every member has a slot for each of the others, so that a promotion need not wait to create them. A slot retains nothing
+//! until its standby first connects. The agent bounds its own slots itself, because `max_slot_wal_keep_size` would also
+//! invalidate the owner's.
+
+use super::AgentDeps;
+use super::sql::{SqlConnection, SqlError};
+use tidegate_domain::MemberId;
+
+/// Finds and releases the agent's slots that belong to no member, retain too much, or date from when this standby was primary.
+const OBSOLETE: &str = "select slot_name::text, pg_terminate_backend(active_pid, 1000) from pg_replication_slots \
+    where slot_name ~ '^tidegate_[0-9]+$' and (slot_name <> all(string_to_array($1, ',')) or wal_status = 'lost' \
+        or case when pg_is_in_recovery() then restart_lsn is not null else pg_current_wal_lsn() - restart_lsn > $2::numeric end)";
+const CREATE: &str = "select pg_create_physical_replication_slot(name::name)::text from unnest(string_to_array($1, ',')) name \
+    where name not in (select slot_name from pg_replication_slots)";
+/// A former primary's own copy of a failover slot would keep it from getting the current one.
+const DROP_STALE_LOGICAL: &str = "select pg_drop_replication_slot(slot_name) from pg_replication_slots \
+    where failover and not synced and not active and exists (select from pg_stat_wal_receiver where status = 'streaming')";
+
+pub(crate) fn slot_name(member: MemberId) -> String {
+    format!("tidegate_{}", member.0)
+}
+
+/// Statements with which a standby creates its slot on the primary if that is missing. The last result says whether the slot
+/// is usable. A connection that the standby has given up may hold it for a minute, and is told to end.
+pub(super) fn claim(slot: &str) -> String {
+    format!(
+        "select pg_create_physical_replication_slot('{slot}') \
+            where '{slot}' not in (select slot_name from pg_replication_slots); \
+        select count(pg_terminate_backend(pid)) = 0 from pg_replication_slots join pg_stat_activity on pid = active_pid \
+            where slot_name = '{slot}' and backend_start < now() - interval '3 s'"
+    )
+}
+
+pub(super) async fn maintain(deps: &AgentDeps, connection: &SqlConnection) -> Result<(), SqlError> {
+    let database = deps.me.database();
+    let others = database.members.iter().filter(|member| member.id != deps.me.id);
+    let wanted = others.map(|member| slot_name(member.id)).collect::<Vec<_>>().join(",");
+    for row in connection.rows(OBSOLETE, &[&wanted, &deps.wal_retention.to_string()]).await? {
+        let slot: &str = row.get(0);
+        tracing::info!(slot, "dropping a replication slot that is unused or over --wal-retention");
+        connection.rows("select from pg_drop_replication_slot($1::name)", &[slot]).await?;
+    }
+    if deps.data_dir.major_version() >= 17 {
+        connection.query(DROP_STALE_LOGICAL).await?;
+    }
+    connection.rows(CREATE, &[&wanted]).await.map(drop)
+}

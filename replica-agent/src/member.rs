@@ -1,0 +1,55 @@
+//! This member's identity, and its database's file, which is reread while the agent runs.
+
+use crate::cli::MemberArgs;
+use anyhow::bail;
+use arc_swap::ArcSwap;
+use std::path::Path;
+use std::sync::Arc;
+use tidegate_config::{Database, DatabaseMember, load_database};
+use tidegate_domain::{MemberId, Name};
+
+#[derive(Debug)]
+pub(crate) struct MemberIdentity {
+    database: ArcSwap<Database>,
+    pub(crate) id: MemberId,
+    pub(crate) name: Name,
+    /// `writesWaitFor` as of the agent's start.
+    pub(crate) quorum: u8,
+}
+
+impl MemberIdentity {
+    pub(crate) fn load(args: &MemberArgs) -> anyhow::Result<Self> {
+        let database = load_database(&args.config)?;
+        let Some(DatabaseMember { id, name, .. }) = database.named(&args.member).cloned() else {
+            let names: Vec<&str> = database.members.iter().map(|m| m.name.as_str()).collect();
+            bail!("--member {}: not in {}, whose members are {}", args.member, args.config.display(), names.join(", "));
+        };
+        Ok(Self { id, name, quorum: database.quorum, database: ArcSwap::from_pointee(database) })
+    }
+
+    /// The newest valid contents of the file. It may no longer list this member.
+    pub(crate) fn database(&self) -> Arc<Database> {
+        self.database.load_full()
+    }
+
+    /// The name in the certificate of a member's agent.
+    pub(crate) fn certificate(&self, member: &Name) -> String {
+        format!("{}.{member}", self.database().name)
+    }
+
+    /// Rereads the file. A change takes effect if `prepare` accepts it.
+    pub(crate) fn reload(
+        &self,
+        file: &Path,
+        prepare: impl FnOnce(&Database) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (current, next) = (self.database(), load_database(file)?);
+        if *current != next {
+            current.check_reload(&next).map_err(anyhow::Error::msg)?;
+            prepare(&next)?;
+            tracing::info!(members = next.members.len(), "reloaded {}", file.display());
+            self.database.store(Arc::new(next));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! The MySQL engine: reports the local server's view of its group, and runs the coordinator's commands.
+//!
+//! The group elects its primary and a minority cannot commit, so there is no gate, watchdog or lease. The owner runs
+//! `mysqld`. Without the agent, a member keeps its role, but is neither opened for writes nor joined again.
+
+mod operations;
+mod server;
+mod settings;
+mod upkeep;
+
+use crate::cli::{BootstrapArgs, RunArgs};
+use crate::engine::{Engine, Role};
+use crate::member::MemberIdentity;
+use crate::stamp_file::StampFile;
+use anyhow::{Context, Result, anyhow, ensure};
+use mysql_async::Conn;
+use operations::{GroupLogin, Operation};
+use server::{Server, describe};
+use settings::Variables;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_domain::{Epoch, EpochStamp, FailoverPhase};
+use tidegate_failover::core::agent::AgentReport;
+use tidegate_failover::core::group::{GroupState, GroupStatus};
+use tidegate_failover::wire::{AgentCommand, AgentResponse, MemberAudit};
+use tidegate_identity::Identity;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+/// Time for the queries of one command. It is below the coordinator's timeout.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(1200);
+/// Pause after an operation on the membership fails.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// A primary whose last heartbeat is older than this reports none, so that the lag is unknown.
+const HEARTBEAT_TTL: Duration = Duration::from_secs(2);
+/// MySQL's limit for a replication password, in bytes.
+const PASSWORD_MAX: usize = 32;
+
+#[derive(Debug)]
+pub(crate) struct Mysql {
+    me: Arc<MemberIdentity>,
+    server: Server,
+    login: GroupLogin,
+    stamp_file: StampFile,
+    /// The idle session for commands. Holding the lock keeps commands in order.
+    session: tokio::sync::Mutex<Option<Conn>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    seen: EpochStamp,
+    role: Role,
+    running: Option<Operation>,
+    /// The last operation, if it failed.
+    failure: Option<Failure>,
+    last_heartbeat: Option<Instant>,
+    audit: MemberAudit,
+}
+
+#[derive(Debug)]
+struct Failure {
+    operation: Operation,
+    epoch: Epoch,
+    at: Instant,
+    why: String,
+}
+
+impl State {
+    fn election_failed(&self) -> bool {
+        self.failure.as_ref().is_some_and(|f| f.operation == Operation::TakeOver && f.epoch == self.seen.epoch)
+    }
+}
+
+impl Mysql {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts an operation, unless one is running or has just failed.
+    fn begin(self: &Arc<Self>, operation: Operation) {
+        let mut state = self.state();
+        let must_wait = match operation {
+            Operation::TakeOver => state.election_failed(),
+            _ => state.failure.as_ref().is_some_and(|failure| failure.at.elapsed() < RETRY_DELAY),
+        };
+        if must_wait || state.running.is_some() {
+            return;
+        }
+        state.running = Some(operation);
+        let (this, epoch) = (Arc::clone(self), state.seen.epoch);
+        tracing::info!(%epoch, "starting to {}", operation.as_str());
+        tokio::spawn(async move {
+            let database = this.me.database();
+            let error = operation.run(&this.server, &this.login, (&database, database.member(this.me.id))).await.err();
+            let why = error.map(|error| format!("could not {}: {}", operation.as_str(), describe(&error)));
+            why.iter().for_each(|why| tracing::error!("{why}"));
+            let mut state = this.state();
+            (state.running, state.failure) =
+                (None, why.map(|why| Failure { operation, epoch, at: Instant::now(), why }));
+        });
+    }
+
+    /// Persists a newer stamp. Returns false for an older one, whose command is ignored (I2).
+    async fn adopt(&self, stamp: EpochStamp) -> Result<bool, Status> {
+        let seen = self.state().seen;
+        if stamp.epoch >= seen.epoch && stamp != seen {
+            let file = self.stamp_file.clone();
+            let stored = tokio::task::spawn_blocking(move || file.persist(stamp)).await.map_err(std::io::Error::other);
+            stored.flatten().map_err(|error| Status::internal(format!("cannot persist the epoch: {error}")))?;
+            self.state().seen = stamp;
+        }
+        Ok(stamp.epoch >= seen.epoch)
+    }
+
+    /// Runs a command on a session, and returns the status after it.
+    async fn apply(self: &Arc<Self>, conn: &mut Conn, command: AgentCommand) -> Result<GroupStatus> {
+        // An operation that ends during the queries may not show in their results.
+        let was_running = self.state().running;
+        let mut status = server::status(conn).await?;
+        match (command, status.state) {
+            _ if was_running.is_some() => {}
+            (AgentCommand::Join(_), GroupState::Offline) => self.begin(Operation::Join),
+            (AgentCommand::Bootstrap(_), GroupState::Offline) => self.begin(Operation::Bootstrap),
+            (AgentCommand::Leave(_), GroupState::Online | GroupState::Joining) => self.begin(Operation::Leave),
+            (AgentCommand::HandOver(_), GroupState::Online) if !status.is_primary() => self.begin(Operation::TakeOver),
+            (AgentCommand::Promote(stamp), GroupState::Online) if !status.writable => {
+                operations::open(conn, stamp.epoch).await?;
+                status = server::status(conn).await?;
+            }
+            _ => {}
+        }
+        let state = self.state();
+        if was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver) {
+            (status.state, status.primary) = (GroupState::Joining, None);
+        }
+        if status.is_primary() && state.last_heartbeat.is_none_or(|at| at.elapsed() > HEARTBEAT_TTL) {
+            status.heartbeat = None;
+        }
+        Ok(GroupStatus { election_failed: state.election_failed(), ..status })
+    }
+
+    async fn query(self: &Arc<Self>, session: &mut Option<Conn>, command: AgentCommand) -> Result<GroupStatus> {
+        if let Some(mut conn) = session.take()
+            && let Ok(status) = self.apply(&mut conn, command).await
+        {
+            *session = Some(conn);
+            return Ok(status);
+        }
+        let mut conn = self.server.connect().await?;
+        let status = self.apply(&mut conn, command).await?;
+        *session = Some(conn);
+        Ok(status)
+    }
+}
+
+#[tonic::async_trait]
+impl Engine for Mysql {
+    /// The coordinator starts the group, or finds the one that is running.
+    async fn found(args: &BootstrapArgs) -> Result<(Epoch, FailoverPhase)> {
+        let server = Server::new(&args.mysql)?;
+        let checked = async { Variables::read(&mut server.connect().await?).await };
+        checked.await.map_err(|error| anyhow!("MySQL at {}: {}", server.socket().display(), describe(&error)))?;
+        Ok((Epoch(1), FailoverPhase::Fencing))
+    }
+
+    async fn start(
+        run: &RunArgs,
+        me: Arc<MemberIdentity>,
+        _: Option<Arc<Identity>>,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<Arc<Self>> {
+        let password = run.standby_password_file.as_deref().map(server::password).transpose()?.unwrap_or_default();
+        ensure!(password.len() <= PASSWORD_MAX, "--standby-password-file: MySQL allows at most {PASSWORD_MAX} bytes");
+        let login = GroupLogin { user: run.standby_user.clone(), password_file: run.standby_password_file.clone() };
+        let (server, stamp_file) = (Server::new(&run.mysql)?, StampFile::new(&run.state_dir));
+        let state = Mutex::new(State { seen: stamp_file.read().context("--state-dir")?, ..State::default() });
+        let this = Arc::new(Self { me, server, login, stamp_file, session: tokio::sync::Mutex::default(), state });
+        tasks.spawn(upkeep::write_heartbeats(Arc::clone(&this)));
+        tasks.spawn(upkeep::maintain_settings(Arc::clone(&this)));
+        tracing::info!("agent started; waiting for a server's commands");
+        Ok(this)
+    }
+
+    async fn execute(self: Arc<Self>, command: AgentCommand) -> Result<AgentResponse, Status> {
+        let mut session = self.session.lock().await;
+        let command = match command.stamp() {
+            Some(stamp) if self.adopt(stamp).await? => command,
+            Some(_) | None => AgentCommand::Status,
+        };
+        let late = || Err(anyhow!("no answer within {QUERY_TIMEOUT:?}"));
+        let status = timeout(QUERY_TIMEOUT, self.query(&mut session, command)).await.unwrap_or_else(|_| late());
+        let state = self.state();
+        let mut audit = state.audit.clone();
+        let failure =
+            state.failure.as_ref().filter(|f| f.operation != Operation::TakeOver || f.at.elapsed().as_secs() < 60);
+        audit.warnings.extend(failure.map(|failure| failure.why.clone()));
+        let group = status.map_or_else(
+            |error| {
+                let socket = self.server.socket().display();
+                audit.warnings = vec![format!("the agent cannot query MySQL at {socket}: {}", describe(&error))];
+                server::is_stopped(&error).then(GroupStatus::default)
+            },
+            Some,
+        );
+        let primary = group.as_ref().is_some_and(|group| group.is_primary() && group.writable);
+        let status = AgentReport { seen: state.seen, promised: false, leased: false, primary, alive: None };
+        Ok(AgentResponse { status, replica: None, group, audit })
+    }
+
+    fn role(&self) -> (Role, Epoch) {
+        let state = self.state();
+        (state.role, state.seen.epoch)
+    }
+}

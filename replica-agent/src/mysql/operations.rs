@@ -1,0 +1,124 @@
+//! The statements that change a MySQL server's part in its group.
+
+use super::server::{self, Server, password};
+use super::settings::{Variables, literal};
+use crate::clock;
+use anyhow::{Context, Result, anyhow};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use std::path::PathBuf;
+use tidegate_config::{Database, DatabaseMember};
+use tidegate_domain::Epoch;
+
+/// Without this action, an elected primary stays read-only until the agent opens it. The setting belongs to the group.
+const AUTO_OPEN: &str = "'mysql_disable_super_read_only_if_primary'";
+/// True once the election is over and everything that the old primary committed is applied.
+const IS_READY: &str = "select gtid_subset(received_transaction_set, @@global.gtid_executed) and not exists \
+    (select 1 from performance_schema.threads where name = 'thread/group_rpl/THD_primary_election_primary_process') \
+    from performance_schema.replication_connection_status where channel_name = 'group_replication_applier'";
+
+/// An operation that takes seconds or more, and runs in the background.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    Join,
+    Bootstrap,
+    Leave,
+    TakeOver,
+}
+
+/// The account with which members connect to each other.
+#[derive(Debug, Clone)]
+pub(super) struct GroupLogin {
+    pub(super) user: String,
+    /// Without it, MySQL uses the credentials stored for its recovery channel.
+    pub(super) password_file: Option<PathBuf>,
+}
+
+impl Operation {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Join => "join the group",
+            Self::Bootstrap => "start the group",
+            Self::Leave => "leave the group",
+            Self::TakeOver => "become primary",
+        }
+    }
+
+    pub(super) async fn run(
+        self,
+        server: &Server,
+        login: &GroupLogin,
+        (database, me): (&Database, Option<&DatabaseMember>),
+    ) -> Result<()> {
+        let mut conn = server.connect().await?;
+        if self == Self::TakeOver {
+            // With a timeout of 0, running transactions are rolled back and do not delay the election.
+            return Ok(conn.query_drop("select group_replication_set_as_primary(@@server_uuid, 0)").await?);
+        }
+        let variables = Variables::read(&mut conn).await?;
+        // An expelled member must also stop first.
+        conn.query_drop("stop group_replication").await?;
+        if self == Self::Leave {
+            return Ok(());
+        }
+        variables
+            .prepare_to_join(&mut conn, database, me.context("this member is not in the database's file")?)
+            .await?;
+        let credentials = match &login.password_file {
+            Some(file) => format!("user = {}, password = {}", literal(&login.user), literal(&password(file)?)),
+            None => String::new(),
+        };
+        if self == Self::Bootstrap {
+            // `read_only` keeps out all but administrators meanwhile.
+            conn.query_drop("set global read_only = ON, global super_read_only = OFF").await?;
+            let disabled = disable_auto_open(&mut conn).await;
+            conn.query_drop("set global super_read_only = ON").await?;
+            disabled?;
+            conn.query_drop("set global group_replication_bootstrap_group = ON").await?;
+        }
+        let began: String = conn.query_first("select cast(now(6) as char)").await?.unwrap_or_default();
+        let started = conn.query_drop(format!("start group_replication {credentials}")).await;
+        conn.query_drop("set global group_replication_bootstrap_group = OFF").await?;
+        let Err(error) = started else { return Ok(()) };
+        // The statement's own error only refers to the log.
+        let cause =
+            "select data from performance_schema.error_log where prio = 'Error' and logged >= ? order by logged";
+        let cause: Option<String> = conn.exec_first(cause, (began,)).await.ok().flatten();
+        Err(cause.map_or_else(|| error.into(), |cause| anyhow!(cause)))
+    }
+}
+
+/// Needs a writable server.
+pub(super) async fn disable_auto_open(conn: &mut Conn) -> Result<()> {
+    let enabled =
+        format!("select enabled from performance_schema.replication_group_member_actions where name = {AUTO_OPEN}");
+    if conn.query_first(enabled).await? == Some(true) {
+        let disable = format!("select group_replication_disable_member_action({AUTO_OPEN}, 'AFTER_PRIMARY_ELECTION')");
+        conn.query_drop(disable).await?;
+    }
+    Ok(())
+}
+
+/// Makes the elected primary writable, if it is ready.
+pub(super) async fn open(conn: &mut Conn, epoch: Epoch) -> Result<()> {
+    if conn.query_first(IS_READY).await? == Some(true) && server::status(conn).await?.is_primary() {
+        // The earliest possible time, so that an audit can check that no write was acknowledged before it.
+        let boottime_ns = clock::now().0;
+        conn.query_drop("set global read_only = OFF").await?;
+        tracing::info!(%epoch, boottime_ns, "the primary accepts writes");
+        close_unless_primary(conn).await?;
+    }
+    Ok(())
+}
+
+/// A write on any other server would be errant, or a second writer. Returns whether this is the open primary.
+pub(super) async fn close_unless_primary(conn: &mut Conn) -> Result<bool> {
+    let role = "select @@global.super_read_only, @@global.read_only, exists (select 1 from \
+        performance_schema.replication_group_members where member_id = @@server_uuid and member_role = 'PRIMARY')";
+    let (is_closed, is_read_only, is_primary): (bool, bool, bool) = conn.query_first(role).await?.unwrap_or_default();
+    if !is_primary && !is_closed {
+        tracing::warn!("setting super_read_only = ON: this server is not the group's primary");
+        conn.query_drop("set global super_read_only = ON").await?;
+    }
+    Ok(is_primary && !is_read_only)
+}

@@ -1,0 +1,93 @@
+//! Sessions on the local MySQL, and reading its state.
+
+use crate::cli::MysqlArgs;
+use anyhow::{Context, Result};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, IoError, OptsBuilder};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use tidegate_domain::Wall;
+use tidegate_failover::core::group::{GroupState, GroupStatus};
+use tidegate_process::secret;
+
+/// Overrides the server's defaults that would break the agent's statements. With `EVENTUAL`, they are not held back
+/// during an election.
+const SESSION_SETTINGS: &str = "set session group_replication_consistency = 'EVENTUAL', autocommit = 1, sql_mode = '', \
+    transaction_read_only = 0, transaction_isolation = 'READ-COMMITTED', max_execution_time = 0, \
+    sql_select_limit = 10000, lock_wait_timeout = 60";
+const OWN_STATE: &str = "select @@server_uuid, @@global.read_only, concat_ws(',', @@global.gtid_executed, \
+    (select received_transaction_set from performance_schema.replication_connection_status \
+        where channel_name = 'group_replication_applier'))";
+const MEMBERS: &str = "select member_id, member_state, member_role from performance_schema.replication_group_members";
+const HEARTBEAT: &str = "select /*+ MAX_EXECUTION_TIME(200) */ at from tidegate.heartbeat";
+
+/// The local MySQL.
+#[derive(Debug, Clone)]
+pub(super) struct Server {
+    socket: PathBuf,
+    user: String,
+    password_file: Option<PathBuf>,
+}
+
+/// Reads a password. The file is read at every use, so that it can be rotated.
+pub(super) fn password(file: &Path) -> Result<String> {
+    Ok(secret::read(file)?.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Whether an error from [`Server::connect`] shows that MySQL is not running.
+pub(super) fn is_stopped(error: &anyhow::Error) -> bool {
+    let is_refusal = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::ConnectionRefused);
+    matches!(error.downcast_ref(), Some(Error::Io(IoError::Io(error))) if is_refusal(error.kind()))
+}
+
+/// The innermost cause. The client library's errors repeat their causes.
+pub(super) fn describe(error: &anyhow::Error) -> String {
+    match error.downcast_ref() {
+        Some(Error::Server(error)) => format!("{} (error {})", error.message, error.code),
+        Some(Error::Io(IoError::Io(error))) => error.to_string(),
+        Some(_) | None => error.to_string(),
+    }
+}
+
+impl Server {
+    pub(super) fn new(args: &MysqlArgs) -> Result<Self> {
+        let socket = args.mysql_socket.clone().context("`engine: mysql` needs --mysql-socket")?;
+        args.mysql_password_file.as_deref().map(password).transpose()?;
+        Ok(Self { socket, user: args.mysql_user.clone(), password_file: args.mysql_password_file.clone() })
+    }
+
+    pub(super) fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    pub(super) async fn connect(&self) -> Result<Conn> {
+        let options = OptsBuilder::default()
+            .socket(Some(self.socket.to_string_lossy()))
+            .user(Some(&self.user))
+            .pass(self.password_file.as_deref().map(password).transpose()?)
+            // With these, the library runs no query before the session's settings apply.
+            .max_allowed_packet(Some(16 << 20))
+            .wait_timeout(Some(3600))
+            .init(vec![SESSION_SETTINGS]);
+        Ok(Conn::new(options).await?)
+    }
+}
+
+pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
+    let members: Vec<(String, String, String)> = conn.query(MEMBERS).await?;
+    let (uuid, is_read_only, transactions): (String, bool, String) =
+        conn.query_first(OWN_STATE).await?.context("MySQL returned no row")?;
+    let state = match members.iter().find(|(id, ..)| *id == uuid).map(|(_, state, _)| state.as_str()) {
+        Some("ONLINE") => GroupState::Online,
+        Some("RECOVERING") => GroupState::Joining,
+        Some(_) | None => GroupState::Offline,
+    };
+    let reachable = members.iter().filter(|(_, state, _)| state != "UNREACHABLE").count();
+    let has_quorum = state == GroupState::Online && reachable * 2 > members.len();
+    let primary = members.iter().find(|(.., role)| has_quorum && role == "PRIMARY").map(|(id, ..)| id.clone());
+    // The table is missing until the first heartbeat, and may be locked.
+    let heartbeat = conn.query_first(HEARTBEAT).await.ok().flatten().map(Wall);
+    let view = members.into_iter().map(|(id, state, _)| (id, state == "ONLINE")).collect();
+    let (transactions, writable) = (transactions.parse()?, !is_read_only);
+    Ok(GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed: false })
+}

@@ -1,0 +1,161 @@
+//! Sets the MySQL variables that failover depends on, and warns about those that are the owner's to change.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Value};
+use std::collections::BTreeMap;
+use tidegate_config::{Database, DatabaseMember};
+use tidegate_failover::wire::MemberAudit;
+
+const VARIABLES: &str = "select variable_name, variable_value, variable_source in ('COMPILED', 'DYNAMIC') \
+    from performance_schema.global_variables join performance_schema.variables_info using (variable_name) \
+    where variable_name regexp '^(group_replication_.*|server_id|gtid_mode|log_bin|sync_binlog|report_host|version|\
+        innodb_flush_log_at_trx_commit|lower_case_table_names|offline_mode)$'";
+/// A restarted server must neither accept writes nor join a group before it has been checked.
+const AT_STARTUP: [(&str, &str); 2] = [("super_read_only", "ON"), ("group_replication_start_on_boot", "OFF")];
+const PINNED: [(&str, &str); 3] = [
+    ("group_replication_member_expel_timeout", "0"),
+    // A minority gives up, so that its clients get errors and it can rejoin.
+    ("group_replication_unreachable_majority_timeout", "10"),
+    // A member rejoins only after the checks of residency and errant transactions.
+    ("group_replication_autorejoin_tries", "0"),
+];
+/// Tables that a group refuses to write to.
+const UNREPLICATED: &str = "select concat(t.table_schema, '.', t.table_name) from information_schema.tables t \
+    where t.table_type = 'BASE TABLE' and t.table_schema not in ('mysql', 'sys', 'performance_schema') \
+    and (t.engine <> 'InnoDB' or (t.table_schema, t.table_name) not in \
+        (select table_schema, table_name from information_schema.columns where column_key = 'PRI')) limit 3";
+
+/// Global variables, each with whether no option file sets it.
+pub(super) struct Variables(BTreeMap<String, (String, bool)>);
+
+fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+pub(super) fn literal(value: &str) -> String {
+    Value::from(value).as_sql(false)
+}
+
+impl Variables {
+    /// Fails if the server cannot be part of a group.
+    pub(super) async fn read(conn: &mut Conn) -> Result<Self> {
+        let rows: Vec<(String, Option<String>, bool)> = conn.query(VARIABLES).await?;
+        let all = Self(rows.into_iter().map(|(name, value, free)| (name, (value.unwrap_or_default(), free))).collect());
+        for (is_met, fix) in [
+            (all.0.contains_key("group_replication_group_name"), "plugin_load_add = group_replication.so"),
+            (all.get("gtid_mode") == "ON", "gtid_mode = ON and enforce_gtid_consistency = ON"),
+            (all.get("log_bin") == "ON", "log_bin"),
+            (all.get("group_replication_single_primary_mode") == "ON", "group_replication_single_primary_mode = ON"),
+        ] {
+            ensure!(is_met, "set {fix} in my.cnf, and restart MySQL");
+        }
+        Ok(all)
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", |(value, _)| value)
+    }
+
+    fn is_free(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|(_, is_free)| *is_free)
+    }
+
+    async fn set(&self, conn: &mut Conn, wanted: Vec<(&str, String)>) -> Result<()> {
+        for (name, value) in wanted.into_iter().filter(|(name, value)| self.get(name) != value) {
+            let value = if value.parse::<u64>().is_ok() { value } else { literal(&value) };
+            tracing::info!("setting {name} = {value}");
+            conn.query_drop(format!("set global {name} = {value}")).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets the variables that may change while the server is in its group.
+    pub(super) async fn pin(&self, conn: &mut Conn, database: &Database, me: &DatabaseMember) -> Result<()> {
+        let persisted: Vec<(String, String)> =
+            conn.query("select variable_name, variable_value from performance_schema.persisted_variables").await?;
+        for (name, value) in AT_STARTUP {
+            if !persisted.iter().any(|(n, v)| n == name && v == value) {
+                conn.query_drop(format!("set persist_only {name} = {value}")).await?;
+            }
+        }
+        let mut wanted: Vec<_> = PINNED.map(|(name, value)| (name, value.to_owned())).into();
+        let rank = database.members.iter().position(|member| member.id == me.id).unwrap_or_default();
+        wanted.push(("group_replication_member_weight", if me.promote { 90 - 10 * rank } else { 0 }.to_string()));
+        let addresses = || database.members.iter().map(|member| member.replication.as_str());
+        wanted.push(("group_replication_group_seeds", addresses().collect::<Vec<_>>().join(",")));
+        if self.get("group_replication_consistency") == "EVENTUAL" {
+            wanted.push(("group_replication_consistency", "BEFORE_ON_PRIMARY_FAILOVER".to_owned()));
+        }
+        if me.replication != me.writer && self.is_free("group_replication_ip_allowlist") {
+            wanted.push(("group_replication_ip_allowlist", addresses().map(host).collect::<Vec<_>>().join(",")));
+        }
+        self.set(conn, wanted).await
+    }
+
+    /// Sets the variables that may change only while the server is in no group.
+    pub(super) async fn prepare_to_join(
+        &self,
+        conn: &mut Conn,
+        database: &Database,
+        me: &DatabaseMember,
+    ) -> Result<()> {
+        let stack = if me.replication == me.writer { "MYSQL" } else { "XCOM" };
+        let mut wanted = vec![
+            ("group_replication_communication_stack", stack.to_owned()),
+            ("group_replication_local_address", me.replication.clone()),
+            ("group_replication_bootstrap_group", "OFF".to_owned()),
+            // Without TLS, the default authentication plugin needs the other member's public key.
+            ("group_replication_recovery_get_public_key", "ON".to_owned()),
+            // MySQL turns this on when a member is expelled.
+            ("offline_mode", "OFF".to_owned()),
+        ];
+        if self.get("group_replication_group_name").is_empty() {
+            let digest = ring::digest::digest(&ring::digest::SHA256, database.name.as_str().as_bytes());
+            let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+            let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-");
+            wanted.push(("group_replication_group_name", uuid));
+        }
+        if self.is_free("server_id") {
+            wanted.push(("server_id", (1000 + u32::from(me.id.0)).to_string()));
+        }
+        self.set(conn, wanted).await?;
+        self.pin(conn, database, me).await
+    }
+
+    pub(super) fn audit(&self) -> MemberAudit {
+        let is_lossy = self.get("sync_binlog") != "1" || self.get("innodb_flush_log_at_trx_commit") != "1";
+        let checks = [
+            (
+                is_lossy,
+                "if all members crash, commits are lost: set sync_binlog and innodb_flush_log_at_trx_commit to 1",
+            ),
+            (
+                self.get("report_host").is_empty(),
+                "others may not find it to catch up from: set report_host to its address",
+            ),
+            (
+                self.get("group_replication_ssl_mode") == "DISABLED"
+                    || self.get("group_replication_recovery_use_ssl") != "ON",
+                "replication is not encrypted: set group_replication_ssl_mode and group_replication_recovery_use_ssl",
+            ),
+            (
+                !self.get("group_replication_force_members").is_empty(),
+                "group_replication_force_members keeps it from joining again: clear it",
+            ),
+        ];
+        let equal = ["version", "group_replication_group_name", "lower_case_table_names"];
+        let equal = equal.into_iter().filter(|name| !self.get(name).is_empty());
+        MemberAudit {
+            warnings: checks.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect(),
+            settings: equal.map(|name| (name.to_owned(), self.get(name).to_owned())).collect(),
+        }
+    }
+}
+
+/// Warnings that take longer to find, because they depend on the schema.
+pub(super) async fn audit_tables(conn: &mut Conn) -> Result<Option<String>> {
+    let tables: Vec<String> = conn.query(UNREPLICATED).await.context("cannot list the tables")?;
+    let fix = "a group refuses writes to tables without InnoDB or a primary key, such as";
+    Ok((!tables.is_empty()).then(|| format!("{fix} {}: alter them", tables.join(", "))))
+}

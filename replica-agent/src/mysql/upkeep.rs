@@ -1,0 +1,97 @@
+//! The agent's periodic work on the local MySQL.
+
+use super::Mysql;
+use super::operations::{Operation, close_unless_primary, disable_auto_open};
+use super::server::{self, describe};
+use super::settings::{Variables, audit_tables};
+use crate::clock;
+use crate::engine::Role;
+use anyhow::Result;
+use mysql_async::Error;
+use mysql_async::prelude::Queryable;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_failover::core::agent::HeartbeatClock;
+use tidegate_failover::core::group::GroupState;
+use tokio::time::{Instant, sleep};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
+const TABLES_INTERVAL: Duration = Duration::from_secs(120);
+const CREATE: [&str; 2] = [
+    "create database if not exists tidegate",
+    "create table if not exists tidegate.heartbeat (id tinyint primary key, at bigint not null) engine = InnoDB",
+];
+/// MySQL's codes for an unknown database and an unknown table.
+const MISSING: [u16; 2] = [1049, 1146];
+
+/// Writes heartbeats on the open primary, and keeps every other server read-only. A heartbeat has no timeout: while it
+/// hangs, so do the clients' writes.
+pub(super) async fn write_heartbeats(mysql: Arc<Mysql>) {
+    let mut clock = HeartbeatClock::default();
+    loop {
+        let Err(error) = heartbeats(&mysql, &mut clock).await;
+        tracing::debug!("no heartbeat: {}", describe(&error));
+        if server::is_stopped(&error) {
+            mysql.state().role = Role::Stopped;
+        }
+        sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
+async fn heartbeats(mysql: &Mysql, clock: &mut HeartbeatClock) -> Result<Infallible> {
+    let mut conn = mysql.server.connect().await?;
+    loop {
+        let is_starting = mysql.state().running == Some(Operation::Bootstrap);
+        let is_open = !is_starting && close_unless_primary(&mut conn).await?;
+        mysql.state().role = if is_open { Role::Primary } else { Role::Standby };
+        if is_open {
+            let at = clock.read(clock::wall(), clock::now()).0;
+            match conn.query_drop(format!("replace into tidegate.heartbeat values (1, {at})")).await {
+                Ok(()) => mysql.state().last_heartbeat = Some(Instant::now()),
+                Err(Error::Server(error)) if MISSING.contains(&error.code) => conn.query_drop(CREATE.join(";")).await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
+/// Pins and audits the settings, and takes a member that was removed from the file out of its group.
+pub(super) async fn maintain_settings(mysql: Arc<Mysql>) {
+    loop {
+        let Err(error) = maintain(&mysql).await;
+        // MySQL refuses access to the group's variables while it joins or leaves.
+        if mysql.state().running.is_none() && !server::is_stopped(&error) {
+            mysql.state().audit.warnings = vec![format!("the agent cannot configure MySQL: {}", describe(&error))];
+        }
+        sleep(SETTINGS_INTERVAL).await;
+    }
+}
+
+async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
+    let (mut conn, mut tables) = (mysql.server.connect().await?, None::<(Instant, Option<String>)>);
+    loop {
+        if mysql.state().running.is_none() {
+            let (database, status) = (mysql.me.database(), server::status(&mut conn).await?);
+            let variables = Variables::read(&mut conn).await?;
+            match database.member(mysql.me.id) {
+                Some(me) => variables.pin(&mut conn, &database, me).await?,
+                None if status.state == GroupState::Offline => {}
+                None => mysql.begin(Operation::Leave),
+            }
+            let mut audit = variables.audit();
+            if status.is_primary() && status.writable {
+                // A group that was started by hand still has the action.
+                disable_auto_open(&mut conn).await?;
+                if tables.as_ref().is_none_or(|(at, _)| at.elapsed() >= TABLES_INTERVAL) {
+                    tables = Some((Instant::now(), audit_tables(&mut conn).await?));
+                }
+                audit.warnings.extend(tables.as_ref().and_then(|(_, found)| found.clone()));
+            }
+            mysql.state().audit = audit;
+        }
+        sleep(SETTINGS_INTERVAL).await;
+    }
+}

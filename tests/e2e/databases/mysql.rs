@@ -1,0 +1,80 @@
+//! A real MySQL group behind both proxies. The demo's scenario `mysql-failover` covers the loss of the primary.
+
+use crate::databases::fault_test::DATABASE_PERMITS;
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use tidegate_api::DatabaseLine;
+use tidegate_harness::databases::mysql::{MysqlMember, TestGroup, mysqld};
+use tidegate_harness::databases::{DATABASE, DatabaseTestbed, TIMEOUT, now_ns, skip, until};
+
+async fn switch_over(group: &TestGroup, to: &str) -> Result<String> {
+    group.db.tidegate(&["switchover", DATABASE, "--to", to, "--reason", "test"]).await
+}
+
+async fn lag_refuses_a_switchover(group: &TestGroup) -> Result<()> {
+    let mut lock = group.db.members[1].root().await?;
+    lock.query_drop("lock tables app.written read").await?;
+    group.db.wait_for("my-b lags", |line| line.members[1].lag_ms > Some(3_000)).await?;
+    let refusal = switch_over(group, "my-b").await.err().context("the switchover was accepted")?.to_string();
+    ensure!(refusal.contains("my-b is missing the last") && refusal.contains("exit status: 6"), "{refusal}");
+    Ok(lock.disconnect().await?)
+}
+
+/// The country of my-b, which is primary, becomes forbidden.
+async fn narrowing_evicts_the_primary(group: &TestGroup) -> Result<()> {
+    let (folder, began) = (group.db.testbed.folder().to_string_lossy(), now_ns());
+    let (fleet, file) = (format!("{folder}/fleet"), format!("{folder}/fleet/service.yaml"));
+    let wide = std::fs::read_to_string(&file)?;
+    let apply = ["config", "apply", &fleet, "--at-once", "--yes", "--accept-gap", "--reason", "test"];
+    std::fs::write(&file, wide.replace("[DE, NL]", "[DE]"))?;
+    let check = group.db.tidegate(&["config", "check", &fleet, "--databases", &folder]).await;
+    ensure!(check.as_ref().is_err_and(|error| error.to_string().contains("my-b is in NL, where")), "{check:?}");
+    group.db.tidegate(&apply).await?;
+    group.writes_resume(1, began).await?;
+    group.db.wait_for("my-b has left", |line| line.members[1].runs == "offline").await?;
+    // While it is out, an administrator writes to it before the agent makes it read-only again.
+    let write = "set global super_read_only = 0; insert into app.written values (-1)";
+    until("the write succeeds", TIMEOUT, || group.db.members[1].execute(write)).await?;
+    group.db.wait_for("the write is noticed", |line| !line.warnings.is_empty()).await?;
+    std::fs::write(&file, wide)?;
+    group.db.tidegate(&apply).await.map(drop)
+}
+
+async fn errant_member_stays_out_until_it_is_rebuilt(group: &mut TestGroup) -> Result<()> {
+    let is_errant =
+        |line: &DatabaseLine| matches!(&line.outlook[..], [only] if only.why.contains("1 errant transaction"));
+    let line = group.db.wait_for("my-b is refused", is_errant).await?;
+    ensure!(line.warnings.concat().contains("my-b may not rejoin") && line.members[1].runs == "offline", "{line:?}");
+    let joins = group.db.testbed.log("my-b agent").matches("starting to join").count();
+    ensure!(joins == 1, "it tried to join {joins} times");
+    group.db.members[1].kill().await;
+    group.db.members[1].replace_data().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage() -> Result<()> {
+    if mysqld().is_none() {
+        return skip("MySQL is required: run `cargo xtask setup`");
+    }
+    let _permit = DATABASE_PERMITS.acquire().await?;
+    let mut group = TestGroup::start(DatabaseTestbed::on_loopback()?, "2s").await?;
+    let result = async {
+        lag_refuses_a_switchover(&group).await?;
+        group.steady().await?;
+        switch_over(&group, "my-b").await?;
+        ensure!(group.steady().await? == 1);
+        narrowing_evicts_the_primary(&group).await?;
+        errant_member_stays_out_until_it_is_rebuilt(&mut group).await?;
+        let epoch = group.db.coordinator().await?.1.epoch;
+        for member in &mut group.db.members {
+            member.kill().await;
+        }
+        group.db.members.iter_mut().try_for_each(MysqlMember::start)?;
+        group.db.wait_for("the group starts again", |line| line.epoch > epoch && line.serves).await?;
+        let evidence = group.evidence(group.steady().await?).await?;
+        let (lost, signs) = (evidence.lost().count(), evidence.split_brain());
+        ensure!(lost == 0 && signs.is_empty(), "{lost} rows were lost; {signs:?}");
+        Ok(())
+    };
+    result.await.with_context(|| group.logs())
+}

@@ -1,0 +1,67 @@
+//! Applies changes to the databases' files while the server runs.
+
+use super::{DatabaseDependencies, ManagedDatabase, Routes};
+use std::path::PathBuf;
+use std::time::Duration;
+use tidegate_config::{Database, load_databases};
+use tidegate_controller::Input;
+use tokio::sync::mpsc;
+
+const READ_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The directory's databases, or its errors.
+pub(super) type Files = Result<Vec<Database>, String>;
+
+/// Sends the directory's contents whenever they change. They must be read twice, so that a half-written file is not sent.
+pub(super) async fn watch(dir: PathBuf, changes: mpsc::Sender<Files>) {
+    let (mut previous, mut sent) = (None, None);
+    loop {
+        tokio::time::sleep(READ_INTERVAL).await;
+        let dir = dir.clone();
+        let read = move || load_databases(&dir).map(|(all, _)| all).map_err(|errors| errors.to_string());
+        let Ok(files) = tokio::task::spawn_blocking(read).await else { return };
+        if previous.replace(files.clone()).as_ref() == Some(&files)
+            && sent.replace(files.clone()).as_ref() != Some(&files)
+            && changes.send(files).await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+/// Replaces each changed database, whose coordinator then starts again as on a new leader. Returns a message for each
+/// change that is not applied. A missing file removes nothing, because that would cut every session on its routes.
+pub(super) fn apply(
+    files: Files,
+    all: &mut [ManagedDatabase],
+    routes: &Routes,
+    deps: &DatabaseDependencies,
+) -> Vec<String> {
+    let files = match files {
+        Ok(files) => files,
+        Err(errors) => return vec![format!("the server ignores its changed --databases: {errors}")],
+    };
+    let restart = |database: &Database, what: &str| format!("database {}: restart the server to {what}", database.name);
+    let gone = all.iter().filter(|managed| files.iter().all(|next| next.name != managed.database.name));
+    let mut ignored: Vec<String> = gone.map(|managed| restart(&managed.database, "remove it")).collect();
+    for next in files {
+        let Some(managed) = all.iter_mut().find(|managed| managed.database.name == next.name) else {
+            ignored.push(restart(&next, "add it"));
+            continue;
+        };
+        if *managed.database != next {
+            let checked = managed.database.check_reload(&next).map_err(anyhow::Error::msg);
+            match checked.and_then(|()| ManagedDatabase::new(next, deps)) {
+                Ok(replacement) => *managed = replacement,
+                Err(why) => ignored
+                    .push(format!("database {}: the server ignores its changed file: {why}", managed.database.name)),
+            }
+        }
+        if !routes.reconfigure(&managed.database) && managed.database.routes.ports().next().is_some() {
+            ignored.push(restart(&managed.database, "serve its first route"));
+        }
+    }
+    // Publishes the routes. If the queue is full, the main loop is already awake.
+    let _ = deps.inputs.try_send(Input::Tick);
+    ignored
+}
