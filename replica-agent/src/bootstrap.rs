@@ -38,6 +38,9 @@ pub(crate) async fn bootstrap(args: BootstrapArgs) -> anyhow::Result<()> {
     };
     let records = DatabaseRecordStore::new(store(&args.member_args).await?, database.name.as_str());
     match records.with(move |records| records.create(record)).await {
+        Ok(_) if database.engine == DatabaseEngine::Mysql => {
+            eprintln!("{} is registered; a server starts its group once every member's agent answers", database.name);
+        }
         Ok(_) => eprintln!("{} starts in epoch {epoch} with {} as its primary", database.name, me.name),
         Err(DatabaseRecordError::Conflict) => bail!("the store already has a record for {}", database.name),
         Err(error) => return Err(error.into()),

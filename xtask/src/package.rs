@@ -15,7 +15,7 @@ pub(crate) const PROGRAMS: [&str; 6] =
     ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The directories that are installed in `share/tidegate`.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 10] = [
     "config/examples",
     "config/policy",
     "config/schemas",
@@ -24,6 +24,7 @@ const SHARED: [&str; 9] = [
     "deploy/grafana",
     "deploy/helm",
     "deploy/kubernetes",
+    "deploy/postgresql-example",
     "deploy/prometheus",
 ];
 

@@ -19,8 +19,8 @@ pub struct Databases {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatabaseLine {
     pub name: String,
-    /// `postgresql` or `mysql`.
-    #[serde(default)]
+    /// `postgresql` or `mysql`. Older servers omit it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub engine: String,
     /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is loaded.
     pub phase: String,

@@ -51,6 +51,8 @@ pub enum CandidateRejection {
     NeverPromoted,
     /// Its MySQL is not online in the group.
     NotInGroup,
+    /// Its MySQL group did not elect it when asked to.
+    NotElected,
     /// Its MySQL has this many transactions that the group lacks.
     Errant(u64),
 }
@@ -74,6 +76,7 @@ impl CandidateRejection {
             | Self::TooSmall { .. }
             | Self::NeverPromoted
             | Self::NotInGroup
+            | Self::NotElected
             | Self::Errant(_) => false,
         }
     }
@@ -97,6 +100,7 @@ impl CandidateRejection {
             Self::TooSmall { needs, .. } => format!("it can carry {needs}"),
             Self::NeverPromoted => "`promote: false` is removed from the database's file".to_owned(),
             Self::NotInGroup => "its MySQL and its agent run, and it has joined the group".to_owned(),
+            Self::NotElected => "the group accepts the request, which is repeated every 70 s".to_owned(),
             Self::Errant(_) => "it is rebuilt from an empty data directory".to_owned(),
         }
     }
@@ -134,6 +138,7 @@ impl fmt::Display for CandidateRejection {
             Self::TooSmall { capacity, needs } => write!(f, "can carry {capacity}, but {needs} are needed"),
             Self::NeverPromoted => f.write_str("is declared with `promote: false`"),
             Self::NotInGroup => f.write_str("is not online in the group"),
+            Self::NotElected => f.write_str("was not elected by the group"),
             Self::Errant(1) => f.write_str("has 1 errant transaction, which other members lack"),
             Self::Errant(count) => write!(f, "has {count} errant transactions, which other members lack"),
         }

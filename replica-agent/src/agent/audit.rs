@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Interval while PostgreSQL does not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-const LOGIN_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between the checks that start a program or list files.
+const SLOW_INTERVAL: Duration = Duration::from_secs(60);
 const SUPPORTED: RangeInclusive<u32> = 15..=18;
 
 /// Each query returns one warning per row. `$1` is `writesWaitFor`, `$2` the number of other members, and `$3` whether this
@@ -27,7 +28,7 @@ const WARNINGS: &[&str] = &[
         join (values ('max_wal_senders', 2 * $2::int), ('max_replication_slots', $2::int + 1)) n (name, needed) using (name) \
         where setting::int < needed",
     "select 'a restart would change ' || string_agg(name, ', ') || ': restart the member, so that a failover does not' \
-        from pg_settings where pending_restart having count(*) > 0",
+        from pg_settings where pending_restart and source <> 'command line' having count(*) > 0",
     "select 'a configuration file is invalid, so PostgreSQL would not start again: see pg_file_settings and pg_hba_file_rules' \
         where exists (select from pg_hba_file_rules where type is null) or exists (select from pg_file_settings f \
             where error is not null and not exists (select from pg_settings s where s.name = f.name and context = 'postmaster'))",
@@ -37,8 +38,11 @@ const WARNINGS: &[&str] = &[
         where $3::bool and current_setting('recovery_min_apply_delay') <> '0'",
     "select 'promote_trigger_file lets it become a second primary: remove the setting' \
         where current_setting('promote_trigger_file', true) <> ''",
-    "select 'ALTER SYSTEM overrides synchronous_standby_names, which the agent manages: reset it' from pg_settings \
-        where name = 'synchronous_standby_names' and sourcefile like '%/postgresql.auto.conf'",
+    "select format('%s overrides %s, which the agent manages: remove it there', substring(sourcefile from '[^/]*$'), name) \
+        from pg_settings where name <> 'wal_keep_size' and sourcefile not like '%/tidegate.conf' \
+        and name in (select name from pg_file_settings where sourcefile like '%/tidegate.conf')",
+    "select 'wal_receiver_status_interval is 0, so it reports no progress to the primary: reset it' \
+        where current_setting('wal_receiver_status_interval') = '0'",
     "select 'synchronous_commit is ' || reset_val || ', so as primary it could lose acknowledged writes: set it to on' \
         from pg_settings where $1::int > 0 and name = 'synchronous_commit' and reset_val not in ('on', 'remote_apply')",
     "select format('a failover can lose the writes of %s, which lowers synchronous_commit: reset it, or accept that', \
@@ -73,7 +77,7 @@ const SHOULD_BE_EQUAL: &str = "select name, setting from pg_settings where name 
 pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
     loop {
         if let Ok(connection) = deps.sql.connect().await {
-            let mut login = (Instant::now(), None);
+            let mut slow = (Instant::now(), Vec::new());
             while connection.is_usable() {
                 let slots = slots::maintain(&deps, &connection).await;
                 let mut audit = audit(&deps, &connection).await.unwrap_or_else(|why| MemberAudit {
@@ -83,11 +87,12 @@ pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
                 audit
                     .warnings
                     .extend(slots.err().map(|why| format!("the agent cannot maintain replication slots: {why}")));
-                if login.0 <= Instant::now() {
+                if slow.0 <= Instant::now() {
                     let error = login_error(&deps).await;
-                    login = (Instant::now() + if error.is_some() { INTERVAL } else { LOGIN_INTERVAL }, error);
+                    let next = Instant::now() + if error.is_some() { INTERVAL } else { SLOW_INTERVAL };
+                    slow = (next, error.into_iter().chain(unlogged_tables(&connection).await).collect());
                 }
-                audit.warnings.extend(login.1.clone());
+                audit.warnings.extend(slow.1.clone());
                 if connection.is_usable() {
                     findings.send_replace(audit);
                     sleep(INTERVAL).await;
@@ -122,6 +127,17 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
         if is_logical { File::create(marker).map(drop) } else { remove(&marker) }.map_err(|error| error.to_string())?;
     }
     Ok(audit)
+}
+
+/// An unlogged table has a file `_init`, which shows it without a connection to each database.
+async fn unlogged_tables(connection: &SqlConnection) -> Option<String> {
+    let query = "select string_agg(datname, ', ') from pg_database \
+        where exists (select from pg_ls_dir('base/' || oid, true, false) file where file like '%\\_init')";
+    let row = connection.query(query).await.ok()??;
+    Some(format!(
+        "unlogged tables are empty after a failover: make sure that database {} can do without them",
+        row.get(0)?
+    ))
 }
 
 /// Connects to this member's own gate as a standby would. That tests a standby's certificate before it is promoted, and a

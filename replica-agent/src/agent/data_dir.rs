@@ -183,7 +183,7 @@ impl DataDir {
             quoted(&conninfo.unwrap_or_default()),
             quoted(if config.has_slot { &self.slot } else { "" })
         );
-        if self.major_version() >= 17 {
+        if syncs_slots {
             // A subscriber must not get ahead of the standby that may become its source.
             text += &format!("synchronized_standby_slots = {}\n", quoted(&config.standby_slots.join(",")));
         }
@@ -193,21 +193,22 @@ impl DataDir {
         text
     }
 
-    /// Writes `tidegate.conf`, and makes sure that other files do not override it. Returns whether anything changed.
+    /// Writes `tidegate.conf`, and makes sure that it is in effect. Returns whether anything changed.
     pub(super) fn write_config(&self, config: &ReplicationConfig) -> io::Result<bool> {
         if !self.exists() {
             return Ok(false);
         }
-        let include_last = |before: &str| {
-            let last = before.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
-            (last != Some(INCLUDE)).then(|| without_lines(before, |line| line == INCLUDE) + INCLUDE + "\n")
+        // An empty file may be one that an editor is writing.
+        let include = |before: &str| {
+            let is_due = !before.is_empty() && !before.lines().any(|line| line.trim() == INCLUDE);
+            is_due.then(|| format!("{}\n{INCLUDE}\n", before.trim_end()))
         };
         let sets_upstream = |line: &str| UPSTREAM_SETTINGS.iter().any(|name| line.starts_with(name));
         let strip = |before: &str| before.lines().any(sets_upstream).then(|| without_lines(before, sets_upstream));
         let text = self.config_text(config);
         let changes = [
             edit(&self.data.join(MANAGED_CONFIG), |before| (before != text).then_some(text.clone()))?,
-            edit(&self.data.join("postgresql.conf"), include_last)?,
+            edit(&self.data.join("postgresql.conf"), include)?,
             edit(&self.data.join("postgresql.auto.conf"), strip)?,
         ];
         Ok(changes.contains(&true))
@@ -318,7 +319,7 @@ mod tests {
         assert!(!data_dir.write_config(&config).unwrap(), "there is no database yet");
         let files = [
             ("PG_VERSION", "15", "15"),
-            ("postgresql.conf", &format!("{INCLUDE}\nwork_mem = 1GB")[..], &format!("work_mem = 1GB\n{INCLUDE}\n")[..]),
+            ("postgresql.conf", "work_mem = 1GB", "work_mem = 1GB\ninclude_if_exists = 'tidegate.conf'\n"),
             ("postgresql.auto.conf", "primary_conninfo = 'host=old'\njit = off\n", "jit = off\n"),
         ];
         files.iter().for_each(|(name, before, _)| fs::write(dir.path().join(name), before).unwrap());

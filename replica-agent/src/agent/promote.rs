@@ -10,6 +10,10 @@ use tokio::time::sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Ends what a promotion would wait for: a slot sync worker that waits for the old primary, and readers that block replay.
+const UNBLOCK: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity where backend_type = 'slotsync worker' \
+    or (backend_type = 'client backend' and application_name <> 'replica-agent' and exists (select from pg_stat_activity \
+        where backend_type = 'startup' and (wait_event like 'RecoveryConflict%' or wait_event_type in ('Lock', 'BufferPin'))))";
 
 /// Retries until PostgreSQL accepts writes. All received WAL is replayed first.
 pub(super) async fn promote(sql: Sql, data_dir: DataDir, epoch: Epoch) {
@@ -31,6 +35,7 @@ async fn try_promote(sql: &Sql, data_dir: &DataDir, epoch: Epoch) -> Result<(), 
         tracing::info!(%epoch, from = replica.timeline, "promoting: replaying received WAL");
         connection.query("select pg_promote(false)").await?;
         while connection.replica().await?.is_some() {
+            connection.query(UNBLOCK).await?;
             sleep(POLL_INTERVAL).await;
         }
     }

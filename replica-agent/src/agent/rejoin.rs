@@ -67,34 +67,36 @@ fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<R
 impl DataDir {
     /// Compares the local standby with `upstream`. A rewind or copy is chosen only on the primary's own response.
     pub(super) async fn compare(&self, sql: &Sql, upstream: Option<&Upstream>, has_slot: bool) -> Option<RejoinAction> {
-        let conn = sql.connect().await.ok()?;
+        // After a rewind it must receive WAL before it accepts connections.
+        let Ok(conn) = sql.connect().await else { return self.check_slot(upstream?, has_slot, false).await };
         if conn.is_paused().await.ok()? && self.has_low_limit(&conn).await? {
             return Some(RejoinAction::Restart);
         }
-        let upstream = upstream?;
-        match conn.recovery().await.ok()? {
-            Recovery::Streaming if !has_slot && !self.was_primary() => self.check_slot(upstream, has_slot).await,
-            Recovery::Streaming => Some(RejoinAction::Streaming),
-            Recovery::Replaying => None,
-            Recovery::Starved => {
+        let (upstream, recovery) = (upstream?, conn.recovery().await.ok()?);
+        let action = match recovery {
+            Recovery::Streaming if has_slot || self.was_primary() => return Some(RejoinAction::Streaming),
+            Recovery::Streaming | Recovery::Replaying => RejoinAction::Wait,
+            Recovery::Starved | Recovery::Restoring => {
                 let replica = conn.replica().await.ok()??;
                 let position = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
-                match choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)
-                {
-                    Some(RejoinAction::Wait) if has_slot => self.check_slot(upstream, has_slot).await,
-                    action => action,
-                }
+                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)?
             }
+        };
+        match action {
+            // The archive may have what the primary has removed.
+            RejoinAction::Copy if recovery == Recovery::Restoring => None,
+            RejoinAction::Wait => {
+                let is_starved = has_slot && matches!(recovery, Recovery::Starved | Recovery::Restoring);
+                self.check_slot(upstream, has_slot, is_starved).await
+            }
+            action => Some(action),
         }
     }
 
     /// A slot must never be the reason why a standby cannot replicate.
-    async fn check_slot(&self, upstream: &Upstream, has_slot: bool) -> Option<RejoinAction> {
-        let is_usable = match self.query_primary(upstream, &[&slots::claim(&self.slot)]).await {
-            Ok(response) => response.lines().last() == Some("t"),
-            Err(error) if error.to_string().contains("ERROR:") => false,
-            Err(_) => return None,
-        };
+    async fn check_slot(&self, upstream: &Upstream, has_slot: bool, is_starved: bool) -> Option<RejoinAction> {
+        let is_usable =
+            self.query_primary(upstream, &[&slots::is_usable(&self.slot, is_starved)]).await.ok()?.trim() == "t";
         (is_usable != has_slot).then_some(RejoinAction::UseSlot(is_usable))
     }
 
@@ -131,13 +133,17 @@ impl DataDir {
     async fn copy(&self, upstream: &Upstream) -> io::Result<()> {
         self.mark(RejoinAction::Copy)?;
         // Nothing is moved until the primary answers.
-        let tablespaces = self.query_primary(upstream, &[TABLESPACES]).await?;
-        let volumes = Volumes::make_room(&self.data, &self.state, tablespaces.lines())?;
+        let response = self.query_primary(upstream, &[&slots::is_usable(&self.slot, true), TABLESPACES]).await?;
+        let mut lines = response.lines();
+        // The slot keeps the WAL between the end of the copy and the standby's first connection.
+        let slot = (lines.next() == Some("t")).then(|| format!("--slot={}", self.slot));
+        let volumes = Volumes::make_room(&self.data, &self.state, lines)?;
         tracing::info!(from = upstream.replication, "copying the database from the primary");
         let mut command = self.program("pg_basebackup");
         command.arg("-D").arg(&self.data).args(volumes.wal.iter().map(|wal| format!("--waldir={}", wal.display())));
-        command.args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
-        run(command.arg(self.conninfo(&upstream.replication, None))).await.inspect_err(|_| volumes.discard())?;
+        command.args(slot).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
+        run(command.arg(self.conninfo(&upstream.replication, None))).await?;
+        Volumes::keep(&self.state)?;
         self.clear_markers()
     }
 

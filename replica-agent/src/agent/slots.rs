@@ -8,10 +8,12 @@ use super::AgentDeps;
 use super::sql::{SqlConnection, SqlError};
 use tidegate_domain::MemberId;
 
-/// Finds and releases the agent's slots that belong to no member, retain too much, or date from when this standby was primary.
+/// Finds and releases the agent's slots that belong to no member, retain too much, or date from when this standby was
+/// primary. A standby that is catching up may fall twice as far behind.
 const OBSOLETE: &str = "select slot_name::text, pg_terminate_backend(active_pid, 1000) from pg_replication_slots \
     where slot_name ~ '^tidegate_[0-9]+$' and (slot_name <> all(string_to_array($1, ',')) or wal_status = 'lost' \
-        or case when pg_is_in_recovery() then restart_lsn is not null else pg_current_wal_lsn() - restart_lsn > $2::numeric end)";
+        or case when pg_is_in_recovery() then restart_lsn is not null else \
+            pg_current_wal_lsn() - restart_lsn > $2::numeric * (1 + active::int) end)";
 const CREATE: &str = "select pg_create_physical_replication_slot(name::name)::text from unnest(string_to_array($1, ',')) name \
     where name not in (select slot_name from pg_replication_slots)";
 /// A former primary's own copy of a failover slot would keep it from getting the current one.
@@ -22,14 +24,13 @@ pub(crate) fn slot_name(member: MemberId) -> String {
     format!("tidegate_{}", member.0)
 }
 
-/// Statements with which a standby creates its slot on the primary if that is missing. The last result says whether the slot
-/// is usable. A connection that the standby has given up may hold it for a minute, and is told to end.
-pub(super) fn claim(slot: &str) -> String {
+/// A query with which a standby finds out whether its slot on the primary is usable. It never creates one, because an older
+/// agent would not bound it. If the standby `is_starved`, an old connection in the slot is one that it has given up. That
+/// could hold the slot for a minute, and is told to end.
+pub(super) fn is_usable(slot: &str, is_starved: bool) -> String {
     format!(
-        "select pg_create_physical_replication_slot('{slot}') \
-            where '{slot}' not in (select slot_name from pg_replication_slots); \
-        select count(pg_terminate_backend(pid)) = 0 from pg_replication_slots join pg_stat_activity on pid = active_pid \
-            where slot_name = '{slot}' and backend_start < now() - interval '3 s'"
+        "select count(*) > 0 and count(pg_terminate_backend(pid)) = 0 from pg_replication_slots left join pg_stat_activity \
+            on {is_starved} and pid = active_pid and backend_start < now() - interval '3 s' where slot_name = '{slot}'"
     )
 }
 

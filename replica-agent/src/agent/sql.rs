@@ -48,7 +48,8 @@ const REPLICA: &str = "select pg_last_wal_receive_lsn()::text, pg_last_wal_repla
 /// The wait events are documented in section 28.2.3 of the PostgreSQL manual.
 const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where status = 'streaming'), \
     exists (select from pg_stat_activity where backend_type = 'startup' \
-        and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream'))";
+        and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')), \
+    exists (select from pg_stat_activity where backend_type = 'startup' and wait_event = 'RestoreCommand')";
 
 /// A standby's recovery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub(super) enum Recovery {
     Streaming,
     /// Replaying WAL that it already has.
     Replaying,
+    /// Waiting for `restore_command`, which may or may not find more WAL.
+    Restoring,
     /// Has replayed everything and is receiving nothing.
     Starved,
 }
@@ -317,6 +320,7 @@ impl SqlConnection {
         Ok(match (row.get(0), row.get(1)) {
             (Some("t"), _) => Recovery::Streaming,
             (_, Some("t")) => Recovery::Starved,
+            _ if row.get(2) == Some("t") => Recovery::Restoring,
             _ => Recovery::Replaying,
         })
     }

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 
 /// File in the state directory with the target of the link `pg_wal`, which must outlast a failed copy.
 const WAL_DIR: &str = "wal-directory";
+/// File in the state directory with the tablespaces that were empty when the unfinished copy began. `pg_basebackup` does not
+/// clean them up.
+const FILLING: &str = "copying-into";
 
 /// The directories outside the data directory that a base backup will fill.
 pub(super) struct Volumes {
     pub(super) wal: Option<PathBuf>,
-    /// Tablespaces that were empty before it began.
-    empty: Vec<PathBuf>,
 }
 
 fn is_empty(dir: &Path) -> bool {
@@ -29,6 +30,18 @@ fn move_aside(dir: &Path, suffix: &str) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
+/// Moves aside the directory that `link` points to, and points it there.
+fn move_target(link: &Path, suffix: &str) -> io::Result<()> {
+    let Some(target) = fs::read_link(link).ok().filter(|to| to.is_absolute() && !is_empty(to)) else { return Ok(()) };
+    // An earlier attempt may have come this far.
+    if target.extension().is_some_and(|last| last.to_string_lossy().starts_with("before-")) {
+        return Ok(());
+    }
+    let aside = move_aside(&target, suffix)?;
+    fs::remove_file(link)?;
+    std::os::unix::fs::symlink(aside, link)
+}
+
 impl Volumes {
     /// Moves aside `data` and the directories that it links to, so that the old copy stays whole. Other directories are
     /// never touched, even if the primary has a tablespace there.
@@ -42,31 +55,29 @@ impl Volumes {
             if !state.join(WAL_DIR).exists() && wal_link.is_symlink() {
                 write_atomic(&state.join(WAL_DIR), &data.join(fs::read_link(&wal_link)?).to_string_lossy())?;
             }
-            let links = fs::read_dir(data.join("pg_tblspc")).into_iter().flatten().flatten().map(|link| link.path());
-            for link in links.chain([wal_link]) {
-                let Some(target) = fs::read_link(&link).ok().filter(|to| to.is_absolute() && !is_empty(to)) else {
-                    continue;
-                };
-                // An earlier attempt may have come this far.
-                if target.extension().is_none_or(|last| !last.to_string_lossy().starts_with("before-")) {
-                    let aside = move_aside(&target, &suffix)?;
-                    fs::remove_file(&link)?;
-                    std::os::unix::fs::symlink(aside, link)?;
-                }
+            for link in fs::read_dir(data.join("pg_tblspc")).into_iter().flatten() {
+                move_target(&link?.path(), &suffix)?;
+            }
+            if let Err(error) = move_target(&wal_link, &suffix) {
+                tracing::warn!("the new copy keeps its WAL in the data directory, because {error}");
             }
             move_aside(data, &suffix)?;
         }
-        let wal = fs::read_to_string(state.join(WAL_DIR)).ok().map(PathBuf::from).filter(|wal| is_empty(wal));
-        Ok(Self { wal, empty: tablespaces.map(PathBuf::from).filter(|dir| is_empty(dir)).collect() })
+        for partial in
+            fs::read_to_string(state.join(FILLING)).unwrap_or_default().lines().flat_map(fs::read_dir).flatten()
+        {
+            fs::remove_dir_all(partial?.path())?;
+        }
+        write_atomic(
+            &state.join(FILLING),
+            &tablespaces.filter(|dir| is_empty(dir.as_ref())).collect::<Vec<_>>().join("\n"),
+        )?;
+        Ok(Self { wal: fs::read_to_string(state.join(WAL_DIR)).ok().map(PathBuf::from).filter(|wal| is_empty(wal)) })
     }
 
-    /// Removes what a failed base backup left in the tablespaces. It cleans up the other directories itself.
-    pub(super) fn discard(&self) {
-        for entry in self.empty.iter().flat_map(fs::read_dir).flatten().flatten() {
-            if let Err(error) = fs::remove_dir_all(entry.path()) {
-                tracing::warn!("cannot remove the partial copy in {}: {error}", entry.path().display());
-            }
-        }
+    /// Records that the copy is complete.
+    pub(super) fn keep(state: &Path) -> io::Result<()> {
+        write_atomic(&state.join(FILLING), "")
     }
 }
 
@@ -90,7 +101,6 @@ mod tests {
             assert_eq!(volumes.wal, Some(at("wal")));
             assert!(["data", "fast", "wal"].iter().all(|dir| is_empty(&at(dir))));
             fs::create_dir_all(at("fast/partial")).unwrap();
-            volumes.discard();
         }
         assert!(at("foreign/PG_15").exists());
         let mut all = fs::read_dir(root.path()).unwrap().map(|entry| entry.unwrap().path());

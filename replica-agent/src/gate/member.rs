@@ -28,12 +28,13 @@ const SECRET: &str = "select pg_conf_load_time()::text, (select rolpassword from
 const RULES: &str = "select count(*) filter (where type is null) = 0, \
     case when bool_or(type <> 'local' and (auth_method = 'reject' or address not in ('127.0.0.1', '::1'))) \
         then json_agg(rule) filter (where type <> 'local') end::text from pg_hba_file_rules rule";
-/// Whether the first rule that matches admits the client. A host name or `samenet` matches only if the rule rejects.
+/// Whether the rules admit the client, and whether the one that decides names its role. A host name or `samenet` matches
+/// only if the rule rejects. If none matches, the client is refused only if some rule admits remote clients of its kind.
 const ADMITS: &str = "with recursive roles as (select oid from pg_roles where rolname = $2::name \
         union select roleid from pg_auth_members join roles on member = roles.oid), \
-    names as (select rolname::text as role from pg_roles join roles using (oid)) \
-    select auth_method <> 'reject' from json_populate_recordset(null::pg_hba_file_rules, $1::json) with ordinality \
-    where type in ('host', 'hostnogssenc', $6) \
+    names as (select rolname::text as role from pg_roles join roles using (oid)), \
+    rules as (select * from json_populate_recordset(null::pg_hba_file_rules, $1::json) with ordinality) \
+    select auth_method <> 'reject', $2 = any(user_name), ordinality from rules where type in ('host', 'hostnogssenc', $6) \
     and case when netmask is null then address in ('all', $7) or (address <> 'samehost' and auth_method = 'reject') \
         when family(address::inet) = family($4::inet) then address::inet & netmask::inet = $4::inet & netmask::inet end \
     and exists (select from unnest(user_name) name where name in ('all', $2::name::text) \
@@ -44,7 +45,9 @@ const ADMITS: &str = "with recursive roles as (select oid from pg_roles where ro
         when name in ('samerole', 'samegroup') then $3::name::text in (table names) \
         when name like '/%' then $3::name ~ substr(name, 2) \
         else name in ('all', $3::name::text) end) \
-    order by ordinality limit 1";
+    union all select not exists (select from rules where auth_method <> 'reject' and address not in ('127.0.0.1', '::1') \
+        and case when $5::bool then 'replication' = any(database) else database <> '{replication}' end), false, null \
+    order by 3 limit 1";
 
 /// A client that has sent its startup packet.
 #[derive(Debug)]
@@ -92,28 +95,34 @@ impl MemberAccess {
     /// Checks the client's address, and returns its role's secret.
     pub(super) async fn check(&self, attempt: &Attempt<'_>) -> Result<ScramSecret, FatalError> {
         let Attempt { port, from, to, is_encrypted, is_physical, user, database } = *attempt;
-        let is_member = self.is_standby_role(user) && self.is_member(from).await;
-        if self.is_standby_role(user) && !is_member && port != GateAccess::Replication {
-            let refused =
-                FatalError::new("28000", format!("the role \"{user}\" is reserved for the database's members"));
-            return Err(refused.hint("Connect with another role."));
-        }
         let connection = self.connection().await.map_err(unavailable)?;
         let (secret, rules) = self.read(&connection, user).await.map_err(unavailable)?;
-        if let Some(rules) = rules.filter(|_| !is_member) {
-            let (kind, encryption) = if is_encrypted { ("hostssl", "SSL") } else { ("hostnossl", "no") };
+        let (kind, encryption) = if is_encrypted { ("hostssl", "SSL") } else { ("hostnossl", "no") };
+        let (mut is_admitted, mut is_named) = (true, false);
+        if let Some(rules) = rules {
             let here = if from.is_loopback() || from == to { "samehost" } else { "" };
             let parameters = [&rules, user, database, &from.to_string(), &is_physical.to_string(), kind, here];
-            let matched = connection.rows(ADMITS, &parameters).await.map_err(unavailable)?;
-            if !matched.first().is_some_and(|row| row.get(0)) {
-                let what = if is_physical { "replication".to_owned() } else { format!("database \"{database}\"") };
-                let why = format!(
-                    "pg_hba.conf does not admit host \"{from}\", user \"{user}\", {what}, {encryption} encryption"
+            let decision = connection.rows(ADMITS, &parameters).await.map_err(unavailable)?.pop();
+            (is_admitted, is_named) = decision.map_or((false, false), |row| (row.get(0), row.get(1)));
+        }
+        if self.is_standby_role(user) && !is_named {
+            if self.is_member(from).await {
+                return Ok(secret);
+            }
+            if port != GateAccess::Replication {
+                let refused =
+                    FatalError::new("28000", format!("the role \"{user}\" is reserved for the database's members"));
+                return Err(
+                    refused.hint("Connect with another role, or name this one in a `host` line of pg_hba.conf.")
                 );
-                return Err(FatalError::new("28000", why).hint("A client that uses a route has the proxy's address."));
             }
         }
-        Ok(secret)
+        let what = if is_physical { "replication".to_owned() } else { format!("database \"{database}\"") };
+        let why =
+            format!("pg_hba.conf does not admit host \"{from}\", user \"{user}\", {what}, {encryption} encryption");
+        is_admitted
+            .then_some(secret)
+            .ok_or(FatalError::new("28000", why).hint("A client that uses a route has the proxy's address."))
     }
 
     /// All logins share one connection, so that they need no second slot in `max_connections`.

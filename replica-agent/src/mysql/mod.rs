@@ -31,7 +31,7 @@ use tonic::Status;
 /// Time for the queries of one command. It is below the coordinator's timeout.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(1200);
 /// Pause after an operation on the membership fails.
-const RETRY_DELAY: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A primary whose last heartbeat is older than this reports none, so that the lag is unknown.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(2);
 /// MySQL's limit for a replication password, in bytes.

@@ -3,13 +3,18 @@
 use super::server::{self, Server, password};
 use super::settings::{Variables, literal};
 use crate::clock;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use std::path::PathBuf;
+use std::time::Duration;
 use tidegate_config::{Database, DatabaseMember};
 use tidegate_domain::Epoch;
+use tidegate_failover::core::group::GroupState;
+use tokio::time::{sleep, timeout};
 
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Without this action, an elected primary stays read-only until the agent opens it. The setting belongs to the group.
 const AUTO_OPEN: &str = "'mysql_disable_super_read_only_if_primary'";
 /// True once the election is over and everything that the old primary committed is applied.
@@ -52,8 +57,7 @@ impl Operation {
     ) -> Result<()> {
         let mut conn = server.connect().await?;
         if self == Self::TakeOver {
-            // With a timeout of 0, running transactions are rolled back and do not delay the election.
-            return Ok(conn.query_drop("select group_replication_set_as_primary(@@server_uuid, 0)").await?);
+            return take_over(server, conn).await;
         }
         let variables = Variables::read(&mut conn).await?;
         // An expelled member must also stop first.
@@ -79,13 +83,36 @@ impl Operation {
         let began: String = conn.query_first("select cast(now(6) as char)").await?.unwrap_or_default();
         let started = conn.query_drop(format!("start group_replication {credentials}")).await;
         conn.query_drop("set global group_replication_bootstrap_group = OFF").await?;
-        let Err(error) = started else { return Ok(()) };
+        let Err(error) = async { recover(started.map(|()| &mut conn)?).await }.await else { return Ok(()) };
         // The statement's own error only refers to the log.
         let cause =
             "select data from performance_schema.error_log where prio = 'Error' and logged >= ? order by logged";
         let cause: Option<String> = conn.exec_first(cause, (began,)).await.ok().flatten();
-        Err(cause.map_or_else(|| error.into(), |cause| anyhow!(cause)))
+        Err(cause.map_or(error, |cause| anyhow!(cause)))
     }
+}
+
+/// Waits until a member that has joined has caught up.
+async fn recover(conn: &mut Conn) -> Result<()> {
+    loop {
+        match server::status(conn).await?.state {
+            GroupState::Online => return Ok(()),
+            GroupState::Joining => sleep(POLL_INTERVAL).await,
+            GroupState::Stopped | GroupState::Offline => bail!("it could not catch up; see MySQL's log"),
+        }
+    }
+}
+
+/// A pending election holds back new transactions, so one that takes too long is cancelled.
+async fn take_over(server: &Server, mut conn: Conn) -> Result<()> {
+    let kill = format!("kill query {}", conn.id());
+    // With a timeout of 0, running transactions are rolled back and do not delay the election.
+    let elect = conn.query_drop("select group_replication_set_as_primary(@@server_uuid, 0)");
+    let Ok(elected) = timeout(ELECTION_TIMEOUT, elect).await else {
+        server.connect().await?.query_drop(kill).await?;
+        bail!("the election took more than {ELECTION_TIMEOUT:?}");
+    };
+    Ok(elected?)
 }
 
 /// Needs a writable server.

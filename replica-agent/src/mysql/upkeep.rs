@@ -78,7 +78,7 @@ async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
             let variables = Variables::read(&mut conn).await?;
             match database.member(mysql.me.id) {
                 Some(me) => variables.pin(&mut conn, &database, me).await?,
-                None if status.state == GroupState::Offline => {}
+                None if status.state == GroupState::Offline || status.is_primary() => {}
                 None => mysql.begin(Operation::Leave),
             }
             let mut audit = variables.audit();

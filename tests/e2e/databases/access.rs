@@ -1,7 +1,7 @@
 //! What the gate does in PostgreSQL's place, and what `tidegate check` finds out beforehand.
 
 use crate::databases::fault_test::FaultTest;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, until};
 
 /// Gives the role `anna` a password, and puts `rules` at the top of the primary's `pg_hba.conf`.
@@ -38,6 +38,14 @@ async fn addresses_and_channel_binding_are_enforced(test: &mut FaultTest) -> Res
         ensure!(error.is_some() == refusal.is_some(), "{parameters}: {error:?}");
         ensure!(error.iter().zip(refusal).all(|(error, text)| error.contains(text)), "{parameters}: {error:?}");
     }
+    // With a rule for remote clients, one that matches no rule is refused.
+    let only = "local all all trust\nlocal replication all trust\nhost all cy 127.0.0.0/8 trust\n";
+    std::fs::write(test.old().data().join("pg_hba.conf"), format!("{only}host all app all trust\n"))?;
+    test.configure(test.primary, &[]).await?;
+    until("di is refused", TIMEOUT, || async {
+        test.psql(writer, "user=di", "select").await.err().context("admitted")
+    })
+    .await?;
     let pid = test.psql(writer, "user=cy", "select pg_backend_pid()").await?;
     let log = test.db.testbed.log("pg-a agent");
     let has = |fields: &str| log.lines().any(|line| line.contains("from=127.0.0.1:") && line.contains(fields));

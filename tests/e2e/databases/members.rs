@@ -32,6 +32,11 @@ async fn members_change_without_a_restart_or_a_failed_write() -> Result<()> {
         test.db.write_file()?;
         primary_shows(test, WAITS_FOR, "ANY 1 (\"pg-b\", \"pg-c\")").await?;
 
+        let primary = test.db.members.remove(0);
+        test.db.write_file()?;
+        test.db.members.insert(0, primary);
+        test.check_reports(&["pg-a is the primary of payroll: switch over before you remove it"]).await?;
+
         let mut removed = test.db.members.pop().context("no member")?;
         test.db.write_file()?;
         primary_shows(test, WAITS_FOR, "ANY 1 (\"pg-b\")").await?;

@@ -3,6 +3,7 @@
 mod access;
 mod archive;
 mod commands;
+mod example;
 mod failover;
 mod fault_test;
 mod gate;

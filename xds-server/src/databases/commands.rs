@@ -166,6 +166,10 @@ fn refusal(database: &Database, why: &RequestDeclinedError, ignores_bound: bool)
             &format!("recovery from a store restore is not waiting for {who}"),
             "`tidegate replicas` shows which members it is waiting for",
         ),
+        RequestDeclinedError::GroupChanging => {
+            refused("MySQL elects no requested primary while a member is joining or unreachable", "try again soon")
+                .retryable()
+        }
         RequestDeclinedError::NotDestroyed(who) => {
             refused(&format!("MySQL is running on {who}"), "list only members that will never return with their data")
         }

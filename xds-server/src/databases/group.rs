@@ -39,6 +39,11 @@ fn voting(snapshot: &DatabaseSnapshot) -> MemberSet {
     snapshot.members.iter().filter(|(_, (health, _))| *health == Health::Healthy).map(|(id, _)| *id).collect()
 }
 
+/// Lag refuses only a switchover, never the group's own election.
+pub(super) fn is_lag(why: &CandidateRejection) -> bool {
+    matches!(why, CandidateRejection::LagUnknown | CandidateRejection::Lagging { .. })
+}
+
 pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
     let (voting, size) = (voting(snapshot).len() as usize, database.members.len());
     let is_fragile = database.engine == DatabaseEngine::Mysql && voting <= size / 2 + 1;
@@ -48,7 +53,11 @@ pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     let undeclared = snapshot.undeclared.iter();
     let undeclared = undeclared
         .map(|uuid| format!("server {uuid} is in the group, but is not a declared member: stop or declare it"));
-    fragile.into_iter().chain(undeclared).collect()
+    let is_alone =
+        snapshot.group.values().any(|m| m.is_current && m.report.status.writable && m.report.status.view.len() == 1);
+    let alone =
+        is_alone.then(|| "only the primary is left in the group, so no other member has its newest writes".to_owned());
+    alone.into_iter().chain(fragile).chain(undeclared).collect()
 }
 
 /// One warning for each member that its transactions keep out of the group.
@@ -80,16 +89,13 @@ pub(super) fn what_if(
     if left.len() as usize * 2 <= database.members.len() {
         bail!("loses its primary {who}, and no majority would be left to confirm another");
     }
-    // Lag refuses only a switchover.
-    let is_lag =
-        |why: &CandidateRejection| matches!(why, CandidateRejection::LagUnknown | CandidateRejection::Lagging { .. });
     let eligible = snapshot.outlook.iter().filter(|(id, all)| left.contains(*id) && all.iter().all(is_lag));
     let successors: Vec<String> = eligible.map(|(id, _)| name(database, *id)).collect();
     if successors.is_empty() {
         bail!("loses its primary {who}, and no other member may be primary");
     }
     if snapshot.paused {
-        bail!("loses its primary {who}, and automation is paused: an operator must run `tidegate promote`");
+        bail!("loses its primary {who}, and automation is paused: an operator must start the failover");
     }
     Ok(format!("loses its primary {who}; {} would be elected; no acknowledged write is lost", successors.join(" or ")))
 }

@@ -294,7 +294,8 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
         Arc::clone(&databases.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)),
     );
     if let Some(dir) = dir {
-        tasks.spawn(reload::watch(dir.to_owned(), changes));
+        let loaded = all.iter().map(|managed| (*managed.database).clone()).collect();
+        tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.store), loaded, changes));
     }
     Ok(async move {
         let (_abort_on_drop, mut every) = (tasks, interval(POLL_INTERVAL));

@@ -1,10 +1,14 @@
 //! Applies changes to the databases' files while the server runs.
 
 use super::{DatabaseDependencies, ManagedDatabase, Routes};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_config::{Database, load_databases};
 use tidegate_controller::Input;
+use tidegate_domain::FailoverPhase;
+use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
+use tidegate_store::Store;
 use tokio::sync::mpsc;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
@@ -13,20 +17,41 @@ const READ_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) type Files = Result<Vec<Database>, String>;
 
 /// Sends the directory's contents whenever they change. They must be read twice, so that a half-written file is not sent.
-pub(super) async fn watch(dir: PathBuf, changes: mpsc::Sender<Files>) {
+pub(super) async fn watch(dir: PathBuf, store: Arc<dyn Store>, mut known: Vec<Database>, changes: mpsc::Sender<Files>) {
     let (mut previous, mut sent) = (None, None);
     loop {
         tokio::time::sleep(READ_INTERVAL).await;
-        let dir = dir.clone();
-        let read = move || load_databases(&dir).map(|(all, _)| all).map_err(|errors| errors.to_string());
-        let Ok(files) = tokio::task::spawn_blocking(read).await else { return };
+        let (dir, store, before) = (dir.clone(), Arc::clone(&store), known.clone());
+        let Ok(files) = tokio::task::spawn_blocking(move || read(&dir, &store, &before)).await else { return };
         if previous.replace(files.clone()).as_ref() == Some(&files)
             && sent.replace(files.clone()).as_ref() != Some(&files)
-            && changes.send(files).await.is_err()
         {
-            return;
+            known = files.clone().unwrap_or(known);
+            if changes.send(files).await.is_err() {
+                return;
+            }
         }
     }
+}
+
+/// Fails while a file drops the primary, which nothing would watch then.
+fn read(dir: &Path, store: &Arc<dyn Store>, before: &[Database]) -> Files {
+    let (all, _) = load_databases(dir).map_err(|errors| errors.to_string())?;
+    for (old, new) in before.iter().filter_map(|old| Some((old, all.iter().find(|new| new.name == old.name)?))) {
+        for dropped in old.members.iter().filter(|member| new.member(member.id).is_none()) {
+            let record = match DatabaseRecordStore::new(Arc::clone(store), old.name.as_str()).read() {
+                Err(DatabaseRecordError::Unknown(_)) => continue,
+                stored => stored.map_err(|error| error.to_string())?.record,
+            };
+            if record.primary == Some(dropped.id) || record.phase == FailoverPhase::Promoting(dropped.id) {
+                return Err(format!(
+                    "{} is the primary of {}: switch over before you remove it",
+                    dropped.name, old.name
+                ));
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Replaces each changed database, whose coordinator then starts again as on a new leader. Returns a message for each

@@ -138,7 +138,7 @@ fn runbook(refusal: &CandidateRejection) -> &'static str {
         CandidateRejection::Unacknowledged
         | CandidateRejection::NothingRecorded
         | CandidateRejection::NeverPromoted => "blocked-uncounted",
-        CandidateRejection::NotInGroup => "blocked-no-majority",
+        CandidateRejection::NotInGroup | CandidateRejection::NotElected => "blocked-no-majority",
         CandidateRejection::Errant(_) => "blocked-errant",
         CandidateRejection::OtherSystem { .. } | CandidateRejection::OtherTimeline { .. } => "blocked-other-history",
         CandidateRejection::RecordTooOld { .. }

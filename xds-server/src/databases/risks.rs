@@ -72,7 +72,11 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     }
     let Some(record) = snapshot.record.as_ref().filter(|_| serves(snapshot)) else { return Vec::new() };
     let mut all = Vec::new();
-    if snapshot.outlook.iter().all(|(_, rejections)| !rejections.is_empty()) {
+    let applies = |why: &CandidateRejection| database.engine == DatabaseEngine::Postgresql || !group::is_lag(why);
+    if record.primary.is_some_and(|id| database.member(id).is_none()) {
+        all.push("its primary is not in the database's file, so its loss would go unnoticed: add it again".to_owned());
+    }
+    if snapshot.outlook.iter().all(|(_, rejections)| rejections.iter().any(applies)) {
         all.push("no standby could be promoted".to_owned());
     }
     all.extend(group::risks(database, snapshot));

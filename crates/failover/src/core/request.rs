@@ -46,6 +46,8 @@ pub enum RequestDeclinedError {
     NotAwaited(MemberSet),
     /// These members of a MySQL group answer, so they are not destroyed.
     NotDestroyed(MemberSet),
+    /// A member of a MySQL group is joining or unreachable, so MySQL would refuse the election.
+    GroupChanging,
     /// The request is blocked for this reason.
     Blocked(FailoverBlocker),
 }

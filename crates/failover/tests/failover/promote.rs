@@ -462,7 +462,7 @@ fn blocked_failover_reports_smallest_remedy_and_resumes_automatically() {
     (case.facts(B).permitted, case.facts(B).capacity, case.facts(C).health) = (false, None, Health::Down);
     case.facts(A).capacity = None;
     let FailoverPhase::Blocked(blocker) = case.phase() else { panic!("blocked") };
-    assert_eq!(blocker.remedies(), ["member 2: the probers report it healthy"]);
+    assert_eq!(blocker.remedies(), ["member 2: its agent answers"]);
     case.record.phase = FailoverPhase::Blocked(blocker);
     assert_eq!(case.step().record, None, "an unchanged blocker is not written again");
     case.facts(C).capacity = None;

@@ -271,6 +271,7 @@ impl Wire<w::CandidateRejection> for CandidateRejection {
             Self::TooSmall { capacity: actual, needs } => Kind::TooSmall(mismatch(actual.0, needs.0)),
             Self::NeverPromoted => Kind::NeverPromoted(nothing),
             Self::NotInGroup => Kind::NotInGroup(nothing),
+            Self::NotElected => Kind::NotElected(nothing),
             Self::Errant(count) => Kind::Errant(*count),
         };
         w::CandidateRejection { kind: Some(kind) }
@@ -302,6 +303,7 @@ impl Wire<w::CandidateRejection> for CandidateRejection {
             Kind::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
             Kind::NeverPromoted(w::Nothing {}) => Self::NeverPromoted,
             Kind::NotInGroup(w::Nothing {}) => Self::NotInGroup,
+            Kind::NotElected(w::Nothing {}) => Self::NotElected,
             Kind::Errant(count) => Self::Errant(count),
             Kind::TooSmall(w::Mismatch { actual, expected }) => {
                 Self::TooSmall { capacity: MilliRps(actual), needs: MilliRps(expected) }

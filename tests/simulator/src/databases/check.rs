@@ -260,7 +260,9 @@ fn reason(refusal: &CandidateRejection) -> &'static str {
         CandidateRejection::Forbidden(_) => "forbidden location",
         CandidateRejection::Unhealthy(_) => "candidate down",
         CandidateRejection::Unacknowledged | CandidateRejection::NeverPromoted => "never counted",
-        CandidateRejection::NotInGroup | CandidateRejection::Errant(_) => "not in the group",
+        CandidateRejection::NotInGroup | CandidateRejection::NotElected | CandidateRejection::Errant(_) => {
+            "not in the group"
+        }
         CandidateRejection::Unresponsive => "agent silent",
         CandidateRejection::Promised => "under a promise",
         CandidateRejection::NoPosition => "no position",

@@ -25,6 +25,13 @@ impl GtidSet {
         self.0.is_empty()
     }
 
+    /// Those that this server committed outside any group.
+    #[must_use]
+    pub fn written_by(&self, uuid: &str) -> Self {
+        let own = self.0.iter().filter(|(source, _)| source.split(':').next() == Some(uuid));
+        Self(own.map(|(source, ranges)| (source.clone(), ranges.clone())).collect())
+    }
+
     /// The transactions that `other` lacks.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {

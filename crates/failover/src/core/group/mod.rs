@@ -3,14 +3,16 @@
 //! MySQL elects the primary, and a minority cannot commit, so there is no lease and no fence to prove. An elected server
 //! stays read-only until it is opened from here. The record's fields have these meanings:
 //!
-//! - `tried`: members that may have been opened since `primary` was, or whose election failed.
+//! - `tried`: members that may have been opened since `primary` was, were told to start the group, or whose election failed.
+//! - `sample`: a fingerprint of the primary's data when it was opened.
 //! - `membership.acknowledged`: the online members that may serve readers.
-//! - `membership.leaving`: members attested as destroyed, until there is a primary again.
+//! - `membership.leaving`: members attested as destroyed, until they run again.
 //!
 //! INVARIANT (I1, I6): only a permitted member that a majority names as primary is opened, and only a permitted member
 //! without errant transactions joins.
 
 mod gtid;
+mod restart;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -26,8 +28,9 @@ use tidegate_domain::{
 
 /// How long an election may take before the database counts as blocked. MySQL needs about 7 s.
 const ELECTION_TIMEOUT: Millis = Millis(20_000);
-/// How long a requested election may take. It includes applying the target's backlog.
-const SWITCHOVER_TIMEOUT: Millis = Millis(60_000);
+/// How long a requested election may take, and the pause before members that the group refused are tried again. The agent
+/// cancels its request sooner.
+const SWITCHOVER_TIMEOUT: Millis = Millis(70_000);
 /// How long to wait for the elected member's own report, before another is asked to take over.
 const REPORT_TIMEOUT: Millis = Millis(3_000);
 
@@ -87,28 +90,27 @@ impl GroupQuery<'_> {
         if record.stamp.incarnation != self.store {
             return Vec::new();
         }
-        let founder = self.founder().and_then(Result::ok);
+        let founder = restart::founder(view).and_then(Result::ok).filter(|id| record.tried.contains(*id));
         let is_permitted = |id| view.info(id).is_some_and(|info| info.permitted);
-        let may_evict = record.is_serving() && record.primary.is_some_and(is_permitted);
-        let action = |id: MemberId| match view.state(id) {
+        let is_target = |id| record.phase == FailoverPhase::Fencing && record.switchover_target == Some(id);
+        let action = |id: MemberId| match view.status(id) {
             _ if record.phase == FailoverPhase::Promoting(id) && is_permitted(id) => GroupAction::Open,
-            _ if record.phase == FailoverPhase::Fencing && record.switchover_target == Some(id) => {
-                GroupAction::TakeOver
-            }
+            _ if is_target(id) => GroupAction::TakeOver,
             _ if founder == Some(id) => GroupAction::Bootstrap,
-            Some(GroupState::Offline) if is_permitted(id) && self.may_join(id) => GroupAction::Join,
-            Some(GroupState::Online | GroupState::Joining) if may_evict && !is_permitted(id) => GroupAction::Leave,
+            Some(own) if own.state == GroupState::Offline && is_permitted(id) && self.may_join(id) => GroupAction::Join,
+            Some(own) if self.must_leave(own, is_permitted(id)) => GroupAction::Leave,
             Some(_) | None => GroupAction::Seal,
         };
         view.ids().map(|id| (id, action(id))).collect()
     }
 
-    /// Set if the primary is silent, and no majority says who is primary.
+    /// Set if the primary is silent, and no other member sees it or a successor.
     #[must_use]
     pub fn held(&self) -> Option<FailoverBlocker> {
         let view = &self.view;
-        let is_silent = view.record.primary.is_some_and(|primary| view.status(primary).is_none());
-        (view.record.is_serving() && is_silent && view.elected().is_none() && self.age() >= REPORT_TIMEOUT)
+        let is_unseen =
+            view.record.primary.is_some_and(|id| view.status(id).is_none() && view.is_online(id) != Some(true));
+        (view.record.is_serving() && is_unseen && view.elected().is_none() && self.age() >= REPORT_TIMEOUT)
             .then(|| FailoverBlocker::NoMajority(view.absent()))
     }
 
@@ -129,9 +131,15 @@ impl GroupQuery<'_> {
             (OperatorRequest::Switchover(to), ..) if record.primary.is_some_and(|primary| to.contains(primary)) => {
                 Err(RequestDeclinedError::AlreadyPrimary)
             }
-            (OperatorRequest::Switchover(to), ..) => self.switch(to),
+            (OperatorRequest::Switchover(to), ..) => {
+                self.switch(view.outlook().into_iter().filter(|(id, _)| to.contains(*id)).collect())
+            }
             (_, _, Some(why)) => Err(RequestDeclinedError::Blocked(why)),
             _ if !is_down => Err(RequestDeclinedError::PrimaryServing),
+            (OperatorRequest::Promote { candidates: Some(wanted), .. }, ..) => {
+                let wanted = view.input.members.iter().filter(|info| wanted.contains(info.id));
+                self.switch(wanted.map(|info| (info.id, view.rejections(info))).collect())
+            }
             _ => Ok((
                 self.fenced(None),
                 "an operator started the failover: the epoch rises, and the writer route closes",
@@ -159,10 +167,11 @@ impl GroupQuery<'_> {
             let message = "the primary has lost its role: the epoch rises, and the writer route closes";
             return (!view.input.paused).then(|| (self.fenced(None), message));
         }
-        if primary.is_some_and(|info| !info.permitted)
-            && let Ok((next, _)) = self.switch(view.voters())
-        {
-            return Some((next, "the primary is no longer permitted: the group is asked to elect another member"));
+        if primary.is_some_and(|info| !info.permitted) {
+            return Some((
+                self.fenced(None),
+                "the primary is no longer permitted: the epoch rises, and the writer route closes",
+            ));
         }
         let mut next = record.clone();
         let serves_readers = |id: &MemberId| {
@@ -171,6 +180,7 @@ impl GroupQuery<'_> {
         };
         (next.membership.members, next.membership.acknowledged) =
             (view.ids().collect(), view.ids().filter(serves_readers).collect());
+        next.membership.leaving = record.membership.leaving.iter().filter(|id| !self.runs(*id)).collect();
         if next != *record {
             return Some((next, "the group's membership changed"));
         }
@@ -194,17 +204,26 @@ impl GroupQuery<'_> {
         }
         let (own, is_due) = (elected.and_then(|id| view.status(id)), self.age() >= REPORT_TIMEOUT);
         let is_joining = view.ids().any(|id| view.state(id) == Some(GroupState::Joining));
-        let blocker = match (view.elected(), self.founder()) {
+        let blocker = match (view.elected(), restart::founder(view)) {
             // It has died or stepped down, and the others have yet to notice.
             (Some(_), _) if own.is_some_and(|own| !own.is_primary()) && self.age() < ELECTION_TIMEOUT => return None,
             (Some(_), _) => {
-                let untried = eligible.iter().find(|id| !record.tried.contains(**id));
-                let target = if is_due { untried.or(eligible.first()) } else { untried.filter(|_| own.is_some()) };
-                if let Some(target) = target {
+                let may_retry = self.age() >= SWITCHOVER_TIMEOUT;
+                let target = eligible.iter().find(|id| !record.tried.contains(**id) || may_retry);
+                if let Some(target) = target.filter(|_| (own.is_some() || is_due) && !view.is_changing()) {
                     let message = "the elected member may not be primary: the group is asked to elect another";
                     return Some((self.fenced(Some(*target)), message));
                 }
-                is_due.then_some(FailoverBlocker::NoCandidate(evaluated))?
+                let unelected = |(id, reasons): (MemberId, Vec<_>)| {
+                    (id, if reasons.is_empty() { vec![CandidateRejection::NotElected] } else { reasons })
+                };
+                let is_due = is_due && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
+                is_due.then(|| FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect()))?
+            }
+            // In a new epoch, so that no other member can still be told the same.
+            (None, Some(Ok(founder))) if !record.tried.contains(founder) => {
+                let next = DatabaseRecord { tried: record.tried.union(MemberSet::only(founder)), ..self.fenced(None) };
+                return Some((next, "no group is running: it is started from a member that has every transaction"));
             }
             (None, Some(founder)) => founder.err()?,
             (None, None) if is_joining && self.age() < SWITCHOVER_TIMEOUT => return None,
@@ -217,7 +236,7 @@ impl GroupQuery<'_> {
     /// Gives up a requested election that has failed.
     fn awaiting(&self, target: MemberId) -> Option<Transition> {
         let view = &self.view;
-        let has_failed = self.is_sealed(target) && view.status(target).is_some_and(|own| own.election_failed);
+        let has_failed = view.is_sealed(target) && view.status(target).is_some_and(|own| own.election_failed);
         let is_gone = view.state(target) != Some(GroupState::Online) && self.age() >= REPORT_TIMEOUT;
         let next = DatabaseRecord { tried: view.record.tried.union(MemberSet::only(target)), ..self.fenced(None) };
         (has_failed || is_gone || self.age() >= SWITCHOVER_TIMEOUT)
@@ -245,94 +264,73 @@ impl GroupQuery<'_> {
         if is_forbidden || is_silent || view.is_deposed(candidate) {
             return Some((self.fenced(None), "the elected member was lost before it accepted writes"));
         }
-        let mut next = DatabaseRecord {
+        let own = view.status(candidate).filter(|own| own.writable && view.is_sealed(candidate))?;
+        let next = DatabaseRecord {
             phase: FailoverPhase::Routing,
             primary: Some(candidate),
+            sample: Some(restart::fingerprint(own)),
             tried: MemberSet::NONE,
             switchover_target: None,
             accepted_loss: None,
             ..view.record.clone()
         };
-        next.membership.leaving = MemberSet::NONE;
-        (self.is_sealed(candidate) && view.status(candidate)?.writable)
-            .then_some((next, "the new primary has applied its backlog and accepts writes"))
+        Some((next, "the new primary has applied its backlog and accepts writes"))
     }
 
-    fn is_sealed(&self, id: MemberId) -> bool {
-        self.view.reports.get(&id).is_some_and(|report| report.seen == self.view.record.stamp)
+    /// Whether the group that exists is a minority, and lacks transactions of the last primary.
+    fn is_stray_group(&self) -> bool {
+        self.view.elected().is_none() && self.view.record.primary.is_some_and(|id| self.view.errant(id).is_some())
     }
 
-    /// A group refuses a server until it has expelled that server's previous process.
+    /// A group refuses a server until it has expelled that server's previous process. While automation is paused, an
+    /// operator may have taken it out.
     fn may_join(&self, id: MemberId) -> bool {
-        let (view, uuid) = (&self.view, self.view.uuid(id).unwrap_or_default());
-        view.working().next().is_some()
+        let (view, record, uuid) = (&self.view, self.view.record, self.view.uuid(id).unwrap_or_default());
+        let is_wanted = if record.is_serving() { !view.input.paused } else { record.switchover_target.is_none() };
+        is_wanted
+            && view.working().next().is_some()
             && view.working().all(|peer| !peer.view.contains_key(uuid))
             && view.errant(id).is_none()
+            && !self.is_stray_group()
     }
 
-    /// The member from which a dissolved group may be started again. `None` while a group may exist, or while a silent
-    /// member may hold acknowledged writes that no other has.
-    ///
-    /// Only members that were opened have acknowledged writes. They must be offline, and sealed so that no earlier
-    /// command can still start a group.
-    fn founder(&self) -> Option<Result<MemberId, FailoverBlocker>> {
+    /// A forbidden member stays while its vote is needed to replace the primary, unless it accepts writes and that fails.
+    fn must_leave(&self, own: &GroupStatus, is_permitted: bool) -> bool {
         let (view, record) = (&self.view, self.view.record);
-        let is_offline = |id: &MemberId| view.state(*id) == Some(GroupState::Offline) && self.is_sealed(*id);
-        let offline: MemberSet = view.voters().iter().filter(is_offline).collect();
-        let opened = record.primary.map_or(view.voters(), MemberSet::only).union(record.tried);
-        let has_group = view.ids().any(|id| matches!(view.state(id), Some(GroupState::Joining | GroupState::Online)));
-        if !matches!(record.phase, FailoverPhase::Fencing | FailoverPhase::Blocked(_))
-            || has_group
-            || !view.is_majority(offline)
-            || !opened.intersection(view.voters()).is_subset(offline)
-        {
-            return None;
+        let is_blocked = matches!(record.phase, FailoverPhase::Blocked(_));
+        match own.state {
+            GroupState::Stopped | GroupState::Offline => false,
+            _ if record.is_serving() => !is_permitted || (own.primary.is_some() && !view.works(own)),
+            GroupState::Joining | GroupState::Online => {
+                is_blocked && ((!is_permitted && own.writable) || self.is_stray_group())
+            }
         }
-        let sets = || {
-            view.ids().filter(|id| offline.contains(*id)).filter_map(|id| Some((id, &view.status(id)?.transactions)))
-        };
-        let (_, largest) = sets().max_by_key(|(_, set)| set.len())?;
-        let rejections = |(id, own): (MemberId, &GtidSet)| {
-            let info = view.info(id)?;
-            let (errant, is_behind) = (own.difference(largest).len(), !largest.difference(own).is_empty());
-            let found = [
-                (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),
-                (errant > 0).then_some(CandidateRejection::Errant(errant)),
-                (errant == 0 && is_behind).then_some(CandidateRejection::NotInGroup),
-            ];
-            Some((id, found.into_iter().flatten().collect::<Vec<_>>()))
-        };
-        let evaluated: Vec<_> = sets().filter_map(rejections).collect();
-        let complete = evaluated.iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| *id);
-        let founder = complete.min_by_key(|id| Some(*id) != record.primary);
-        let has_all = sets().all(|(_, own)| own.difference(largest).is_empty());
-        let rejected = evaluated.into_iter().filter(|(_, reasons)| !reasons.is_empty()).collect();
-        Some(founder.filter(|_| has_all).ok_or(FailoverBlocker::NoCandidate(rejected)))
     }
 
-    fn switch(&self, to: MemberSet) -> Result<Transition, RequestDeclinedError> {
-        let mut evaluated = self.view.outlook();
-        evaluated.retain(|(id, _)| to.contains(*id));
+    fn switch(&self, evaluated: Vec<(MemberId, Vec<CandidateRejection>)>) -> Result<Transition, RequestDeclinedError> {
+        let message = "another primary was requested: the epoch rises, and the group is asked to elect it";
         match evaluated.iter().find(|(_, reasons)| reasons.is_empty()) {
-            Some((target, _)) => Ok((
-                self.fenced(Some(*target)),
-                "a switchover was requested: the epoch rises, and the group is asked to elect the target",
-            )),
+            Some(_) if self.view.is_changing() => Err(RequestDeclinedError::GroupChanging),
+            Some((target, _)) => Ok((self.fenced(Some(*target)), message)),
             None => Err(RequestDeclinedError::Blocked(FailoverBlocker::NoCandidate(evaluated))),
         }
     }
 
+    /// Whether its own agent or another member shows that its MySQL runs.
+    fn runs(&self, id: MemberId) -> bool {
+        self.view.state(id).is_some_and(|state| state != GroupState::Stopped) || self.view.is_online(id) == Some(true)
+    }
+
     fn attest(&self, destroyed: MemberSet) -> Result<Transition, RequestDeclinedError> {
-        let runs = |id: &MemberId| self.view.state(*id).is_some_and(|state| state != GroupState::Stopped);
-        let running: MemberSet = destroyed.iter().filter(runs).collect();
+        let running: MemberSet = destroyed.iter().filter(|id| self.runs(*id)).collect();
         if !running.is_empty() {
             return Err(RequestDeclinedError::NotDestroyed(running));
         }
-        let mut next = DatabaseRecord { accepted_loss: Some(LossBound::Unbounded), ..self.fenced(None) };
-        next.membership.leaving = destroyed;
-        if self.view.ids().all(|id| destroyed.contains(id)) {
+        if self.view.voters().is_subset(destroyed) {
             return Err(RequestDeclinedError::Blocked(FailoverBlocker::NoMajority(destroyed)));
         }
+        let mut next = DatabaseRecord { accepted_loss: Some(LossBound::Unbounded), ..self.fenced(None) };
+        next.membership.leaving = next.membership.leaving.union(destroyed);
         Ok((next, "an operator attested that members are destroyed: a majority of the others is enough"))
     }
 }

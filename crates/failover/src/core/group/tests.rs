@@ -48,6 +48,7 @@ impl Case {
         let mut case = Self { record, input, reports: BTreeMap::new(), age: Millis(0) };
         case.group(&[A, B, C], A);
         case.of(A).writable = true;
+        case.record.sample = Some(restart::fingerprint(case.of(A)));
         case
     }
 
@@ -143,7 +144,7 @@ fn elected_primary_is_opened_under_a_higher_epoch_and_then_routed() {
 fn minority_that_names_a_primary_is_not_believed() {
     let mut case = Case::steady();
     case.group(&[B], B);
-    assert_eq!((case.settle(), case.record.stamp.epoch), (vec![], Epoch(5)));
+    assert_eq!((case.settle(), case.record.stamp.epoch), (vec![(B, GroupAction::Leave)], Epoch(5)));
     case.report(A, GroupStatus::default());
     case.silence(C);
     assert_eq!(case.settle(), []);
@@ -236,7 +237,7 @@ fn old_primary_resumes_after_a_refused_switchover() {
 fn dissolved_group_restarts_from_the_member_with_every_transaction() {
     let dissolved = |sets: [Option<&str>; 3]| {
         let mut case = Case::steady();
-        case.report(A, GroupStatus::default());
+        case.offline(A, "g:1-9");
         case.settle();
         for (id, set) in [A, B, C].into_iter().zip(sets) {
             match set {
@@ -246,10 +247,19 @@ fn dissolved_group_restarts_from_the_member_with_every_transaction() {
         }
         case
     };
-    assert_eq!(dissolved([Some("g:1-8"), Some("g:1-9"), Some("g:1-7")]).settle(), [(B, GroupAction::Bootstrap)]);
-    assert_eq!(dissolved([Some("g:1-9"), None, Some("g:1-7")]).settle(), [(A, GroupAction::Bootstrap)]);
-    assert_eq!(dissolved([Some("g:1-9"), None, None]).settle(), [], "no majority");
-    assert_eq!(dissolved([Some("g:1-9"), Some("g:1-7,b:1"), None]).settle(), [], "neither has everything");
+    for (sets, founder, why) in [
+        ([Some("g:1-9"), Some("g:1-10"), Some("g:1-7")], Some(B), "it has the most"),
+        ([Some("g:1-9"), None, Some("g:1-7")], Some(A), "the last primary is in the majority"),
+        ([Some("g:1-9"), None, None], None, "no majority"),
+        ([Some(""), None, Some("g:1-7")], None, "the last primary was wiped, and the silent member may have more"),
+        ([Some("g:1-9"), None, Some("g:1-12")], None, "the last primary may be an old copy"),
+        ([Some("g:1-9"), Some("g:1-7,x:1"), Some("g:1")], None, "none has everything"),
+        ([Some("g:1-9"), Some("g:1-9,member 1:1-50"), None], Some(A), "errant transactions do not spread"),
+    ] {
+        let mut case = dissolved(sets);
+        assert_eq!(case.settle(), Vec::from_iter(founder.map(|id| (id, GroupAction::Bootstrap))), "{why}");
+        assert!(founder.is_none_or(|id| case.record.tried.contains(id)), "the choice is persisted first");
+    }
 
     let mut case = dissolved([None, Some("g:1-8"), Some("g:1-7")]);
     assert_eq!(case.settle(), [], "only the last primary is sure to have every acknowledged write");
@@ -260,6 +270,61 @@ fn dissolved_group_restarts_from_the_member_with_every_transaction() {
     case.group(&[B, C], B);
     assert_eq!(case.settle(), [(B, GroupAction::Open)]);
     assert_eq!(case.record.last_promotion.unwrap().loss, DataLoss::Unknown);
+}
+
+#[test]
+fn new_group_starts_only_when_every_member_has_answered() {
+    let mut case = Case::steady();
+    (case.record.phase, case.record.sample) = (FailoverPhase::Fencing, None);
+    [A, B].into_iter().for_each(|id| case.offline(id, ""));
+    case.silence(C);
+    assert_eq!(case.settle(), []);
+    case.offline(C, "member 2:1-5");
+    assert_eq!(case.settle(), [(C, GroupAction::Bootstrap)]);
+}
+
+#[test]
+fn second_group_is_dissolved_and_never_joined() {
+    let mut case = Case::steady();
+    case.group(&[C], C);
+    assert_eq!(case.settle(), [(C, GroupAction::Leave)]);
+    assert!(!case.record.membership.acknowledged.contains(C));
+    case.offline(A, "g:1-20");
+    case.offline(B, "g:1-5");
+    assert_eq!(case.settle(), []);
+    case.age = ELECTION_TIMEOUT;
+    assert_eq!(case.settle(), [(C, GroupAction::Leave)]);
+}
+
+#[test]
+fn primary_that_others_see_is_neither_fenced_nor_attested_as_destroyed() {
+    let mut case = Case::steady();
+    case.age = ELECTION_TIMEOUT;
+    case.report(A, GroupStatus::default());
+    assert_eq!((case.settle(), case.record.is_serving()), (vec![], true), "its agent has a wrong socket");
+    [A, B].into_iter().for_each(|id| case.silence(id));
+    assert_eq!((case.settle(), case.query().held()), (vec![], None));
+    assert!(case.request(OperatorRequest::AttestDestroyed(MemberSet::only(A))).is_err());
+}
+
+#[test]
+fn forbidden_primary_leaves_if_the_group_elects_no_other() {
+    let mut case = Case::steady();
+    case.input.members[0].permitted = false;
+    for target in [B, C] {
+        assert_eq!(case.settle(), [(target, GroupAction::TakeOver)]);
+        case.of(target).election_failed = true;
+    }
+    case.settle();
+    case.age = REPORT_TIMEOUT;
+    assert_eq!(case.settle(), [(A, GroupAction::Leave)]);
+}
+
+#[test]
+fn switchover_is_refused_while_a_member_joins() {
+    let mut case = Case::steady();
+    case.of(A).view.insert(C.to_string(), false);
+    assert_eq!(case.request(OperatorRequest::Switchover(MemberSet::only(B))), Err(RequestDeclinedError::GroupChanging));
 }
 
 #[test]

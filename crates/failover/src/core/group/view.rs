@@ -99,18 +99,29 @@ impl<'a> GroupView<'a> {
         self.ids().find(|id| self.uuid(*id) == Some(uuid))
     }
 
-    /// The configured members, except those that an operator has attested as destroyed.
+    /// The configured members, except those that are attested as destroyed, or are kept out of the group for residency.
     pub(super) fn voters(&self) -> MemberSet {
-        self.ids().collect::<MemberSet>().difference(self.record.membership.leaving)
+        let is_evicted = |info: &MemberInfo| !info.permitted && self.state(info.id) == Some(GroupState::Offline);
+        let others = self.input.members.iter().filter(|info| !is_evicted(info)).map(|info| info.id);
+        others.collect::<MemberSet>().difference(self.record.membership.leaving)
     }
 
     pub(super) fn is_majority(&self, members: MemberSet) -> bool {
         members.intersection(self.voters()).len() * 2 > self.voters().len()
     }
 
-    /// The statuses of the members that are in a group which can commit.
+    /// Whether it is in a group that can commit, and not in a second one beside that of the majority.
+    pub(super) fn works(&self, status: &GroupStatus) -> bool {
+        status.primary.is_some() && self.elected().is_none_or(|elected| status.view.contains_key(elected))
+    }
+
     pub(super) fn working(self) -> impl Iterator<Item = &'a GroupStatus> {
-        self.ids().filter_map(move |id| self.status(id)).filter(|status| status.primary.is_some())
+        self.ids().filter_map(move |id| self.status(id)).filter(move |status| self.works(status))
+    }
+
+    /// The member's own report. A majority that names a primary outweighs an agent that only cannot find its MySQL.
+    fn own_report(&self, id: MemberId) -> Option<&'a GroupStatus> {
+        self.status(id).filter(|own| own.state != GroupState::Stopped || self.elected().is_none())
     }
 
     /// The server that a majority of the configured members names as primary.
@@ -126,26 +137,35 @@ impl<'a> GroupView<'a> {
             Some(own) => own != elected,
             None => self.member(elected).is_some(),
         };
-        self.elected().is_some_and(is_another) || self.status(id).is_some_and(|own| !own.is_primary())
+        self.elected().is_some_and(is_another) || self.own_report(id).is_some_and(|own| !own.is_primary())
     }
 
     /// Whether there is evidence that the member does not accept writes.
     pub(super) fn is_lost(&self, id: MemberId) -> bool {
-        self.is_deposed(id) || self.status(id).is_some_and(|own| !own.writable)
+        self.is_deposed(id) || self.own_report(id).is_some_and(|own| !own.writable)
     }
 
     /// Whether the member is online in a group that can commit. `None` if that is unknown.
     pub(super) fn is_online(&self, id: MemberId) -> Option<bool> {
         if let Some(own) = self.status(id) {
-            return Some(own.primary.is_some());
+            return Some(self.works(own));
         }
         let (uuid, peer) = (self.uuid(id)?, self.working().next()?);
         Some(peer.view.get(uuid) == Some(&true))
     }
 
+    /// Whether a member is joining or unreachable. MySQL refuses to elect a requested primary meanwhile.
+    pub(super) fn is_changing(&self) -> bool {
+        self.working().any(|peer| peer.view.values().any(|is_online| !is_online))
+    }
+
+    pub(super) fn is_sealed(&self, id: MemberId) -> bool {
+        self.reports.get(&id).is_some_and(|report| report.seen == self.record.stamp)
+    }
+
     /// The members that no report shows online.
     pub(super) fn absent(&self) -> MemberSet {
-        self.voters().iter().filter(|id| self.status(*id).is_none_or(|own| own.primary.is_none())).collect()
+        self.voters().iter().filter(|id| self.status(*id).is_none_or(|own| !self.works(own))).collect()
     }
 
     /// The age of the member's newest heartbeat, measured against the primary's.
@@ -182,7 +202,7 @@ impl<'a> GroupView<'a> {
         let is_lost = self.record.is_serving() && self.record.primary == Some(id) && self.is_lost(id);
         match self.status(id) {
             _ if is_lost => Health::Down,
-            Some(own) if own.primary.is_some() => Health::Healthy,
+            Some(own) if self.works(own) => Health::Healthy,
             Some(own) if own.state == GroupState::Joining => Health::Degraded,
             None if self.is_online(id) == Some(true) => Health::Degraded,
             None if !self.reports.contains_key(&id) => Health::Unknown,
@@ -195,7 +215,7 @@ impl<'a> GroupView<'a> {
         let state = match (self.status(info.id), self.errant(info.id)) {
             (None, _) => Some(CandidateRejection::Unhealthy(Health::Down)),
             (_, Some(errant)) => Some(CandidateRejection::Errant(errant.len())),
-            (Some(own), None) => own.primary.is_none().then_some(CandidateRejection::NotInGroup),
+            (Some(own), None) => (!self.works(own)).then_some(CandidateRejection::NotInGroup),
         };
         let found = [
             (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),

@@ -1,0 +1,67 @@
+//! Chooses the member from which a dissolved group is started again.
+
+use super::{GroupState, GroupStatus, GroupView, GtidSet};
+use tidegate_domain::{
+    CandidateRejection, FailoverBlocker, Lsn, MemberId, MemberSet, PrimarySample, WalPosition, Wall,
+};
+
+/// Identifies a server's data: a hash of its `server_uuid`, and how many transactions it has.
+pub(super) fn fingerprint(own: &GroupStatus) -> PrimarySample {
+    let system_id = own.uuid.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    PrimarySample {
+        position: WalPosition { timeline: 0, lsn: Lsn(own.transactions.len()) },
+        system_id,
+        taken_at: Wall(0),
+    }
+}
+
+/// The last primary's status, if its data directory is still the one that was opened.
+fn last_primary<'a>(view: &GroupView<'a>) -> Option<&'a GroupStatus> {
+    let (own, then) = (view.status(view.record.primary?)?, view.record.sample?);
+    let now = fingerprint(own);
+    (now.system_id == then.system_id && now.position >= then.position).then_some(own)
+}
+
+/// `None` while a group may exist, or while a silent member may hold acknowledged writes that no other has.
+///
+/// Only members that were opened have acknowledged writes. If the last primary still has everything that the others have,
+/// a majority that includes those members is enough. Otherwise all must answer. They must be offline, and sealed so that no
+/// earlier command can still start a group.
+pub(super) fn founder(view: &GroupView) -> Option<Result<MemberId, FailoverBlocker>> {
+    let has_group = view.ids().any(|id| matches!(view.state(id), Some(GroupState::Joining | GroupState::Online)));
+    if has_group || view.record.is_serving() {
+        return None;
+    }
+    let is_offline = |id: &MemberId| view.state(*id) == Some(GroupState::Offline) && view.is_sealed(*id);
+    let offline: Vec<_> = view.ids().filter(is_offline).filter_map(|id| Some((id, view.status(id)?))).collect();
+    let primary = last_primary(view);
+    // What another member wrote by itself was never the group's. That member stays out until it is rebuilt.
+    let is_clean = |own: &GroupStatus| {
+        primary
+            .is_none_or(|primary| own.transactions.written_by(&own.uuid).difference(&primary.transactions).is_empty())
+    };
+    let clean = || offline.iter().filter(|(_, own)| is_clean(own)).map(|(id, own)| (*id, &own.transactions));
+    let is_within = |set: &GtidSet| clean().all(|(_, own)| own.difference(set).is_empty());
+    let needed = match primary.filter(|primary| is_within(&primary.transactions)) {
+        Some(_) => view.record.tried.union(view.record.primary.into_iter().collect()),
+        None => view.voters(),
+    };
+    let present: MemberSet = offline.iter().map(|(id, _)| *id).collect();
+    if !view.is_majority(present) || !needed.intersection(view.voters()).is_subset(present) {
+        return None;
+    }
+    let (_, largest) = clean().max_by_key(|(_, set)| set.len())?;
+    let rejections = |(id, own): (MemberId, &GtidSet)| {
+        let (info, errant) = (view.info(id)?, own.difference(largest).len());
+        let found = [
+            (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),
+            (errant > 0).then_some(CandidateRejection::Errant(errant)),
+            (errant == 0 && !is_within(own)).then_some(CandidateRejection::NotInGroup),
+        ];
+        Some((id, found.into_iter().flatten().collect::<Vec<_>>()))
+    };
+    let evaluated: Vec<_> = clean().filter_map(rejections).collect();
+    let complete = evaluated.iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| *id);
+    let founder = complete.min_by_key(|id| Some(*id) != view.record.primary);
+    Some(founder.ok_or(FailoverBlocker::NoCandidate(evaluated)))
+}
