@@ -417,6 +417,17 @@ fn check_group(members: &[DatabaseMember], line: usize, src: &Src, sink: &mut Si
         let what = format!("a MySQL group has at most {GROUP_MAX} members, not {size}");
         sink.error(src, line, key, what, "remove some");
     }
+    let own_port = members.iter().filter(|member| member.replication != member.writer).count();
+    if own_port != 0 && own_port != size {
+        sink.error(src, line, "spec.members.replication", "only some members have it", "set it on all, or on none");
+    }
+    let mut addresses = BTreeSet::new();
+    for member in members {
+        let own = BTreeSet::from([&member.writer, &member.replication]);
+        for address in own.into_iter().filter(|address| !addresses.insert(*address)) {
+            sink.error(src, line, key, format!("two members have the address {address}"), "give each its own");
+        }
+    }
     let mut by_provider = BTreeMap::<String, usize>::new();
     for region in members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string())) {
         *by_provider.entry(region.split('/').next().unwrap_or_default().to_owned()).or_default() += 1;
@@ -485,7 +496,7 @@ mod tests {
 
     fn mysql(providers: &[&str]) -> String {
         let member = |(i, provider)| {
-            let addresses = "agent: \"http://a:1\", writer: \"a:2\", replication: \"a:3\"";
+            let addresses = format!("agent: \"http://a:1\", writer: \"h{i}:2\"");
             format!("    - {{ name: my-{i}, number: {i}, region: {provider}/x, {addresses} }}\n")
         };
         let members: String = providers.iter().enumerate().map(member).collect();
@@ -507,6 +518,11 @@ mod tests {
         }
         let waits = mysql(&["aws", "gcp", "azure"]).replace("  members:", "  writesWaitFor: 1\n  members:");
         assert!(diagnostics(&waits).contains("always waits for a majority"));
+        for (to, expected) in
+            [("h0:2", "two members have the address h0:2"), ("h1:2\", replication: \"h1:3", "only some")]
+        {
+            assert!(diagnostics(&mysql(&["aws", "gcp", "azure"]).replace("h1:2", to)).contains(expected), "{to}");
+        }
     }
 
     #[test]

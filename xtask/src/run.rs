@@ -146,8 +146,15 @@ const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fu
     tidegate-detector/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
 
 pub(crate) fn ci() -> Result<()> {
-    setup::setup(Purpose::Tests, false)?;
     run("cargo", &["fmt", "--all", "--", "--check"])?;
+    setup::debian_packages(&["build-essential", "cmake"], false)?;
+    // Most of the setup waits for downloads, so it runs beside the build.
+    let (built, installed) = std::thread::scope(|scope| {
+        let installing = scope.spawn(|| setup::setup(Purpose::Tests, false));
+        (cargo("build", &["--bins", "--tests"]), installing.join())
+    });
+    installed.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    built.context("the workspace does not build")?;
     tidy::tidy()?;
     let binaries = build_tests()?;
     // The lints do not run beside the tests. Even at idle priority they slow the tests that assert on time.

@@ -122,7 +122,9 @@ impl CoordinatorTask {
             let wake = match self.read().await {
                 Ok(stored) => self.step(stored, &mut polls).await,
                 Err(error) => {
-                    tracing::warn!("cannot read the database record; failover is waiting: {error}");
+                    if self.snapshot.borrow().read_error != Some(error.to_string()) {
+                        tracing::warn!("cannot read the database record; failover is waiting: {error}");
+                    }
                     self.snapshot.send_modify(|snapshot| snapshot.read_error = Some(error.to_string()));
                     None
                 }

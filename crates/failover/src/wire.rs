@@ -57,6 +57,11 @@ pub struct MemberAudit {
     pub settings: BTreeMap<String, String>,
 }
 
+impl MemberAudit {
+    /// The setting that lists, with spaces between them, the logical slots that would work here after a promotion.
+    pub const FAILOVER_SLOTS: &str = "failover slots";
+}
+
 /// An agent's response: its status and its standby's position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentResponse {

@@ -3,6 +3,7 @@
 use super::data_dir::{LOGICAL, Upstream, remove};
 use super::sql::{SqlConnection, SqlError};
 use super::{AgentDeps, slots};
+use crate::watchdog::raised_limits;
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -27,15 +28,18 @@ const WARNINGS: &[&str] = &[
     "select format('%s is too low for the other members: raise it to %s or more', name, needed) from pg_settings \
         join (values ('max_wal_senders', 2 * $2::int), ('max_replication_slots', $2::int + 1)) n (name, needed) using (name) \
         where setting::int < needed",
-    "select 'a restart would change ' || string_agg(name, ', ') || ': restart the member, so that a failover does not' \
+    "select 'a restart would change ' || string_agg(name, ', ') || ': restart the member now, or that happens in an outage' \
         from pg_settings where pending_restart and source <> 'command line' having count(*) > 0",
     "select 'a configuration file is invalid, so PostgreSQL would not start again: see pg_file_settings and pg_hba_file_rules' \
         where exists (select from pg_hba_file_rules where type is null) or exists (select from pg_file_settings f \
             where error is not null and not exists (select from pg_settings s where s.name = f.name and context = 'postmaster'))",
-    "select 'WAL replay is paused, so readers get old data: run `select pg_wal_replay_resume()`' \
+    "select 'WAL replay is paused, so it cannot follow a new primary, and writes may wait for it: run `select pg_wal_replay_resume()`' \
         where case when pg_is_in_recovery() then pg_is_wal_replay_paused() end",
     "select 'recovery_min_apply_delay slows down a failover to it: declare it with `promote: false`' \
         where $3::bool and current_setting('recovery_min_apply_delay') <> '0'",
+    "select 'it receives no WAL until its delayed replay has caught up, and may need a new copy by then' \
+        where pg_is_in_recovery() and not exists (select from pg_stat_wal_receiver) \
+        and exists (select from pg_stat_activity where wait_event = 'RecoveryApplyDelay')",
     "select 'promote_trigger_file lets it become a second primary: remove the setting' \
         where current_setting('promote_trigger_file', true) <> ''",
     "select format('%s overrides %s, which the agent manages: remove it there', substring(sourcefile from '[^/]*$'), name) \
@@ -52,15 +56,12 @@ const WARNINGS: &[&str] = &[
     "select 'archiving fails at ' || last_failed_wal || ', and a failover would leave a gap: fix archive_command' \
         from pg_stat_archiver where last_failed_time > coalesce(last_archived_time, '-infinity')",
     "select format('replication slot %s %s', slot_name, case \
-            when pg_is_in_recovery() then 'is unused and retains WAL: drop it' \
+            when pg_is_in_recovery() or (slot_type = 'physical' and not active) then 'is unused and retains WAL: drop it' \
             when slot_type = 'physical' then 'will not exist on the next primary: drop it, or create it there after a failover' \
             when current_setting('server_version_num')::int < 170000 then 'will be lost in a failover: that needs PostgreSQL 17' \
             else 'will be lost in a failover: create it with failover = true' end) \
         from pg_replication_slots s where slot_name !~ '^tidegate_[0-9]+$' and not temporary \
         and to_json(s) ->> 'failover' is distinct from 'true' and not (pg_is_in_recovery() and active)",
-    "select format('the copy of replication slot %s is not usable yet: let its consumer advance it', slot_name) \
-        from pg_replication_slots s where pg_is_in_recovery() and to_json(s) ->> 'synced' = 'true' \
-        and (temporary or to_json(s) ->> 'invalidation_reason' is not null)",
     "select format('the gate cannot apply line %s of pg_hba.conf: use an IP range, and the method of a `local` line', line_number) \
         from pg_hba_file_rules where type <> 'local' and (netmask is null and address not in ('all', 'samehost') \
             or options::text like '%clientcert%' \
@@ -71,6 +72,11 @@ const WARNINGS: &[&str] = &[
 const SHOULD_BE_EQUAL: &str = "select name, setting from pg_settings where name in ('max_connections', \
         'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction', 'wal_level', \
         'archive_mode', 'shared_preload_libraries', 'track_commit_timestamp') \
+    union all select 'the hash of pg_hba.conf', left(md5(string_agg(\
+        (type, database, user_name, address, netmask, auth_method, options)::text, '')), 8) from pg_hba_file_rules \
+    union all select $1, string_agg(slot_name, ' ') from pg_replication_slots s where not temporary \
+        and to_json(s) ->> case when pg_is_in_recovery() then 'synced' else 'failover' end = 'true' \
+        and to_json(s) ->> 'invalidation_reason' is null \
     union all select 'the collation version', string_agg(distinct pg_database_collation_actual_version(oid), ' ') from pg_database";
 
 /// Runs for ever. Findings are withdrawn while PostgreSQL does not answer.
@@ -111,6 +117,10 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
     let query = format!("({})", WARNINGS.join(" limit 5) union all ("));
     let rows = connection.rows(&query, &facts.each_ref().map(String::as_str)).await?;
     let mut warnings: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
+    for raised in raised_limits(&deps.data_dir.data) {
+        let fix = "configure that, or to lower it restart the primary and then the standbys";
+        warnings.push(format!("it runs with {}, as an earlier primary did: {fix}", raised.trim_start_matches('-')));
+    }
     if !SUPPORTED.contains(&version) {
         warnings.push(format!(
             "PostgreSQL {version} is not supported: use {} to {}",
@@ -118,7 +128,7 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
             SUPPORTED.end()
         ));
     }
-    let rows = connection.rows(SHOULD_BE_EQUAL, &[]).await?;
+    let rows = connection.rows(SHOULD_BE_EQUAL, &[MemberAudit::FAILOVER_SLOTS]).await?;
     let settings = rows.iter().map(|row| (row.get(0), row.get::<_, Option<String>>(1).unwrap_or_default()));
     let audit = MemberAudit { warnings, settings: settings.collect() };
     let (marker, is_logical) =

@@ -1,21 +1,49 @@
 //! Commits a heartbeat twice a second while PostgreSQL accepts writes. The state machine renews its lease on each one.
 //!
-//! A PostgreSQL that accepts connections but cannot commit produces no heartbeat, so its lease expires.
+//! A PostgreSQL that accepts connections but cannot commit produces no heartbeat, so its lease expires. Neither does
+//! one that commits but answers no new connection.
 
 use super::AgentInput;
 use super::sql::{PrimaryReading, Sql, SqlConnection, SqlError};
 use crate::clock;
+use crate::gate::wire::TLS_REQUEST;
 use crate::member::MemberIdentity;
+use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_failover::core::agent::{AgentEvent, HeartbeatClock, PrimaryStatus};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Interval between heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter interval, used while no write can be acknowledged until the next heartbeat.
 const URGENT_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a new connection may go unanswered. A refusal is an answer.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
+const ACCEPT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Publishes whether the postmaster hangs.
+async fn watch_postmaster(socket: PathBuf, hangs: watch::Sender<bool>) {
+    loop {
+        let mut answer = pin!(async {
+            let mut stream = UnixStream::connect(&socket).await?;
+            stream.write_all(&TLS_REQUEST).await?;
+            stream.read_u8().await
+        });
+        if timeout(ACCEPT_TIMEOUT, &mut answer).await.is_err() {
+            tracing::error!("PostgreSQL has not answered a new connection for {ACCEPT_TIMEOUT:?}");
+            hangs.send_replace(true);
+            let _ = answer.await;
+            hangs.send_replace(false);
+        }
+        sleep(ACCEPT_INTERVAL).await;
+    }
+}
 
 /// Connection and state from the previous heartbeat.
 #[derive(Default)]
@@ -34,9 +62,11 @@ pub(super) async fn run_heartbeat(
     inputs: mpsc::Sender<AgentInput>,
 ) {
     let (mut state, mut last_error) = (HeartbeatState::default(), None);
+    let ((sender, hangs), mut watcher) = (watch::channel(false), JoinSet::new());
+    watcher.spawn(watch_postmaster(sql.run.join(".s.PGSQL.5432"), sender));
     loop {
-        let begun = Instant::now();
-        let result = state.tick(&sql, &me).await;
+        let (begun, is_hung) = (Instant::now(), *hangs.borrow());
+        let result = if is_hung { Err("the postmaster hangs".to_owned()) } else { state.tick(&sql, &me).await };
         let pause = if *urgent.borrow_and_update() { URGENT_INTERVAL } else { HEARTBEAT_INTERVAL };
         match result {
             Ok(Some(status)) if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await.is_err() => {

@@ -42,10 +42,19 @@ impl DataDir {
         write_atomic(&self.data.join(RAISED_LIMITS), &raised)
     }
 
-    /// A promoted standby keeps its raised limits until they are configured, because recovery needs room for its prepared
-    /// transactions. Any other primary may lower its limits.
+    /// A primary starts with its configured limits, which is the only way to lower them. Recovery needs room for prepared
+    /// transactions, so raised limits stay while there may be any.
     pub(super) async fn keep_raised_limits(&self) -> io::Result<()> {
-        if raised_limits(&self.data).is_empty() { Ok(()) } else { self.raise_limits().await }
+        if raised_limits(&self.data).is_empty() {
+            return Ok(());
+        }
+        let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
+        let is_clean =
+            control.lines().any(|line| line.starts_with("Database cluster state:") && line.ends_with("shut down"));
+        if is_clean && std::fs::read_dir(self.data.join("pg_twophase"))?.next().is_none() {
+            return write_atomic(&self.data.join(RAISED_LIMITS), "");
+        }
+        self.raise_limits().await
     }
 
     /// Whether the running standby has a lower limit than its WAL requires.

@@ -11,7 +11,7 @@ use tidegate_domain::MemberId;
 /// Finds and releases the agent's slots that belong to no member, retain too much, or date from when this standby was
 /// primary. A standby that is catching up may fall twice as far behind.
 const OBSOLETE: &str = "select slot_name::text, pg_terminate_backend(active_pid, 1000) from pg_replication_slots \
-    where slot_name ~ '^tidegate_[0-9]+$' and (slot_name <> all(string_to_array($1, ',')) or wal_status = 'lost' \
+    where slot_name ~ '^tidegate_[0-9]+$' and ((slot_name <> all(string_to_array($1, ',')) and not active) or wal_status = 'lost' \
         or case when pg_is_in_recovery() then restart_lsn is not null else \
             pg_current_wal_lsn() - restart_lsn > $2::numeric * (1 + active::int) end)";
 const CREATE: &str = "select pg_create_physical_replication_slot(name::name)::text from unnest(string_to_array($1, ',')) name \
@@ -26,7 +26,7 @@ pub(crate) fn slot_name(member: MemberId) -> String {
 
 /// A query with which a standby finds out whether its slot on the primary is usable. It never creates one, because an older
 /// agent would not bound it. If the standby `is_starved`, an old connection in the slot is one that it has given up. That
-/// could hold the slot for a minute, and is told to end.
+/// could hold the slot for a minute, and is terminated.
 pub(super) fn is_usable(slot: &str, is_starved: bool) -> String {
     format!(
         "select count(*) > 0 and count(pg_terminate_backend(pid)) = 0 from pg_replication_slots left join pg_stat_activity \

@@ -79,7 +79,7 @@ pub struct MemberAccess {
     catalog: Mutex<Catalog>,
 }
 
-fn unavailable(why: SqlError) -> FatalError {
+fn unavailable(why: impl std::fmt::Display) -> FatalError {
     FatalError::new("57P03", format!("the gate cannot check this login: {why}"))
 }
 

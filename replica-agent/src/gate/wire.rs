@@ -13,6 +13,8 @@ const STARTUP_MAX: usize = 10_000;
 const CANCEL: u32 = 80_877_102;
 const TLS: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
+/// A whole `SSLRequest`. PostgreSQL answers it, and logs nothing if the client then leaves.
+pub(crate) const TLS_REQUEST: [u8; 8] = (8 << 32 | TLS as u64).to_be_bytes();
 /// Major version. Client and server negotiate the minor version.
 const VERSION: u32 = 3;
 

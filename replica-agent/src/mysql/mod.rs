@@ -131,7 +131,8 @@ impl Mysql {
             }
             _ => {}
         }
-        let state = self.state();
+        let mut state = self.state();
+        state.failure.take_if(|failure| failure.operation == Operation::TakeOver && status.is_primary());
         if was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver) {
             (status.state, status.primary) = (GroupState::Joining, None);
         }

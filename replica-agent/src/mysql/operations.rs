@@ -21,6 +21,10 @@ const AUTO_OPEN: &str = "'mysql_disable_super_read_only_if_primary'";
 const IS_READY: &str = "select gtid_subset(received_transaction_set, @@global.gtid_executed) and not exists \
     (select 1 from performance_schema.threads where name = 'thread/group_rpl/THD_primary_election_primary_process') \
     from performance_schema.replication_connection_status where channel_name = 'group_replication_applier'";
+/// Finds the error that a member gets when it asks another for purged binary logs.
+const IS_PURGED: &str = "select 1 from performance_schema.replication_connection_status \
+    where channel_name = 'group_replication_recovery' and last_error_number in (1236, 13114) \
+    and last_error_timestamp > now(6) - interval 2 second";
 
 /// An operation that takes seconds or more, and runs in the background.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +92,12 @@ impl Operation {
         let cause =
             "select data from performance_schema.error_log where prio = 'Error' and logged >= ? order by logged";
         let cause: Option<String> = conn.exec_first(cause, (began,)).await.ok().flatten();
-        Err(cause.map_or(error, |cause| anyhow!(cause)))
+        Err(match cause {
+            Some(cause) if cause.contains("client connection") => {
+                anyhow!("it cannot log in to another member; check --standby-password-file and the network: {cause}")
+            }
+            cause => cause.map_or(error, |cause| anyhow!(cause)),
+        })
     }
 }
 
@@ -97,6 +106,11 @@ async fn recover(conn: &mut Conn) -> Result<()> {
     loop {
         match server::status(conn).await?.state {
             GroupState::Online => return Ok(()),
+            // MySQL would retry for minutes. A new attempt can clone instead, if that was only busy.
+            GroupState::Joining if conn.query_first::<u8, _>(IS_PURGED).await?.is_some() => {
+                conn.query_drop("stop group_replication").await?;
+                bail!("the others have purged binary logs that it needs; load mysql_clone.so on every member");
+            }
             GroupState::Joining => sleep(POLL_INTERVAL).await,
             GroupState::Stopped | GroupState::Offline => bail!("it could not catch up; see MySQL's log"),
         }

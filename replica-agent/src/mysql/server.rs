@@ -19,6 +19,10 @@ const OWN_STATE: &str = "select @@server_uuid, @@global.read_only, concat_ws(','
     (select received_transaction_set from performance_schema.replication_connection_status \
         where channel_name = 'group_replication_applier'))";
 const MEMBERS: &str = "select member_id, member_state, member_role from performance_schema.replication_group_members";
+/// A session that holds `FLUSH TABLES WITH READ LOCK`, as backups do.
+const READ_LOCK: &str = "select processlist_id from performance_schema.metadata_locks \
+    join performance_schema.threads on thread_id = owner_thread_id \
+    where object_type = 'GLOBAL' and lock_type = 'SHARED' and lock_status = 'GRANTED' and processlist_id is not null";
 const HEARTBEAT: &str = "select /*+ MAX_EXECUTION_TIME(200) */ at from tidegate.heartbeat";
 
 /// The local MySQL.
@@ -73,6 +77,10 @@ impl Server {
     }
 }
 
+pub(super) async fn read_lock_holder(conn: &mut Conn) -> Result<Option<u64>> {
+    Ok(conn.query_first(READ_LOCK).await?)
+}
+
 pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
     let members: Vec<(String, String, String)> = conn.query(MEMBERS).await?;
     let (uuid, is_read_only, transactions): (String, bool, String) =
@@ -87,6 +95,8 @@ pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
     let primary = members.iter().find(|(.., role)| has_quorum && role == "PRIMARY").map(|(id, ..)| id.clone());
     // The table is missing until the first heartbeat, and may be locked.
     let heartbeat = conn.query_first(HEARTBEAT).await.ok().flatten().map(Wall);
+    // It applies nothing until that lock ends, so its lag is about to grow by an unknown amount.
+    let heartbeat = if read_lock_holder(conn).await?.is_some() { None } else { heartbeat };
     let view = members.into_iter().map(|(id, state, _)| (id, state == "ONLINE")).collect();
     let (transactions, writable) = (transactions.parse()?, !is_read_only);
     Ok(GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed: false })

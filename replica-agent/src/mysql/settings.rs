@@ -93,6 +93,11 @@ impl Variables {
         self.set(conn, wanted).await
     }
 
+    /// MySQL turns `offline_mode` on when a member is expelled. On a member that routes lead to, it would refuse their clients.
+    pub(super) async fn admit_clients(&self, conn: &mut Conn) -> Result<()> {
+        self.set(conn, vec![("offline_mode", "OFF".to_owned())]).await
+    }
+
     /// Sets the variables that may change only while the server is in no group.
     pub(super) async fn prepare_to_join(
         &self,
@@ -107,8 +112,6 @@ impl Variables {
             ("group_replication_bootstrap_group", "OFF".to_owned()),
             // Without TLS, the default authentication plugin needs the other member's public key.
             ("group_replication_recovery_get_public_key", "ON".to_owned()),
-            // MySQL turns this on when a member is expelled.
-            ("offline_mode", "OFF".to_owned()),
         ];
         if self.get("group_replication_group_name").is_empty() {
             let digest = ring::digest::digest(&ring::digest::SHA256, database.name.as_str().as_bytes());
@@ -120,6 +123,7 @@ impl Variables {
             wanted.push(("server_id", (1000 + u32::from(me.id.0)).to_string()));
         }
         self.set(conn, wanted).await?;
+        self.admit_clients(conn).await?;
         self.pin(conn, database, me).await
     }
 

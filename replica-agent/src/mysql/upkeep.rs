@@ -66,7 +66,7 @@ pub(super) async fn maintain_settings(mysql: Arc<Mysql>) {
         if mysql.state().running.is_none() && !server::is_stopped(&error) {
             mysql.state().audit.warnings = vec![format!("the agent cannot configure MySQL: {}", describe(&error))];
         }
-        sleep(SETTINGS_INTERVAL).await;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
@@ -82,6 +82,13 @@ async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
                 None => mysql.begin(Operation::Leave),
             }
             let mut audit = variables.audit();
+            let holder = server::read_lock_holder(&mut conn).await?;
+            audit.warnings.extend(
+                holder.map(|id| format!("session {id} holds a global read lock, which would delay a failover to it")),
+            );
+            if status.state == GroupState::Online {
+                variables.admit_clients(&mut conn).await?;
+            }
             if status.is_primary() && status.writable {
                 // A group that was started by hand still has the action.
                 disable_auto_open(&mut conn).await?;

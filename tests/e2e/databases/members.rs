@@ -83,9 +83,12 @@ async fn slot_keeps_wal_up_to_its_limit_and_tablespaces_are_copied_again() -> Re
         // Segments have 1 MiB here.
         leave_standby_behind(test, 20).await?;
         test.old().stop().await;
+        // As on a promoted standby whose own limit is lower.
+        std::fs::write(test.old().data().join("tidegate.limits"), "max_connections=150\n")?;
         test.old().flags = vec!["--wal-retention=10".to_owned()];
         test.old().start()?;
         primary_shows(test, "select count(restart_lsn)::text from pg_replication_slots", "0").await?;
+        primary_shows(test, "show max_connections", "100").await?;
         leave_standby_behind(test, 1).await?;
         test.recover("falling too far behind").await?;
         ensure!(copies(test) == before + 1, "{} copies were started", copies(test) - before);

@@ -17,6 +17,17 @@ async fn lag_refuses_a_switchover(group: &TestGroup) -> Result<()> {
     group.db.wait_for("my-b lags", |line| line.members[1].lag_ms > Some(3_000)).await?;
     let refusal = switch_over(group, "my-b").await.err().context("the switchover was accepted")?.to_string();
     ensure!(refusal.contains("my-b is missing the last") && refusal.contains("exit status: 6"), "{refusal}");
+    lock.disconnect().await?;
+    group.steady().await?;
+
+    // A backup's lock refuses it before any lag has built up, and `offline_mode` does not stay on.
+    group.db.members[1].execute("set global offline_mode = ON").await?;
+    let mut lock = group.db.members[1].root().await?;
+    lock.query_drop("flush tables with read lock").await?;
+    let is_refused =
+        |line: &DatabaseLine| line.members[1].lag_ms.is_none() && line.warnings.concat().contains("read lock");
+    group.db.wait_for("the lock is reported", is_refused).await?;
+    ensure!(lock.query_first("select @@offline_mode").await? == Some(false));
     Ok(lock.disconnect().await?)
 }
 
@@ -29,7 +40,8 @@ async fn narrowing_evicts_the_primary(group: &TestGroup) -> Result<()> {
     std::fs::write(&file, wide.replace("[DE, NL]", "[DE]"))?;
     let check = group.db.tidegate(&["config", "check", &fleet, "--databases", &folder]).await;
     ensure!(check.as_ref().is_err_and(|error| error.to_string().contains("my-b is in NL, where")), "{check:?}");
-    group.db.tidegate(&apply).await?;
+    let printed = group.db.tidegate(&[&apply[..], &["-o", "json"]].concat()).await?;
+    ensure!(printed.contains("such a member is taken out of the group"), "{printed}");
     group.writes_resume(1, began).await?;
     group.db.wait_for("my-b has left", |line| line.members[1].runs == "offline").await?;
     // While it is out, an administrator writes to it before the agent makes it read-only again.

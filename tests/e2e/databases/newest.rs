@@ -22,7 +22,8 @@ async fn logical_slot_follows_a_switchover(test: &mut FaultTest) -> Result<()> {
     test.old().superuser().await?.batch_execute(create).await?;
     slot_is_copied_to(test, 1).await?;
     test.db.writer().await?.batch_execute("insert into written values (7)").await?;
-    test.db.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "test"]).await?;
+    let switchover = ["switchover", DATABASE, "--to", "pg-b", "--reason", "test"];
+    until("the server knows of the copy", TIMEOUT, || test.db.tidegate(&switchover)).await?;
     test.recover("a switchover").await?;
     let unread = "select from pg_logical_slot_get_changes('cdc', null, null) where data like '%id[bigint]:7'";
     test.old().superuser().await?.query_one(unread, &[]).await?;

@@ -43,7 +43,7 @@ async fn restoring_a_dump_of_the_heartbeat_table_does_not_stop_the_primary() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standbys_follow_a_primary_with_higher_limits() -> Result<()> {
+async fn standbys_follow_higher_limits_and_a_hung_postmaster_is_ended() -> Result<()> {
     FaultTest::run(TestDatabaseSpec::default(), async |test| {
         let [large, small] = test.standbys()[..] else { unreachable!() };
         test.configure(large, &["max_connections = 150", "max_prepared_transactions = 5"]).await?;
@@ -61,6 +61,15 @@ async fn standbys_follow_a_primary_with_higher_limits() -> Result<()> {
         })
         .await?;
         test.recover("a switchover").await?;
+        // Only the postmaster hangs. Sessions that are open, such as the agent's, still commit.
+        let lock = std::fs::read_to_string(test.old().data().join("postmaster.pid"))?;
+        kill(Pid::from_raw(lock.lines().next().context("no pid")?.parse()?), Signal::SIGSTOP)?;
+        until("the agent ends it", TIMEOUT, || async {
+            let current = std::fs::read_to_string(test.db.members[large].data().join("postmaster.pid"))?;
+            (current.lines().next() != lock.lines().next()).then_some(()).context("it still runs")
+        })
+        .await?;
+        test.recover("a hung postmaster").await?;
         test.old().kill(ALL_PROCESSES).await;
         test.fails_over().await.map(drop)
     })

@@ -1,6 +1,7 @@
 //! Operator commands to a database. Each is validated and audited before it runs.
 
 use crate::databases::render::{self, name, with_names};
+use crate::databases::risks::{SLOTS_REMEDY, unready_slots};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{self as api, AcceptedLoss, ApiError, Code, DatabaseOrder};
@@ -41,6 +42,11 @@ impl DatabaseHandle {
     ) -> Result<api::DatabaseAnswer, BoxedApiError> {
         let intent = to_intent(&self.database, &request.command)?;
         let mut record = self.submit(intent, true).await?;
+        let target = record.as_ref().and_then(|preview| preview.switchover_target);
+        let lost_slots = target.and_then(|target| unready_slots(&self.database, &self.snapshot.borrow(), target));
+        if let (OperatorRequest::Switchover(_), Some(why)) = (intent, lost_slots) {
+            return Err(Box::new(ApiError::new(Code::PromotionRefused, why, SLOTS_REMEDY).retryable()));
+        }
         if let Some(preview) = record.as_ref().filter(|_| !request.dry_run) {
             if let (OperatorRequest::Switchover(_), Some(primary), DatabaseEngine::Postgresql) =
                 (intent, preview.primary, self.database.engine)

@@ -33,7 +33,7 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{FailoverPhase, Mono};
+use tidegate_domain::{FailoverPhase, Fleet, Mono};
 use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
@@ -124,6 +124,19 @@ impl Databases {
             all.extend(risks.iter().map(|risk| format!("database {}: {risk}", database.name)));
         }
         all
+    }
+
+    /// One message for each member that `fleet` would not permit.
+    pub(crate) fn residency_warnings(&self, fleet: &Fleet) -> Vec<String> {
+        let warnings = |(database, _): (Arc<Database>, DatabaseSnapshot)| {
+            let effect = match database.engine {
+                DatabaseEngine::Postgresql => "such a member gets no route and is never promoted",
+                DatabaseEngine::Mysql => "such a member is taken out of the group",
+            };
+            let errors = database.residency_errors(fleet).into_iter();
+            errors.map(move |(what, _)| format!("database {}: {what}; {effect}", database.name))
+        };
+        self.snapshots().into_iter().flat_map(warnings).collect()
     }
 
     /// The lines of `tidegate check`: one for each finding, or one that there is none.

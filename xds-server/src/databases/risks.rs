@@ -7,6 +7,7 @@ use tidegate_config::{Database, DatabaseEngine};
 use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId, MemberSet};
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{PostgresState, RecordSummary};
+use tidegate_failover::wire::MemberAudit;
 
 fn is_down(snapshot: &DatabaseSnapshot, id: MemberId) -> bool {
     snapshot.members.get(&id).is_some_and(|(health, _)| *health == Health::Down)
@@ -106,6 +107,17 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     all
 }
 
+pub(crate) const SLOTS_REMEDY: &str = "let the consumer advance the slot, or drop it";
+
+/// Names the primary's logical slots that would be lost if `standby` replaced it.
+pub(crate) fn unready_slots(database: &Database, snapshot: &DatabaseSnapshot, standby: MemberId) -> Option<String> {
+    let slots = |id| Some(snapshot.audits.get(&id)?.settings.get(MemberAudit::FAILOVER_SLOTS)?.split_whitespace());
+    let usable: Vec<&str> = slots(standby)?.collect();
+    let missing: Vec<&str> = slots(primary(snapshot)?)?.filter(|slot| !usable.contains(slot)).collect();
+    let who = name(database, standby);
+    (!missing.is_empty()).then(|| format!("{who} has no usable copy of replication slot {} yet", missing.join(", ")))
+}
+
 /// The agents' findings, and the settings that differ between members.
 pub(crate) fn warnings(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
     let audits =
@@ -120,11 +132,14 @@ pub(crate) fn warnings(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<
         }
         audit.settings.iter().for_each(|(name, value)| settings.entry(name).or_default().push((who, value)));
     }
+    settings.remove(MemberAudit::FAILOVER_SLOTS);
     settings.retain(|_, values| values.iter().map(|(_, value)| value).collect::<BTreeSet<_>>().len() > 1);
     let differences = settings.into_iter().map(|(name, values)| {
         let values: Vec<String> = values.iter().map(|(who, value)| format!("`{value}` on {who}")).collect();
         format!("{name} differs ({}): make it equal", values.join(", "))
     });
     let found = found.into_iter().map(|(members, text)| format!("{}: {text}", members.join(", ")));
-    group::errant(database, snapshot).chain(found).chain(differences).collect()
+    let slots = database.members.iter().filter(|m| m.promote).filter_map(|m| unready_slots(database, snapshot, m.id));
+    let slots = slots.map(|what| format!("{what}: {SLOTS_REMEDY}"));
+    group::errant(database, snapshot).chain(slots).chain(found).chain(differences).collect()
 }

@@ -10,6 +10,7 @@ use tidegate_config::Database;
 use tidegate_domain::*;
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{AgentStatus, PostgresState, ReplicaStatus};
+use tidegate_failover::wire::MemberAudit;
 
 fn database() -> Database {
     let member = |number: u8, region: &str| {
@@ -77,6 +78,20 @@ fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     let risks = risks(&database(), &snapshot).join("; ");
     assert!(risks.starts_with("no standby could be promoted; synchronous replication is not in force"), "{risks}");
     Ok(())
+}
+
+#[test]
+fn standby_without_a_copy_of_a_failover_slot_is_reported() {
+    let audit = |slots: &str| MemberAudit {
+        settings: [(MemberAudit::FAILOVER_SLOTS.to_owned(), slots.to_owned())].into(),
+        ..MemberAudit::default()
+    };
+    let audits = [(MemberId(0), audit("cdc etl")), (B, audit("etl cdc")), (C, audit("etl"))].into();
+    let warnings = line(&three_clouds::database(), &DatabaseSnapshot { audits, ..steady_snapshot(&[]) }).warnings;
+    assert!(
+        matches!(&warnings[..], [only] if only.starts_with("pg-2 has no usable copy of replication slot cdc yet")),
+        "{warnings:?}"
+    );
 }
 
 /// A steady database with a quorum of 1, in which PostgreSQL is stopped on the given standbys.

@@ -306,6 +306,7 @@ pub(super) async fn prepare(
         ))
     });
     let (reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
+    notes.extend(app.databases.residency_warnings(&reload.candidate.fleet));
     notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
     Ok((reload, notes))
 }

@@ -3,7 +3,7 @@
 //! MySQL elects the primary, and a minority cannot commit, so there is no lease and no fence to prove. An elected server
 //! stays read-only until it is opened from here. The record's fields have these meanings:
 //!
-//! - `tried`: members that may have been opened since `primary` was, were told to start the group, or whose election failed.
+//! - `tried`: members that may have been opened since `primary` was, were chosen to start the group, or whose election failed.
 //! - `sample`: a fingerprint of the primary's data when it was opened.
 //! - `membership.acknowledged`: the online members that may serve readers.
 //! - `membership.leaving`: members attested as destroyed, until they run again.
@@ -220,7 +220,7 @@ impl GroupQuery<'_> {
                 let is_due = is_due && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
                 is_due.then(|| FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect()))?
             }
-            // In a new epoch, so that no other member can still be told the same.
+            // In a new epoch, so that no command to another member is still valid.
             (None, Some(Ok(founder))) if !record.tried.contains(founder) => {
                 let next = DatabaseRecord { tried: record.tried.union(MemberSet::only(founder)), ..self.fenced(None) };
                 return Some((next, "no group is running: it is started from a member that has every transaction"));
@@ -250,8 +250,8 @@ impl GroupQuery<'_> {
         let (epoch, from, planned) = (record.stamp.epoch, record.primary, record.switchover_target == Some(to));
         let promotion =
             PromotionDecision { epoch, from, to, planned, proof: FenceProof::GroupMajority, loss, passed_over };
-        // Nobody is replaced when the same member is opened again.
-        let is_change = from != Some(to) || loss != DataLoss::Nothing;
+        // Nobody is replaced when the first primary is opened, or the same member again.
+        let is_change = (from != Some(to) && record.sample.is_some()) || loss != DataLoss::Nothing;
         let last_promotion = if is_change { Some(promotion) } else { record.last_promotion.clone() };
         DatabaseRecord { phase: FailoverPhase::Promoting(to), last_promotion, ..record.clone() }
     }

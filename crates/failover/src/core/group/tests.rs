@@ -141,7 +141,7 @@ fn elected_primary_is_opened_under_a_higher_epoch_and_then_routed() {
 }
 
 #[test]
-fn minority_that_names_a_primary_is_not_believed() {
+fn primary_named_by_a_minority_is_not_opened() {
     let mut case = Case::steady();
     case.group(&[B], B);
     assert_eq!((case.settle(), case.record.stamp.epoch), (vec![(B, GroupAction::Leave)], Epoch(5)));

@@ -163,9 +163,13 @@ impl<'a> GroupView<'a> {
         self.reports.get(&id).is_some_and(|report| report.seen == self.record.stamp)
     }
 
-    /// The members that no report shows online.
+    /// The members that do not run, or if all do, those that are not online.
     pub(super) fn absent(&self) -> MemberSet {
-        self.voters().iter().filter(|id| self.status(*id).is_none_or(|own| !self.works(own))).collect()
+        let select = |is_absent: &dyn Fn(&GroupStatus) -> bool| -> MemberSet {
+            self.voters().iter().filter(|id| self.status(*id).is_none_or(is_absent)).collect()
+        };
+        let down = select(&|own| own.state == GroupState::Stopped);
+        if down.is_empty() { select(&|own| !self.works(own)) } else { down }
     }
 
     /// The age of the member's newest heartbeat, measured against the primary's.
