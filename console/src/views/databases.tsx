@@ -112,8 +112,8 @@ function DatabaseList({ databases }: { databases: Api["DatabaseLine"][] }) {
     return (
       <div class="card">
         <Empty title="No databases">
-          Start the server with <code>--databases DIR</code> to see replication lag and to fail PostgreSQL or MySQL over between
-          regions.
+          Start the server with <code>--databases DIR</code> to see replication lag and to fail PostgreSQL or MySQL over
+          between regions.
         </Empty>
       </div>
     );
