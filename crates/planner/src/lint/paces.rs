@@ -157,7 +157,8 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
 fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
     let n = lint.fleet.regions.len();
     let Some(old) = lint.old(s) else { return !s.weights.is_empty() };
-    let forbidden = old.weights.iter().any(|w| w.region.at() >= n || !lint.is_candidate(s.class, w.region));
+    let forbidden = !lint.fleet.permits_group(s.class, s.group)
+        || old.weights.iter().any(|w| w.region.at() >= n || !lint.is_candidate(s.class, w.region));
     if forbidden || lint.paused {
         return forbidden;
     }

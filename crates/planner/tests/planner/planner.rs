@@ -174,6 +174,17 @@ fn overload_after_outage_sheds_only_the_low_priority_class() {
 }
 
 #[test]
+fn group_is_refused_and_served_again_when_only_its_own_country_changes_status() {
+    let mut w = World::settled(payroll());
+    let permitted = w.fleet.groups[0].jurisdiction;
+    for (country, is_refused) in [(w.fleet.groups[1].jurisdiction, true), (permitted, false)] {
+        w.fleet.groups[0].jurisdiction = country;
+        assert_eq!(w.try_tick(500), []);
+        assert_eq!(w.split("payroll/eu", "edge-de").weights.is_empty(), is_refused);
+    }
+}
+
+#[test]
 fn group_outside_the_permitted_set_is_refused() {
     let w = World::settled(payroll());
     assert_eq!(w.split("payroll/us-ca", "edge-de").serving, Serving::WrongJurisdiction);
