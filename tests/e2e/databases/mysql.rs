@@ -40,8 +40,9 @@ async fn narrowing_evicts_the_primary(group: &TestGroup) -> Result<()> {
     std::fs::write(&file, wide.replace("[DE, NL]", "[DE]"))?;
     let check = group.db.tidegate(&["config", "check", &fleet, "--databases", &folder]).await;
     ensure!(check.as_ref().is_err_and(|error| error.to_string().contains("my-b is in NL, where")), "{check:?}");
-    let printed = group.db.tidegate(&[&apply[..], &["-o", "json"]].concat()).await?;
-    ensure!(printed.contains("such a member is taken out of the group"), "{printed}");
+    let preview = group.db.tidegate(&["config", "reload", "--dry-run", "--accept-gap", "--reason", "test"]).await;
+    ensure!(format!("{preview:?}").contains("such a member is taken out of the group"), "{preview:?}");
+    group.db.tidegate(&apply).await?;
     group.writes_resume(1, began).await?;
     group.db.wait_for("my-b has left", |line| line.members[1].runs == "offline").await?;
     // While it is out, an administrator writes to it before the agent makes it read-only again.
