@@ -78,7 +78,7 @@ struct Bench<'a> {
 impl Bench<'_> {
     async fn side_by_side(&mut self, comparison: &mut PatroniComparison, wanted: impl Fn(&str) -> bool) -> Result<()> {
         for (part, outage, share) in OUTAGES.into_iter().filter(|(part, ..)| wanted(part)) {
-            self.outages(comparison, part, outage, self.runs.div_ceil(share)).await?;
+            self.outages(comparison, part, outage, self.runs.div_ceil(share).max(self.runs.min(PEER_RUNS))).await?;
         }
         if wanted("store-dead") {
             for (metric, evicted) in [("all_reachable", false), ("one_struck", true)] {
