@@ -70,7 +70,7 @@ fn check_installation(prefix: &Path, bin: &str, zsh: &str) -> Result<()> {
     assert_eq!(sh(prefix, "find . -type l -o ! -perm -444 -o -perm /022 -o ! -uid 0")?, "");
 
     let commands = sh(prefix, "sed -n 's/^ExecStart=//p' lib/systemd/system/*.service | grep -v '^/usr/bin/etcd '")?;
-    assert_eq!(commands.lines().count(), 6, "{commands}");
+    assert_eq!(commands.lines().count(), 7, "{commands}");
     for command in commands.lines() {
         let words = command.strip_prefix(bin).with_context(|| format!("`{command}` is not in {bin}"))?.split(' ');
         let verbs: Vec<_> = words.clone().take_while(|word| !word.starts_with(['-', '$'])).collect();

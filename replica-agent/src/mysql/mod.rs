@@ -52,6 +52,8 @@ pub(crate) struct Mysql {
 struct State {
     seen: EpochStamp,
     role: Role,
+    /// It was primary at the last command.
+    was_primary: bool,
     running: Option<Operation>,
     /// The last operation, if it failed.
     failure: Option<Failure>,
@@ -132,6 +134,9 @@ impl Mysql {
             _ => {}
         }
         let mut state = self.state();
+        if std::mem::replace(&mut state.was_primary, status.is_primary()) && !status.is_primary() {
+            tokio::spawn(operations::end_sessions(self.server.clone()));
+        }
         state.failure.take_if(|failure| failure.operation == Operation::TakeOver && status.is_primary());
         if was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver) {
             (status.state, status.primary) = (GroupState::Joining, None);

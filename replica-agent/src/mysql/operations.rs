@@ -152,6 +152,27 @@ pub(super) async fn open(conn: &mut Conn, epoch: Epoch) -> Result<()> {
     Ok(())
 }
 
+/// Ends the sessions that a former primary still has. They could only get errors, for as long as a proxy drains them. The
+/// delay lets the routes move first, so that their clients reconnect to the new primary.
+pub(super) async fn end_sessions(server: Server) {
+    const CLIENTS: &str = "select id from performance_schema.processlist \
+        where host like '%:%' and command in ('Sleep', 'Query', 'Execute')";
+    sleep(Duration::from_millis(400)).await;
+    let ended = async {
+        let mut conn = server.connect().await?;
+        if !server::status(&mut conn).await?.is_primary() {
+            for id in conn.query::<u64, _>(CLIENTS).await? {
+                // It may have ended by itself.
+                let _ = conn.query_drop(format!("kill {id}")).await;
+            }
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = ended.await {
+        tracing::warn!("cannot end the sessions of this former primary: {}", server::describe(&error));
+    }
+}
+
 /// A write on any other server would be errant, or a second writer. Returns whether this is the open primary.
 pub(super) async fn close_unless_primary(conn: &mut Conn) -> Result<bool> {
     let role = "select @@global.super_read_only, @@global.read_only, exists (select 1 from \

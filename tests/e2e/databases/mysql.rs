@@ -4,7 +4,7 @@ use crate::databases::fault_test::DATABASE_PERMITS;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use tidegate_api::DatabaseLine;
-use tidegate_harness::databases::mysql::{MysqlMember, TestGroup, mysqld};
+use tidegate_harness::databases::mysql::{AppSession, MysqlMember, TestGroup, mysqld};
 use tidegate_harness::databases::{DATABASE, DatabaseTestbed, TIMEOUT, now_ns, skip, until};
 
 async fn switch_over(group: &TestGroup, to: &str) -> Result<String> {
@@ -74,7 +74,10 @@ async fn group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage
     let result = async {
         lag_refuses_a_switchover(&group).await?;
         group.steady().await?;
+        let (mut session, _) = AppSession::connect(group.db.members[0].address).await?;
         switch_over(&group, "my-b").await?;
+        let ended = tokio::time::timeout(TIMEOUT, session.conn.query_drop("do sleep(80)")).await?;
+        ensure!(ended.is_err(), "a session outlived its primary");
         ensure!(group.steady().await? == 1);
         narrowing_evicts_the_primary(&group).await?;
         errant_member_stays_out_until_it_is_rebuilt(&mut group).await?;
