@@ -148,13 +148,13 @@ const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fu
 pub(crate) fn ci() -> Result<()> {
     run("cargo", &["fmt", "--all", "--", "--check"])?;
     setup::debian_packages(&["build-essential", "cmake"], false)?;
-    // Most of the setup waits for downloads, so it runs beside the build.
-    let (built, installed) = std::thread::scope(|scope| {
+    // Most of the setup waits for downloads, so it runs beside the build. If apt replaces a library under the linker, this
+    // build fails and `build_tests` finishes it.
+    let (_built, installed) = std::thread::scope(|scope| {
         let installing = scope.spawn(|| setup::setup(Purpose::Tests, false));
         (cargo("build", &["--bins", "--tests"]), installing.join())
     });
     installed.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    built.context("the workspace does not build")?;
     tidy::tidy()?;
     let binaries = build_tests()?;
     // The lints do not run beside the tests. Even at idle priority they slow the tests that assert on time.
