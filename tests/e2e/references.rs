@@ -172,7 +172,7 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 9] = [
     ("xds-server: databases", "tidegate_databases_", &["xds-server/src/databases/metrics.rs"]),
     ("health-prober", "tidegate_", &["health-prober/src/metrics.rs"]),
     ("edge-proxy", "tidegate_edge_", &["edge-proxy/src/metrics.rs"]),
-    ("replica-agent", "tidegate_database_", &["replica-agent/src/metrics.rs"]),
+    ("replica-agent", "tidegate_database_", &["replica-agent/src/metrics.rs", "replica-agent/src/postgres.rs"]),
     ("cluster-agent", "tidegate_cluster_agent_", &["cluster-agent/src/metrics.rs"]),
     ("Gossip: servers and probers", "tidegate_", &["crates/detector/src/gossip/counters.rs"]),
     ("Certificates", "tidegate_", &["crates/identity/src/identity.rs"]),
