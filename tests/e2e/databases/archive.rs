@@ -4,6 +4,7 @@ use crate::databases::fault_test::FaultTest;
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 use tidegate_harness::databases::postgres::{chown_to_postgres, connect, unprivileged_command};
 use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, bin, output, until};
 use tokio_postgres::Config;
@@ -43,13 +44,18 @@ async fn restore_gets_past_a_timeline_that_never_served() -> Result<()> {
         test.kill_primary_and_candidate().await?;
         test.db.wait_for("the candidate is fenced too", |line| line.phase == "blocked").await?;
         test.old().start()?;
-        test.db.wait_for("another member is promoted", |line| line.epoch > 2 && line.primary.is_some()).await?;
+        // The candidate stays down until then, or it could be promoted again and continue its timeline.
+        test.load.run_for(Duration::ZERO).await.context("another member is promoted")?;
         test.recover("the death of a primary and a candidate").await?;
 
         let acknowledged: Vec<i64> = test.load.acks().iter().map(|ack| ack.id).collect();
         archive_all(test, &archive).await?;
-        let skipped = || async { Ok(fs::read_to_string(archive.join("00000002.history"))?) };
-        ensure!(until("the archive has no gap", TIMEOUT, skipped).await?.contains("never served"));
+        until("the archive has no gap", TIMEOUT, || async {
+            let history = fs::read_to_string(archive.join("00000002.history"))?;
+            ensure!(history.contains("never served"), "{history:?}");
+            Ok(())
+        })
+        .await?;
         fs::write(restored.join("recovery.signal"), "")?;
         chown_to_postgres(&restored.join("recovery.signal"))?;
         let mut postgres = unprivileged_command(&bin.join("postgres"), "QUIT");
