@@ -93,13 +93,17 @@ pub(crate) struct MemberArgs {
     /// This member's name in that file.
     #[arg(long, value_name = "NAME")]
     pub(crate) member: String,
-    /// Store that holds the database's record: `etcd://HOST:2379,HOST:2379/PREFIX`. A MySQL member needs it only
-    /// for `found`.
-    #[arg(long, value_name = "etcd://...", required_unless_present = "mysql_socket")]
+    /// Store that holds the database's record: `etcd://HOST:2379,HOST:2379/PREFIX` or
+    /// `consul://HOST:8500,HOST:8500/PREFIX`. A MySQL member needs it only for `found`.
+    #[arg(long, value_name = "etcd://...|consul://...", required_unless_present = "mysql_socket")]
     pub(crate) store: Option<String>,
     /// Credentials for the store.
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
+    /// ACL token for a store in Consul on one line, mode 0600. --store-ca, --store-cert and --store-key apply to Consul
+    /// too.
+    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    pub(crate) store_token: Option<PathBuf>,
     /// Allow plaintext connections beyond loopback.
     #[arg(long)]
     pub(crate) insecure_plaintext: bool,

@@ -7,14 +7,16 @@ use crate::metrics;
 use crate::mysql::Mysql;
 use crate::postgres::Postgres;
 use crate::service::AgentService;
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_config::DatabaseEngine;
+use tidegate_global::GlobalStore;
 use tidegate_identity::{ComponentRole, Identity, Listener, PortProtocol, refuse_plain_text};
 use tidegate_proto::v1::database_agent_server::DatabaseAgentServer;
-use tidegate_store::Store;
+use tidegate_store_consul::{Consul, ConsulAccess, ConsulLocation};
+use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,11 +26,18 @@ use tonic::transport::Server;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to the store, waiting until it responds.
-pub(crate) async fn store(args: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
-    let mut location: tidegate_store_etcd::EtcdLocation = args.store.as_ref().context("--store is missing")?.parse()?;
-    location.access = args.store_access.clone();
-    location.access.insecure_plaintext = args.insecure_plaintext;
-    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(location).await?))
+pub(crate) async fn store(args: &MemberArgs) -> anyhow::Result<Arc<dyn GlobalStore>> {
+    let url = args.store.as_ref().context("--store is missing")?;
+    let access = EtcdAccess { insecure_plaintext: args.insecure_plaintext, ..args.store_access.clone() };
+    if url.starts_with(ConsulLocation::SCHEME) {
+        let EtcdAccess { ca, certificate, key, user, quota: _, insecure_plaintext } = access;
+        ensure!(user.is_none(), "Consul has no passwords: use --store-token instead of --store-user");
+        let token = args.store_token.clone();
+        let access = ConsulAccess { ca, identity: certificate.zip(key), token, insecure_plaintext };
+        return Ok(Arc::new(Consul::wait_for(ConsulLocation { access, ..url.parse()? }).await?));
+    }
+    ensure!(args.store_token.is_none(), "--store-token needs --store consul://...; for etcd use --store-user");
+    Ok(tidegate_global::over(Arc::new(Etcd::wait_for(EtcdLocation { access, ..url.parse()? }).await?)))
 }
 
 /// Serves until `shutdown` completes. PostgreSQL then keeps running under its watchdog until the lease expires, and

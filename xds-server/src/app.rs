@@ -21,6 +21,7 @@ use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Candidate, CommandReply, Denial, Input, Model, OperatorCommand, Ticket};
 use tidegate_detector::gossip::join::JoinTokens;
+use tidegate_global::GlobalStore;
 use tidegate_identity::Identity;
 use tidegate_store::Store;
 use tidegate_store::record::Entry;
@@ -39,6 +40,8 @@ pub(crate) struct App {
     pub(crate) gossip: ArcSwap<tidegate_detector::gossip::task::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
+    /// Holds database records and locks. Without `--global-store`, it is `store`.
+    pub(crate) global: Arc<dyn GlobalStore>,
     pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
@@ -82,7 +85,7 @@ impl App {
         flags: Serve,
         identity: Option<Arc<Identity>>,
         engine: Engine,
-        store: Arc<dyn Store>,
+        (store, global): (Arc<dyn Store>, Option<Arc<dyn GlobalStore>>),
         inputs: mpsc::Sender<Input>,
         tokens: Tokens,
         metrics: Metrics,
@@ -99,6 +102,7 @@ impl App {
             engine,
             peers,
             names,
+            global: global.unwrap_or_else(|| tidegate_global::over(Arc::clone(&store))),
             store,
             market: Arc::new(Market::new(inputs.clone(), clock::now)),
             inputs,
@@ -177,7 +181,7 @@ impl ServerContext for App {
         self.model.load().as_ref().filter(|m| m.is_leader).map(|m| m.term)
     }
     fn routes_are_current(&self) -> bool {
-        self.databases.routes.are_current(&self.store)
+        self.databases.routes.are_current(&self.store, self.flags.global.is_given())
     }
     fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
         let loaded = tidegate_config::load_documents(documents)

@@ -56,6 +56,8 @@ pub(crate) struct Serve {
     pub(crate) store: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
+    #[command(flatten)]
+    pub(crate) global: crate::global::Flags,
     /// Directory for the automatic backup taken before a store layout migration. Defaults to a location next to the
     /// store directory.
     #[arg(long, value_name = "DIR")]
@@ -65,7 +67,8 @@ pub(crate) struct Serve {
     pub(crate) restore: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) history: crate::retention::Flags,
-    /// Directory of database files. This server coordinates their failover while it is the leader. Requires etcd.
+    /// Directory of database files. This server coordinates their failover while it is the leader. Requires etcd or
+    /// --global-store.
     #[arg(long, value_name = "DIR")]
     pub(crate) databases: Option<PathBuf>,
     #[command(flatten)]

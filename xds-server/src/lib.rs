@@ -13,6 +13,7 @@ mod cost;
 mod databases;
 mod discovery;
 mod flags;
+mod global;
 mod health_query;
 mod http;
 mod metrics;

@@ -60,6 +60,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let (api_listener, ending) = (http::ApiListener::default(), CancellationToken::new());
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
+    let global = flags.global.open(flags.insecure_plaintext)?;
     let store = start::store(&flags).await?;
     start::migrate_store(&flags, &store).await?;
     retention::initialise(&*store)?;
@@ -77,7 +78,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
         admission: Arc::clone(&groups) as _,
         observer,
     });
-    let app = Arc::new(App::new(flags, identity, engine, Arc::clone(&store), inputs, tokens, metrics));
+    let app = Arc::new(App::new(flags, identity, engine, (Arc::clone(&store), global), inputs, tokens, metrics));
     peers::emit_journal(&*app)?;
     app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
@@ -134,11 +135,17 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
     let alert_inputs = move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()));
     tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
-    let App { store, identity, inputs, flags, databases, .. } = &**app;
-    let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
-    let (engine, peers) = (app.engine.clone(), Arc::clone(&app.peers));
-    let dependencies =
-        DatabaseDependencies { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
+    let App { flags, databases, .. } = &**app;
+    let dependencies = DatabaseDependencies {
+        store: Arc::clone(&app.store),
+        global: Arc::clone(&app.global),
+        is_global_separate: flags.global.is_given(),
+        identity: app.identity.clone(),
+        insecure_plaintext: flags.insecure_plaintext,
+        inputs: app.inputs.clone(),
+        engine: app.engine.clone(),
+        peers: Arc::clone(&app.peers),
+    };
     let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));

@@ -23,6 +23,8 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     flags.paging.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
     identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
+    let global_certificate = &flags.global.global_store_cert;
+    identity.iter().zip(global_certificate).for_each(|(own, file)| own.track_expiry("global-store", file));
     Ok(identity)
 }
 

@@ -89,7 +89,7 @@ impl TestServer {
         let (flags, tokens) =
             (Cli::parse_from(["xds-server"]).serve, Tokens::parse(&format!("{line}\n{more_tokens}"))?);
         let (sender, inputs) = mpsc::channel(16);
-        let app = Arc::new(App::new(flags, None, engine(), store, sender, tokens, Metrics::new()?));
+        let app = Arc::new(App::new(flags, None, engine(), (store, None), sender, tokens, Metrics::new()?));
         Ok(Self { dir, app, inputs, token, controller: Controller::new(), answer: None })
     }
 

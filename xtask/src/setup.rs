@@ -181,6 +181,7 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
         container_runtime(dry_run);
         conda::HELM.ensure(dry_run)?;
         conda::POSTGRESQL.ensure(dry_run)?;
+        conda::CONSUL.ensure(dry_run)?;
         mysql(dry_run)?;
         console_tools(dry_run)?;
         conda::NEXTEST.ensure(dry_run)?;

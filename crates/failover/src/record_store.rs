@@ -6,8 +6,9 @@
 use crate::core::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
 use std::sync::Arc;
 use tidegate_domain::{DatabaseRecord, Incarnation};
-use tidegate_store::record::{INCARNATION, RecordError, database_key, decode_database, encode_database};
-use tidegate_store::{Condition, Op, Store, StoreError, Txn, off_runtime};
+use tidegate_global::{GlobalStore, incarnation, incarnation_is};
+use tidegate_store::record::{RecordError, database_key, decode_database, encode_database};
+use tidegate_store::{Condition, Op, StoreError, Txn, UnavailableReason, WriteEffect};
 
 /// A record as read at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,13 +49,13 @@ pub enum DatabaseRecordError {
 /// Access to one database's record. Every call blocks for a bounded time.
 #[derive(Debug, Clone)]
 pub struct DatabaseRecordStore {
-    store: Arc<dyn Store>,
+    store: Arc<dyn GlobalStore>,
     database: String,
 }
 
 impl DatabaseRecordStore {
     #[must_use]
-    pub fn new(store: Arc<dyn Store>, database: &str) -> Self {
+    pub fn new(store: Arc<dyn GlobalStore>, database: &str) -> Self {
         Self { store, database: database.to_owned() }
     }
 
@@ -65,24 +66,20 @@ impl DatabaseRecordStore {
         F: FnOnce(&Self) -> Result<T, DatabaseRecordError> + Send + 'static,
     {
         let records = self.clone();
-        let done = off_runtime(Arc::clone(&self.store), move |_| Ok(work(&records))).await;
-        done.unwrap_or_else(|error| Err(error.into()))
+        let done = tokio::task::spawn_blocking(move || work(&records)).await;
+        done.map_err(|error| {
+            StoreError::unavailable(UnavailableReason::Closed, error.to_string(), WriteEffect::Perhaps)
+        })?
     }
 
     pub fn read(&self) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         // Read the incarnation first, so that a write based on this read fails if the store is restored in between.
-        let store = self.incarnation()?;
+        let store = incarnation(&*self.store)?;
         let row = self.store.get(&database_key(&self.database))?;
         let row = row.ok_or_else(|| DatabaseRecordError::Unknown(self.database.clone()))?;
         let record = decode_database(&row.value)
             .map_err(|why| DatabaseRecordError::Record { database: self.database.clone(), why })?;
         Ok(StoredDatabaseRecord { record, store, modified: row.modified })
-    }
-
-    fn incarnation(&self) -> Result<Incarnation, DatabaseRecordError> {
-        let row = self.store.get(INCARNATION)?;
-        let bytes = row.and_then(|row| <[u8; 8]>::try_from(row.value.as_slice()).ok());
-        Ok(Incarnation(bytes.map_or(0, u64::from_be_bytes)))
     }
 
     /// Replaces the record that was read as `before` with `next`, or fails with [`DatabaseRecordError::Conflict`] if it
@@ -103,7 +100,7 @@ impl DatabaseRecordStore {
         &self,
         first: impl FnOnce(Incarnation) -> DatabaseRecord,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
-        let (key, store) = (database_key(&self.database), self.incarnation()?);
+        let (key, store) = (database_key(&self.database), incarnation(&*self.store)?);
         let record = first(store);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&record))]).when(key, Condition::Absent);
         self.commit(txn, record, store)
@@ -131,15 +128,12 @@ impl DatabaseRecordStore {
     /// Runs `txn`, which writes `record`, unless the store has left the incarnation `store`.
     fn commit(
         &self,
-        txn: Txn,
+        mut txn: Txn,
         record: DatabaseRecord,
         store: Incarnation,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
-        let condition = match store {
-            Incarnation(0) => Condition::Absent,
-            Incarnation(incarnation) => Condition::Value(incarnation.to_be_bytes().to_vec()),
-        };
-        let outcome = self.store.txn(txn.when(INCARNATION, condition))?;
+        txn.compares.push(incarnation_is(store));
+        let outcome = self.store.txn(txn)?;
         if !outcome.succeeded {
             return Err(DatabaseRecordError::Conflict);
         }

@@ -98,6 +98,10 @@ impl EtcdLocation {
         let plain = self.members.iter().filter(|_| self.access.ca.is_none());
         plain.map(String::as_str).filter(|m| !local(m)).collect()
     }
+    /// Checks the settings and reads the credential files, without contacting etcd.
+    pub fn check(&self) -> Result<(), EtcdLocationError> {
+        self.options().map(drop)
+    }
     pub(crate) fn url(&self, member: &str) -> String {
         let scheme = if self.access.ca.is_some() { "https" } else { "http" };
         format!("{scheme}://{member}")

@@ -39,6 +39,7 @@ use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
     Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, GroupCoordinator, TransitionEvent,
 };
+use tidegate_global::GlobalStore;
 use tidegate_identity::Identity;
 use tidegate_store::Store;
 use tidegate_xds::server::Engine;
@@ -215,7 +216,12 @@ fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
 /// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseDependencies {
+    /// The server's own store.
     pub store: Arc<dyn Store>,
+    /// Holds the records.
+    pub global: Arc<dyn GlobalStore>,
+    /// Whether `--global-store` is given.
+    pub is_global_separate: bool,
     /// The identity presented to agents.
     pub identity: Option<Arc<Identity>>,
     /// Allows plaintext to agents on other hosts.
@@ -267,7 +273,7 @@ impl ManagedDatabase {
         let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
         let limits = database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag);
         let task = CoordinatorTask {
-            records: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
+            records: DatabaseRecordStore::new(Arc::clone(&deps.global), database.name.as_str()),
             agents: Arc::clone(&agents),
             input,
             requests,
@@ -308,7 +314,7 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
     );
     if let Some(dir) = dir {
         let loaded = all.iter().map(|managed| (*managed.database).clone()).collect();
-        tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.store), loaded, changes));
+        tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
     }
     Ok(async move {
         let (_abort_on_drop, mut every) = (tasks, interval(POLL_INTERVAL));
@@ -346,8 +352,10 @@ fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>>
         tracing::warn!("--databases: {warning}");
     }
     ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
-    let needs_etcd = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
-    ensure!(deps.store.is_shared(), "{needs_etcd}");
+    ensure!(
+        deps.store.is_shared() || deps.is_global_separate,
+        "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX, or --global-store"
+    );
     all.into_iter().map(|database| ManagedDatabase::new(database, deps)).collect()
 }
 

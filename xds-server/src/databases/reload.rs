@@ -8,7 +8,7 @@ use tidegate_config::{Database, load_databases};
 use tidegate_controller::Input;
 use tidegate_domain::FailoverPhase;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
-use tidegate_store::Store;
+use tidegate_global::GlobalStore;
 use tokio::sync::mpsc;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
@@ -17,7 +17,12 @@ const READ_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) type Files = Result<Vec<Database>, String>;
 
 /// Sends the directory's contents whenever they change. They must be read twice, so that a half-written file is not sent.
-pub(super) async fn watch(dir: PathBuf, store: Arc<dyn Store>, mut known: Vec<Database>, changes: mpsc::Sender<Files>) {
+pub(super) async fn watch(
+    dir: PathBuf,
+    store: Arc<dyn GlobalStore>,
+    mut known: Vec<Database>,
+    changes: mpsc::Sender<Files>,
+) {
     let (mut previous, mut sent) = (None, None);
     loop {
         tokio::time::sleep(READ_INTERVAL).await;
@@ -35,7 +40,7 @@ pub(super) async fn watch(dir: PathBuf, store: Arc<dyn Store>, mut known: Vec<Da
 }
 
 /// Fails while a file drops the primary, which nothing would watch then.
-fn read(dir: &Path, store: &Arc<dyn Store>, before: &[Database]) -> Files {
+fn read(dir: &Path, store: &Arc<dyn GlobalStore>, before: &[Database]) -> Files {
     let (all, _) = load_databases(dir).map_err(|errors| errors.to_string())?;
     for (old, new) in before.iter().filter_map(|old| Some((old, all.iter().find(|new| new.name == old.name)?))) {
         for dropped in old.members.iter().filter(|member| new.member(member.id).is_none()) {

@@ -44,6 +44,12 @@ pub(super) const POSTGRESQL: Environment = Environment {
     version: "18.6",
     purpose: "tests run the newest supported version beside Debian's",
 };
+pub(super) const CONSUL: Environment = Environment {
+    name: "consul",
+    packages: &["consul"],
+    version: "1.7.3",
+    purpose: "tests use it as the global store",
+};
 pub(super) const HELM: Environment =
     Environment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0", purpose: "tests install the charts" };
 pub(super) const NODE: Environment = Environment {

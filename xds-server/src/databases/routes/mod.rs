@@ -3,6 +3,7 @@
 //! While the store is unavailable the last routes stay active, unless another server has newer ones.
 
 mod acks;
+mod saved;
 mod target;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -22,7 +23,7 @@ use tidegate_domain::{Fleet, MemberSet, Millis, Mono};
 use tidegate_failover::core::ProxyConfirmations;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
 use tidegate_proto::v1::PeerRoute;
-use tidegate_store::Store;
+use tidegate_store::{Store, off_runtime};
 use tidegate_translate::databases::{DatabaseRoute, listener_name};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::Engine;
@@ -85,13 +86,13 @@ impl Routes {
         }
     }
 
-    /// Whether no proxy can have a newer writer route than the one published here. Blocks on the store, and returns
-    /// false if it is unavailable.
+    /// Whether no proxy can have a newer writer route than the one published here. Blocks on `store`, and returns
+    /// false if it is unavailable. A separate global store is never asked, so that traffic does not depend on it.
     #[must_use]
-    pub(crate) fn are_current(&self, store: &Arc<dyn Store>) -> bool {
+    pub(crate) fn are_current(&self, store: &Arc<dyn Store>, is_global_separate: bool) -> bool {
         let all: Vec<_> = self.all().iter().map(|routed| (routed.database.name.clone(), routed.published)).collect();
         all.into_iter().all(|(name, published)| {
-            let stored = stored_target(&DatabaseRecordStore::new(Arc::clone(store), name.as_str())).ok();
+            let stored = local_target(store, name.as_str(), is_global_separate).ok();
             stored.zip(published).is_some_and(|(stored, (here, _))| here.writer >= stored.writer)
         })
     }
@@ -135,12 +136,14 @@ impl Routes {
         database: &Arc<Database>,
         deps: &DatabaseDependencies,
     ) -> Result<impl Future<Output = ()> + Send + use<>> {
-        let records = DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str());
-        let target = stored_target(&records).with_context(|| format!("the routes of database {}", database.name))?;
+        let records = DatabaseRecordStore::new(Arc::clone(&deps.global), database.name.as_str());
+        let target = local_target(&deps.store, database.name.as_str(), deps.is_global_separate)
+            .with_context(|| format!("the routes of database {}", database.name))?;
         let mut all = self.all();
         let (routes, at, inputs) = (Arc::clone(self), all.len(), deps.inputs.clone());
         all.push(Routed::new(Arc::clone(database), target, boot_time()));
-        Ok(async move {
+        let save = deps.is_global_separate.then(|| Arc::clone(self).save(at, records.clone(), deps.clone()));
+        let follow = async move {
             loop {
                 let (started, mut failing_over) = (boot_time(), false);
                 if let Ok(persisted) = records.with(DatabaseRecordStore::read).await {
@@ -155,7 +158,29 @@ impl Routes {
                 }
                 sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
             }
+        };
+        Ok(async move {
+            tokio::join!(follow, futures::future::OptionFuture::from(save));
         })
+    }
+
+    /// Keeps the saved copy of a target current, and adopts a newer copy while the global store is unreachable.
+    async fn save(self: Arc<Self>, at: usize, records: DatabaseRecordStore, deps: DatabaseDependencies) {
+        loop {
+            let (database, here, failing_over) = {
+                let routed = &self.all()[at];
+                (Arc::clone(&routed.database), routed.target, routed.failing_over)
+            };
+            let records = records.clone();
+            let update =
+                move |store: &dyn Store| saved::update(store, &database, here, || stored_target(&records).ok());
+            if let Ok(saved) = off_runtime(Arc::clone(&deps.store), update).await
+                && self.all()[at].catch_up([saved].into_iter(), boot_time())
+            {
+                let _ = deps.inputs.try_send(Input::Tick);
+            }
+            sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
+        }
     }
 
     /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
@@ -192,7 +217,15 @@ impl Routes {
     }
 }
 
-/// Reads the route target from the store. Blocks.
+/// Reads the route target from the server's own store. Blocks.
+fn local_target(store: &Arc<dyn Store>, name: &str, is_global_separate: bool) -> Result<Target, DatabaseRecordError> {
+    if is_global_separate {
+        return Ok(saved::read(&**store, name)?);
+    }
+    stored_target(&DatabaseRecordStore::new(tidegate_global::over(Arc::clone(store)), name))
+}
+
+/// Reads the route target from the record. Blocks.
 fn stored_target(records: &DatabaseRecordStore) -> Result<Target, DatabaseRecordError> {
     match records.read() {
         Ok(persisted) => Ok(Target::of(&persisted.record, persisted.store)),

@@ -116,7 +116,7 @@ fn server_without_store_adopts_only_newer_routes() {
 #[test]
 fn routes_are_current_once_the_writer_of_the_store_is_published() {
     let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
-    let records = tidegate_failover::DatabaseRecordStore::new(Arc::clone(&store), "payroll");
+    let records = tidegate_failover::DatabaseRecordStore::new(tidegate_global::over(Arc::clone(&store)), "payroll");
     let stamp = |incarnation| EpochStamp { incarnation, epoch: Epoch(2) };
     records.create(|current| DatabaseRecord { stamp: stamp(current), ..record(FailoverPhase::Steady) }).unwrap();
     let stored = super::stored_target(&records).unwrap();
@@ -124,7 +124,24 @@ fn routes_are_current_once_the_writer_of_the_store_is_published() {
     closed.writer.primary = None;
     let current = |published: Target| {
         let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), stored, Mono(0)) };
-        super::Routes(vec![routed].into()).are_current(&store)
+        super::Routes(vec![routed].into()).are_current(&store, false)
     };
     assert_eq!([closed, stored].map(current), [false, true]);
+}
+
+#[test]
+fn saved_target_follows_the_global_store_and_only_advances_without_it() {
+    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
+    let (closed, open) = (target(FailoverPhase::Fencing), target(FailoverPhase::Routing));
+    let update = |here, global| {
+        super::saved::update(&*store, &database(), here, || global).unwrap();
+        super::saved::read(&*store, "payroll").unwrap()
+    };
+    let is_current = |published: Target| {
+        let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), open, Mono(0)) };
+        super::Routes(vec![routed].into()).are_current(&store, true)
+    };
+    assert_eq!([update(closed, Some(closed)), update(open, None), update(closed, None)], [closed, open, open]);
+    assert_eq!([closed, open].map(is_current), [false, true]);
+    assert_eq!(update(closed, Some(closed)), closed, "the global store was rolled back");
 }

@@ -1,0 +1,8 @@
+//! The global store: the few keys on which all servers and database agents must agree, whichever store each server
+//! records its own decisions in. See `docs/concepts/global-store.md`.
+
+mod incarnation;
+mod store;
+
+pub use incarnation::{incarnation, incarnation_is};
+pub use store::{GlobalStore, on_first_use, over};
