@@ -102,6 +102,14 @@ groups:
           summary: The store of {{ $labels.instance }} is unavailable
           description: This server makes no decisions, not even to leave a failed region. Proxies keep their configuration. Another server leads if it can reach the store.
           runbook: docs/runbooks/store-away.md
+      - alert: TidegateGlobalStoreUnreachable
+        expr: tidegate_global_store_unreachable == 1
+        for: 15s
+        labels: { severity: page }
+        annotations:
+          summary: '{{ $labels.instance }} cannot use the global store'
+          description: This server cannot fail over a database. Traffic failover is not affected.
+          runbook: docs/runbooks/global-store-unreachable.md
       - alert: TidegateStoreFilling
         # A directory has no quota, and an etcd's quota is not always known.
         expr: tidegate_store_file_bytes / (tidegate_store_quota_bytes > 0) > 0.7

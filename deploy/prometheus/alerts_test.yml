@@ -82,6 +82,9 @@ tests:
         alertname: TidegateStoreAway
         exp_alerts: []
       - eval_time: 5m
+        alertname: TidegateGlobalStoreUnreachable
+        exp_alerts: []
+      - eval_time: 5m
         alertname: TidegateServerUnheard
         exp_alerts: []
       - eval_time: 5m
@@ -339,6 +342,20 @@ tests:
               summary: 'The store of s2 is unavailable'
               description: 'This server makes no decisions, not even to leave a failed region. Proxies keep their configuration. Another server leads if it can reach the store.'
               runbook: 'docs/runbooks/store-away.md'
+  - name: TidegateGlobalStoreUnreachable fires for the server that cannot use it
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_global_store_unreachable{instance="s1"}', values: '0x20' }
+      - { series: 'tidegate_global_store_unreachable{instance="s2"}', values: '0x4 1x16' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidegateGlobalStoreUnreachable
+        exp_alerts:
+          - exp_labels: { instance: "s2", severity: "page" }
+            exp_annotations:
+              summary: 's2 cannot use the global store'
+              description: 'This server cannot fail over a database. Traffic failover is not affected.'
+              runbook: 'docs/runbooks/global-store-unreachable.md'
   - name: TidegateStoreFilling fires long before an etcd is full
     interval: 1m
     input_series:

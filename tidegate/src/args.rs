@@ -86,6 +86,8 @@ pub(crate) enum Verb {
         #[arg(value_name = "DB")]
         database: Option<String>,
     },
+    /// List the locks in the global store: owner, fencing token and what blocks the owner.
+    Locks,
     /// Move a database's primary without data loss. Writes pause during the handover.
     Switchover {
         #[command(flatten)]

@@ -21,6 +21,7 @@ mod failure;
 mod history;
 mod init;
 mod kubernetes;
+mod locks;
 mod notice;
 mod patroni;
 mod pki;
@@ -104,6 +105,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Members
         | Verb::Edges
         | Verb::Replicas { .. }
+        | Verb::Locks
         | Verb::Clusters
         | Verb::Workloads
         | Verb::Splits
@@ -161,6 +163,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
         Verb::Switchover { common, to } => promote::switchover(&client()?, out, common, to).await,
         Verb::Promote(args) => promote::promote(&client()?, out, args).await,
+        Verb::Locks => locks::locks(&client()?, out).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
         Verb::Workloads => kubernetes::workloads(&client()?, out).await,
         Verb::Splits => reads::splits(&client()?, out).await,

@@ -48,7 +48,7 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         let why = format!("{name} is still not accepting writes after {}", age(args.timeout));
         Failure::new(why, "the server is still working on it; watch with `tidegate replicas -w`").with_code(TIMED_OUT)
     })??;
-    let found = Databases { api_version: answer.api_version, databases: vec![database.clone()] };
+    let found = Databases { api_version: answer.api_version, databases: vec![database.clone()], elsewhere: [].into() };
     show(out, &found, |_| print(&database))?;
     let why = match answer.to {
         _ if !database.serves => format!("{name} is BLOCKED"),

@@ -10,6 +10,10 @@ use tidegate_api::{BlockerLine, DatabaseLine, Databases};
 async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure> {
     let mut found: Databases = client.get("/v1/databases").await?;
     if let Some(only) = only {
+        if let Some(why) = found.elsewhere.remove(only) {
+            return Err(Failure::new(why, "ask the server that `tidegate locks` names").retryable());
+        }
+        found.elsewhere.clear();
         let names: Vec<String> = found.databases.iter().map(|database| database.name.clone()).collect();
         found.databases.retain(|database| database.name == only);
         if found.databases.is_empty() {
@@ -23,10 +27,11 @@ async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure>
 
 pub(crate) async fn replicas(client: &Client, out: Output, only: Option<&str>) -> Result<u8, Failure> {
     show(out, &find(client, only).await?, |found| {
-        if found.databases.is_empty() {
+        if found.databases.is_empty() && found.elsewhere.is_empty() {
             out!("no managed databases: configure them with `xds-server --databases DIR`");
         }
         found.databases.iter().for_each(print);
+        found.elsewhere.values().for_each(|why| out!("{why}"));
     })
 }
 

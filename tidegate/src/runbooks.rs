@@ -45,6 +45,7 @@ pages!(
     "eviction",
     "feeds",
     "forbidden-pods",
+    "global-store-unreachable",
     "gossip-cut",
     "gray",
     "keyring",

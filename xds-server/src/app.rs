@@ -42,6 +42,8 @@ pub(crate) struct App {
     pub(crate) store: Arc<dyn Store>,
     /// Holds database records and locks. Without `--global-store`, it is `store`.
     pub(crate) global: Arc<dyn GlobalStore>,
+    /// The alarm while a separate global store cannot be used.
+    pub(crate) global_problem: Mutex<Option<String>>,
     pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
@@ -103,6 +105,7 @@ impl App {
             peers,
             names,
             global: global.unwrap_or_else(|| tidegate_global::over(Arc::clone(&store))),
+            global_problem: Mutex::default(),
             store,
             market: Arc::new(Market::new(inputs.clone(), clock::now)),
             inputs,

@@ -54,6 +54,9 @@ pub fn main() -> Result<()> {
         }
         None => {
             tidegate_process::log::init(cli.serve.log_format, "info");
+            if cli.serve.global.run_command(cli.serve.insecure_plaintext)? {
+                return Ok(());
+            }
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
             match cli.serve.restore.clone() {
                 Some(backup) => runtime.block_on(start::restore(cli.serve, backup))?,

@@ -35,6 +35,7 @@ pub(crate) struct Metrics {
     pub(crate) widenings_refused: IntCounter,
     /// Start time of the latest complete backup, in Unix seconds.
     pub(crate) last_backup: IntGauge,
+    pub(crate) global_store_unreachable: IntGauge,
     pub(crate) retention_failing: IntGauge,
     pub(crate) retention_limit: IntGauge,
     pub(crate) retention_sealed: IntGauge,
@@ -122,6 +123,10 @@ impl Metrics {
             last_backup: make.register_gauge(
                 "last_backup_seconds",
                 "Unix time of the latest complete backup taken from this server; 0 if none since startup.",
+            )?,
+            global_store_unreachable: make.register_gauge(
+                "global_store_unreachable",
+                "1 while this server cannot use the store that --global-store names.",
             )?,
             retention_failing: make
                 .register_gauge("retention_failing", "1 while this server cannot archive or prune history.")?,

@@ -1,6 +1,7 @@
 //! The main loop, which feeds inputs to the controller and runs its effects, plus startup, listeners and shutdown.
 
 use crate::admission::Groups;
+use crate::alerting::OtherProblems;
 use crate::app::App;
 use crate::cluster::{self as peers, ServerContext};
 use crate::databases::DatabaseDependencies;
@@ -133,13 +134,18 @@ async fn begin_shutdown(app: &Arc<App>) -> Duration {
 /// saved cost state.
 fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
-    let alert_inputs = move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()));
+    let alert_inputs = move || {
+        let global_store = crate::lock(&for_alerts.global_problem).clone();
+        let other = OtherProblems { database_outages: for_alerts.databases.outages(), global_store };
+        Some((for_alerts.model.load_full()?, other))
+    };
     tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
     let App { flags, databases, .. } = &**app;
     let dependencies = DatabaseDependencies {
         store: Arc::clone(&app.store),
         global: Arc::clone(&app.global),
         is_global_separate: flags.global.is_given(),
+        server_name: flags.name.clone(),
         identity: app.identity.clone(),
         insecure_plaintext: flags.insecure_plaintext,
         inputs: app.inputs.clone(),
@@ -148,6 +154,9 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     };
     let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
+    if flags.global.is_given() {
+        tasks.spawn(crate::global::watch(Arc::clone(app)).map(Ok));
+    }
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
         tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));

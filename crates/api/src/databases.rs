@@ -3,6 +3,7 @@
 use crate::EventLine;
 use crate::tokens::Role;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tidegate_domain::Millis;
 use utoipa::ToSchema;
 
@@ -13,6 +14,9 @@ pub struct Databases {
     pub api_version: String,
     /// Every database whose failover the server manages.
     pub databases: Vec<DatabaseLine>,
+    /// The databases whose lock this server does not hold, each with a message that says who does.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub elsewhere: BTreeMap<String, String>,
 }
 
 /// One database.

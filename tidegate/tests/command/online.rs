@@ -454,7 +454,11 @@ fn databases() -> Databases {
         members: vec![member("pg-a", 0, "unheard"), member("pg-b", 1, "standby")],
         ..database("payroll", "blocked")
     };
-    Databases { api_version: VERSION.to_owned(), databases: vec![blocked, database("ledger", "unread")] }
+    Databases {
+        api_version: VERSION.to_owned(),
+        databases: vec![blocked, database("ledger", "unread")],
+        elsewhere: [].into(),
+    }
 }
 
 #[test]

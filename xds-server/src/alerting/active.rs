@@ -16,8 +16,15 @@ pub(crate) struct Key {
     pub(crate) labels: BTreeMap<&'static str, String>,
 }
 
+/// Problems that the controller's snapshot does not show.
+#[derive(Debug, Default)]
+pub(crate) struct OtherProblems {
+    pub(crate) database_outages: Vec<String>,
+    pub(crate) global_store: Option<String>,
+}
+
 /// All active alerts, each with its message.
-pub(crate) fn active_alerts(model: &Model, databases: &[String], now: Now) -> BTreeMap<Key, String> {
+pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
     let mut add = |rule, labels: Vec<(&'static str, String)>, message: String| {
         all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
@@ -40,8 +47,11 @@ pub(crate) fn active_alerts(model: &Model, databases: &[String], now: Now) -> BT
             add("TidegateStoreNotWell", vec![], format!("the store was rolled back: {message}"));
         }
     }
-    if !databases.is_empty() {
-        add("TidegateDatabaseDown", vec![], databases.join("; "));
+    if !other.database_outages.is_empty() {
+        add("TidegateDatabaseDown", vec![], other.database_outages.join("; "));
+    }
+    if let Some(message) = &other.global_store {
+        add("TidegateGlobalStoreUnreachable", vec![], message.clone());
     }
     if model.is_leaderless() {
         add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());

@@ -1,7 +1,7 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::active::active_alerts;
+use crate::alerting::active::{OtherProblems, active_alerts};
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
 use crate::lock;
@@ -150,7 +150,7 @@ impl Paging {
 
     /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
     /// one message per database that is not accepting writes.
-    pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
+    pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, OtherProblems)>) -> Result<()> {
         if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
@@ -166,8 +166,8 @@ impl Paging {
         loop {
             ticks.tick().await;
             let now = (self.clock)();
-            if let Some((model, databases)) = model() {
-                tracker.update(active_alerts(&model, &databases, now), now);
+            if let Some((model, other)) = model() {
+                tracker.update(active_alerts(&model, &other, now), now);
             }
             let next = tracker.alerts(now.mono);
             out.send_if_modified(|held| {

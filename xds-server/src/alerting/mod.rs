@@ -11,6 +11,7 @@ mod rules;
 mod tests;
 mod tracker;
 
+pub(crate) use active::OtherProblems;
 #[cfg(test)]
 pub(crate) use active::active_alerts;
 pub(crate) use delivery::{AlertmanagerFlags, Paging};

@@ -15,6 +15,7 @@ use std::time::Instant;
 use tidegate_controller::history::{self, JournalReadError};
 use tidegate_controller::{keys, persist};
 use tidegate_domain::{Millis, Mono, Principal, Wall};
+use tidegate_global::lock::LOCKS;
 use tidegate_store::record::{
     BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter, DATABASES, Entry, EntryBody, Event, EventKind,
     INCARNATION, chunk, encode_committed_plan, encode_entry,
@@ -270,8 +271,9 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     let term = persist::term(store)?;
     let term = (term, advanced(term, head.at, now));
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
-    if !store.range(DATABASES)?.1.is_empty() {
-        // The records may name former primaries, so invalidate everything that this store issued to database members.
+    if !store.range(DATABASES)?.1.is_empty() || !store.range(LOCKS)?.1.is_empty() {
+        // The records may name former primaries, so invalidate everything that this store issued to database members
+        // and lock owners.
         puts.insert(INCARNATION.to_owned(), term.1.to_be_bytes().to_vec());
     }
     let mut generation = None;

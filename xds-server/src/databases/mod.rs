@@ -2,12 +2,14 @@
 //!
 //! The fleet's leader also coordinates its databases. A brief overlap of two leaders is harmless, because every step is
 //! a compare-and-swap on the record. The fleet determines which members are eligible, and the planner chooses the
-//! primary.
+//! primary. With a separate global store, which other groups of servers may share, the leader also needs the database's
+//! lock.
 
 mod commands;
 mod follow;
 mod group;
 mod inputs;
+mod locks;
 mod metrics;
 mod reload;
 mod render;
@@ -19,13 +21,16 @@ mod timeline;
 mod what_if;
 
 pub(crate) use commands::DatabaseHandle;
+pub(crate) use locks::LOCK_PREFIX;
 pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
 use crate::lock;
 use anyhow::{Result, ensure};
 use inputs::current_input;
+use locks::LockStatus;
 use nix::time::{ClockId, clock_gettime};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,13 +38,14 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{FailoverPhase, Fleet, Mono};
+use tidegate_domain::{DatabaseRecord, FailoverPhase, Fleet, Mono};
 use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
     Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, GroupCoordinator, TransitionEvent,
 };
 use tidegate_global::GlobalStore;
+use tidegate_global::lock::Guard;
 use tidegate_identity::Identity;
 use tidegate_store::Store;
 use tidegate_xds::server::Engine;
@@ -59,6 +65,8 @@ const COMMAND_QUEUE: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     handles: Mutex<Vec<DatabaseHandle>>,
+    /// The configured databases and their locks. Empty unless the global store is separate.
+    locks: Mutex<Vec<(Arc<Database>, LockStatus)>>,
     /// Whether any databases are configured.
     configured: AtomicBool,
     /// Changes to the files that are not in effect, and why.
@@ -77,7 +85,29 @@ impl Databases {
             ..render::line(database, snapshot)
         };
         let databases = self.snapshots().iter().map(line).collect();
-        Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
+        Ok(api::Databases { api_version: api::VERSION.to_owned(), databases, elsewhere: self.elsewhere() })
+    }
+
+    /// A message for each database whose lock this server does not hold.
+    fn elsewhere(&self) -> BTreeMap<String, String> {
+        let describe = |(database, status): &(Arc<Database>, LockStatus)| {
+            let (name, why) = (&database.name, status.guard.as_ref().err()?);
+            Some((name.to_string(), format!("database {name} {why}")))
+        };
+        lock(&self.locks).iter().filter_map(describe).collect()
+    }
+
+    /// Why the last call for some lock failed.
+    pub(crate) fn lock_error(&self) -> Option<String> {
+        lock(&self.locks).iter().find_map(|(_, status)| Some(status.error.as_ref()?.to_string()))
+    }
+
+    /// What blocks the failover of the database `name`.
+    pub(crate) fn blocker(&self, name: &str, record: &DatabaseRecord) -> Option<String> {
+        let FailoverPhase::Blocked(why) = &record.phase else { return None };
+        let all = lock(&self.locks);
+        let known = all.iter().find(|(database, _)| database.name.as_str() == name);
+        Some(known.map_or_else(|| why.to_string(), |(database, _)| render::with_names(database, why)))
     }
 
     /// Adds each database's outcome to a what-if result; one that would stop taking writes goes in `gaps`. Fails on a
@@ -95,12 +125,20 @@ impl Databases {
                 Err(gap) => plan.gaps.push(format!("database {} {gap}", database.name)),
             }
         }
+        if model.is_leader {
+            plan.databases
+                .extend(self.elsewhere().into_values().map(|why| format!("{why}, so it is not planned here")));
+        }
         Ok(plan)
     }
 
     /// Returns the handle used to send commands to a database. Fails on a follower.
     pub(crate) fn named(&self, model: &Model, name: &str) -> Result<DatabaseHandle, Box<ApiError>> {
         require_leader(model)?;
+        if let Some(why) = self.elsewhere().remove(name) {
+            let remedy = "send the request to the server that `tidegate locks` names";
+            return Err(Box::new(ApiError::new(Code::NotLeader, why, remedy).retryable()));
+        }
         let all = lock(&self.handles);
         all.iter().find(|handle| handle.database.name.as_str() == name).cloned().ok_or_else(|| {
             let why = format!("database `{name}` is not managed by Tidegate");
@@ -156,6 +194,8 @@ impl Databases {
                 "run this check against the leader",
             ));
         }
+        let elsewhere = self.elsewhere().into_values().filter(|_| model.is_leader);
+        all.extend(elsewhere.map(|why| line("warning", why, "run this check against the owner of the lock")));
         for (database, snapshot) in self.snapshots() {
             let (status, name) = (render::line(&database, &snapshot), &database.name);
             let (before, hint) = (all.len(), format!("run `tidegate explain database {name}`"));
@@ -222,6 +262,8 @@ pub(crate) struct DatabaseDependencies {
     pub global: Arc<dyn GlobalStore>,
     /// Whether `--global-store` is given.
     pub is_global_separate: bool,
+    /// The owner's name in locks.
+    pub server_name: String,
     /// The identity presented to agents.
     pub identity: Option<Arc<Identity>>,
     /// Allows plaintext to agents on other hosts.
@@ -243,6 +285,7 @@ struct ManagedDatabase {
 
 struct RunningCoordinator {
     handle: DatabaseHandle,
+    guard: Option<Guard>,
     input: watch::Sender<CoordinatorInput>,
     /// Aborted on drop.
     _tasks: JoinSet<()>,
@@ -255,14 +298,15 @@ impl ManagedDatabase {
         Ok(Self { database: Arc::new(database), agents: Arc::new(agents), running: None })
     }
 
-    /// Starts the coordinator if it is not running, and passes it the current input.
+    /// Starts the coordinator if it is not running under this `guard`, and passes it the current input.
     fn coordinate(
         &mut self,
         deps: &DatabaseDependencies,
+        guard: Option<Guard>,
         input: CoordinatorInput,
         newest: impl Fn() -> Option<Arc<Model>> + Send + Sync + 'static,
     ) -> DatabaseHandle {
-        if let Some(running) = &self.running {
+        if let Some(running) = self.running.as_ref().filter(|running| running.guard == guard) {
             running.input.send_if_modified(|before| std::mem::replace(before, input.clone()) != input);
             return running.handle.clone();
         }
@@ -272,8 +316,10 @@ impl ManagedDatabase {
         let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
         let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
         let limits = database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag);
+        let store =
+            guard.as_ref().map_or_else(|| Arc::clone(&deps.global), |guard| guard.over(Arc::clone(&deps.global)));
         let task = CoordinatorTask {
-            records: DatabaseRecordStore::new(Arc::clone(&deps.global), database.name.as_str()),
+            records: DatabaseRecordStore::new(store, database.name.as_str()),
             agents: Arc::clone(&agents),
             input,
             requests,
@@ -285,13 +331,13 @@ impl ManagedDatabase {
             },
             clock: boot_time,
         };
-        tracing::info!(database = %database.name, "coordinating failover");
+        tracing::info!(database = %database.name, token = guard.as_ref().map(Guard::token), "coordinating failover");
         let mut tasks = JoinSet::new();
         tasks.spawn(task.run());
         tasks.spawn(journal_steps(deps.inputs.clone(), Arc::clone(&database), transitions_in));
         let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
         tasks.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest));
-        self.running.insert(RunningCoordinator { handle, input: input_out, _tasks: tasks }).handle.clone()
+        self.running.insert(RunningCoordinator { handle, guard, input: input_out, _tasks: tasks }).handle.clone()
     }
 }
 
@@ -309,9 +355,13 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
         tasks.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    tasks.spawn(
-        Arc::clone(&databases.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)),
-    );
+    let (is_leader, mut statuses) = (move || newest().is_some_and(|model| model.is_leader), Vec::new());
+    for managed in all.iter().filter(|_| deps.is_global_separate) {
+        let (status, task) = locks::contend(managed.database.name.as_str(), &deps, is_leader.clone());
+        statuses.push(status);
+        tasks.spawn(task);
+    }
+    tasks.spawn(Arc::clone(&databases.routes).count(deps.clone(), is_leader));
     if let Some(dir) = dir {
         let loaded = all.iter().map(|managed| (*managed.database).clone()).collect();
         tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
@@ -326,6 +376,9 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
                 ignored.iter().for_each(|why| tracing::error!("{why}"));
                 *lock(&databases.ignored_changes) = ignored;
             }
+            let locks: Vec<LockStatus> = statuses.iter().map(|status| status.borrow().clone()).collect();
+            *lock(&databases.locks) =
+                all.iter().map(|managed| Arc::clone(&managed.database)).zip(locks.clone()).collect();
             let Some(current) = model().filter(|model| model.is_leader) else {
                 if all.iter_mut().filter_map(|managed| managed.running.take()).count() > 0 {
                     tracing::warn!("no longer the leader: stopping database coordinators");
@@ -333,14 +386,21 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
                 }
                 continue;
             };
-            let coordinate = |managed: &mut ManagedDatabase| {
+            let coordinate = |(i, managed): (usize, &mut ManagedDatabase)| {
+                let guard = locks.get(i).map(|status| status.guard.clone()).transpose();
+                if let Err(why) = &guard
+                    && managed.running.take().is_some()
+                {
+                    tracing::warn!("stopping the coordinator: database {} {why}", managed.database.name);
+                }
+                let guard = guard.ok()?;
                 let (name, errors) = (&managed.database.name, || managed.database.residency_errors(&current.fleet));
                 for (what, hint) in managed.running.is_none().then(errors).unwrap_or_default() {
                     tracing::error!("database {name}: {what}; {hint}");
                 }
-                managed.coordinate(&deps, databases.input_for(&managed.database, &current), model.clone())
+                Some(managed.coordinate(&deps, guard, databases.input_for(&managed.database, &current), model.clone()))
             };
-            databases.set(all.iter_mut().map(coordinate).collect());
+            databases.set(all.iter_mut().enumerate().filter_map(coordinate).collect());
         }
     })
 }

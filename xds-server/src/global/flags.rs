@@ -1,6 +1,7 @@
 //! The flags that name the global store, and the handle that they describe.
 
-use anyhow::{Result, anyhow, bail, ensure};
+use super::backup;
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_global::{GlobalStore, on_first_use, over};
@@ -29,11 +30,26 @@ pub(crate) struct Flags {
     /// ACL token for a global store in Consul on one line, mode 0600.
     #[arg(long, value_name = "FILE", requires = "global_store")]
     global_store_token: Option<PathBuf>,
+    /// Write a backup of the store given by --global-store to this new file, then exit.
+    #[arg(long, value_name = "FILE", requires = "global_store", conflicts_with_all = ["restore", "restore_global"])]
+    backup_global: Option<PathBuf>,
+    /// Restore the database records and locks from a file of --backup-global or `tidegate store backup` into the unused
+    /// store given by --global-store, then exit. Stop all database agents first.
+    #[arg(long, value_name = "FILE", requires = "global_store", conflicts_with = "restore")]
+    restore_global: Option<PathBuf>,
 }
 
 impl Flags {
     pub(crate) fn is_given(&self) -> bool {
         self.global_store.is_some()
+    }
+
+    /// Runs `--backup-global` or `--restore-global`, and returns whether either was given. Blocks.
+    pub(crate) fn run_command(&self, insecure_plaintext: bool) -> Result<bool> {
+        let Some(file) = self.backup_global.as_ref().or(self.restore_global.as_ref()) else { return Ok(false) };
+        let store = self.open(insecure_plaintext)?.context("--global-store is required")?;
+        let command = if self.backup_global.is_some() { backup::write } else { backup::restore };
+        command(&*store, file).map(|()| true)
     }
 
     /// Checks the flags and the files that they name, without contacting the store. `None` without `--global-store`.

@@ -1,5 +1,8 @@
-//! The global store, which holds database records. It is the server's own store unless `--global-store` names another.
+//! The global store, which holds database records and locks. It is the server's own store unless `--global-store` names another.
 
+mod backup;
 mod flags;
+mod health;
 
 pub(crate) use flags::Flags;
+pub(crate) use health::watch;

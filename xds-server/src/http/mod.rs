@@ -10,6 +10,7 @@ mod fleet;
 mod history;
 mod kubernetes;
 mod listener;
+mod locks;
 mod protection;
 mod reads;
 mod render;
@@ -82,7 +83,7 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::verdicts,
         reads::members,
         reads::edges,
-        reads::databases, kubernetes::clusters, kubernetes::workloads,
+        reads::databases, locks::locks, kubernetes::clusters, kubernetes::workloads,
         reads::splits,
         fleet::whoami,
         fleet::regions,
@@ -138,6 +139,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/edges", get(reads::edges))
         .route("/v1/databases", get(reads::databases))
         .route("/v1/databases/{name}/orders", post(writes::database))
+        .route("/v1/locks", get(locks::locks))
         .route("/v1/clusters", get(kubernetes::clusters))
         .route("/v1/workloads", get(kubernetes::workloads))
         .route("/v1/splits", get(reads::splits))

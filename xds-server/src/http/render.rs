@@ -38,6 +38,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.misplaced.load().iter().cloned());
+    alarms.extend(crate::lock(&app.global_problem).clone());
     alarms.extend(app.databases.alarms(model));
     let leader_status = leader(app, model);
     let can_decide =

@@ -80,7 +80,8 @@ async fn unreachable_region_pages_unless_a_prober_sees_it_healthy() -> Result<()
             healthy: 0,
             elsewhere: 0,
         }];
-        let rules: Vec<&str> = active_alerts(&model, &[], clock::now()).into_keys().map(|key| key.rule).collect();
+        let rules: Vec<&str> =
+            active_alerts(&model, &Default::default(), clock::now()).into_keys().map(|key| key.rule).collect();
         assert!(rules.contains(&"TidegatePathFailing"), "{rules:?}");
         assert_eq!(rules.contains(&"TidegateRegionUnreachable"), is_lost, "{rules:?}");
         server.app.model.store(Some(Arc::new(model)));

@@ -219,8 +219,9 @@ impl Routes {
 
 /// Reads the route target from the server's own store. Blocks.
 fn local_target(store: &Arc<dyn Store>, name: &str, is_global_separate: bool) -> Result<Target, DatabaseRecordError> {
-    if is_global_separate {
-        return Ok(saved::read(&**store, name)?);
+    // Before the first copy, the record is still here if this store has been the global one so far.
+    if is_global_separate && let Some(saved) = saved::read(&**store, name)? {
+        return Ok(saved);
     }
     stored_target(&DatabaseRecordStore::new(tidegate_global::over(Arc::clone(store)), name))
 }

@@ -11,13 +11,12 @@ fn key(database: &str) -> String {
     format!("databases/routes/{database}")
 }
 
-fn decode(row: Option<&Row>) -> Target {
-    let report = row.and_then(|row| PeerRoute::decode(row.value.as_slice()).ok());
-    report.as_ref().map(Target::from_report).unwrap_or_default()
+fn decode(row: Option<&Row>) -> Option<Target> {
+    Some(Target::from_report(&PeerRoute::decode(row?.value.as_slice()).ok()?))
 }
 
-/// The saved target, or a closed route if there is none. Blocks.
-pub(super) fn read(store: &dyn Store, database: &str) -> Result<Target, StoreError> {
+/// The saved target. Blocks.
+pub(super) fn read(store: &dyn Store, database: &str) -> Result<Option<Target>, StoreError> {
     Ok(decode(store.get(&key(database))?.as_ref()))
 }
 
@@ -30,7 +29,7 @@ pub(super) fn update(
 ) -> Result<Target, StoreError> {
     let key = key(database.name.as_str());
     let row = store.get(&key)?;
-    let saved = decode(row.as_ref());
+    let saved = decode(row.as_ref()).unwrap_or_default();
     if saved == here {
         return Ok(saved);
     }

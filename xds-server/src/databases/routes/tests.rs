@@ -135,7 +135,7 @@ fn saved_target_follows_the_global_store_and_only_advances_without_it() {
     let (closed, open) = (target(FailoverPhase::Fencing), target(FailoverPhase::Routing));
     let update = |here, global| {
         super::saved::update(&*store, &database(), here, || global).unwrap();
-        super::saved::read(&*store, "payroll").unwrap()
+        super::saved::read(&*store, "payroll").unwrap().unwrap()
     };
     let is_current = |published: Target| {
         let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), open, Mono(0)) };

@@ -1,0 +1,29 @@
+//! `--backup-global` and `--restore-global`.
+
+use crate::clock;
+use anyhow::{Context, Result};
+use std::fs::File;
+use std::path::Path;
+use tidegate_api::render::counted;
+use tidegate_global::{GlobalStore, backup};
+use tidegate_store::record::BackupHeader;
+
+/// Writes a new file with mode 0600, which appears only when it is complete. Blocks.
+pub(super) fn write(store: &dyn GlobalStore, path: &Path) -> Result<()> {
+    let unwritable = || format!("{} cannot be written: name a new file in a writable directory", path.display());
+    let file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path)).with_context(unwritable)?;
+    let head = BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() };
+    let records = backup::write(store, &head, file.as_file()).context("the global store cannot be backed up")?;
+    file.as_file().sync_all().with_context(unwritable)?;
+    file.persist_noclobber(path).map_err(|failed| failed.error).with_context(unwritable)?;
+    println!("wrote {} to {}", counted(records, "database record"), path.display());
+    Ok(())
+}
+
+/// Blocks.
+pub(super) fn restore(store: &dyn GlobalStore, path: &Path) -> Result<()> {
+    let failed = || format!("{} cannot be restored", path.display());
+    let records = backup::restore(File::open(path).with_context(failed)?, store, clock::wall()).with_context(failed)?;
+    println!("restored {}; start the agents and servers with this store", counted(records, "database record"));
+    Ok(())
+}
