@@ -162,15 +162,15 @@ async fn quota_reserve_accepts_only_safety_writes() -> Result<()> {
     Ok(())
 }
 
-/// Creates a CA and a certificate valid for every harness slot, for both server and client use.
-fn certificates(dir: &Path) -> Result<EtcdTls> {
+/// Creates a CA and a certificate valid for 127.0.0.1 and every harness slot, for both server and client use.
+pub(crate) fn certificates(dir: &Path) -> Result<EtcdTls> {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
     let mut ca_issuer = CertificateParams::new(Vec::new())?;
     ca_issuer.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca_issuer.distinguished_name.push(DnType::CommonName, "etcd's authority");
     let ca_issuer = CertifiedIssuer::self_signed(ca_issuer, KeyPair::generate()?)?;
     let addresses = (0..16).flat_map(|slot| (1..=3).map(move |member| format!("127.18.{slot}.{member}")));
-    let mut own = CertificateParams::new(addresses.collect::<Vec<_>>())?;
+    let mut own = CertificateParams::new(addresses.chain(["127.0.0.1".to_owned()]).collect::<Vec<_>>())?;
     own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     own.distinguished_name.push(DnType::CommonName, "member");
     let key = KeyPair::generate()?;
@@ -183,7 +183,7 @@ fn certificates(dir: &Path) -> Result<EtcdTls> {
     })
 }
 
-fn private(path: &Path, text: &str) -> Result<PathBuf> {
+pub(crate) fn private(path: &Path, text: &str) -> Result<PathBuf> {
     fs::write(path, text)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
     Ok(path.to_owned())

@@ -12,6 +12,7 @@ mod disk;
 mod edge;
 mod etcd;
 mod etcd_faults;
+mod global;
 mod grafana;
 mod kills;
 mod kubernetes;

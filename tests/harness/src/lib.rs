@@ -7,6 +7,7 @@ mod args;
 mod backend;
 mod bench;
 mod clock;
+pub mod consul;
 mod cost_scenarios;
 pub mod databases;
 mod demo;

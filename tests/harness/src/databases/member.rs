@@ -54,7 +54,7 @@ pub struct Member {
     /// The agent's environment, applied at its next start.
     pub env: Vec<(String, String)>,
     /// Value of `--store`, applied at the next start.
-    pub(super) store: String,
+    pub store: String,
     /// Times at which the agent was killed, in ns since boot. The gate closed at those times without logging it.
     pub(super) killed_ns: Vec<u64>,
     watchdog_process: Option<ChildProcess>,

@@ -21,6 +21,8 @@ pub struct Server {
     pub xds: SocketAddr,
     /// Environment, applied at the next start.
     pub env: Vec<(String, String)>,
+    /// More flags, applied at the next start.
+    pub flags: Vec<String>,
     /// Value of `--store`, applied at the next start.
     pub(super) store: String,
     gossip: SocketAddr,
@@ -40,7 +42,7 @@ impl Server {
         certificate(testbed, "server", &name, host, &testbed.paths.file(&format!("{name}.pem"))).await?;
         let (api, xds, gossip) = (testbed.address(host)?, testbed.address(host)?, testbed.address(host)?);
         let testbed = Arc::clone(testbed);
-        Ok(Self { name, api, xds, env: Vec::new(), store, gossip, secrets, process: None, testbed })
+        Ok(Self { name, api, xds, env: Vec::new(), flags: Vec::new(), store, gossip, secrets, process: None, testbed })
     }
 
     /// Starts the server if it is not running.
@@ -79,6 +81,7 @@ impl Server {
         let at = ServerAddresses { name: self.name.clone(), site, api: self.api, ads: self.xds, gossip: self.gossip };
         let mut spec = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
         spec.args.extend(self.coordinator_flags());
+        spec.args.extend(self.flags.iter().cloned());
         // A backtrace would push the error message out of the log tail.
         spec.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
         spec.env.extend(self.env.iter().cloned());
