@@ -37,6 +37,13 @@ etcd:
   prefix: tidegate
   # Required with endpoints. Keys: tls.crt, tls.key and ca.crt.
   secretName: ""
+globalStore:
+  # etcd://HOST:PORT,HOST:PORT/PREFIX or consul://HOST:PORT,HOST:PORT/PREFIX. Default: the servers' own store.
+  url: ""
+  # Required with url. Keys: tls.crt, tls.key and ca.crt.
+  secretName: ""
+  # Consul's ACL token. Key: token.
+  tokenSecretName: ""
 # Each replica's volume. It holds the embedded store, the archive and the cost history, and outlives the release.
 persistence:
   size: 10Gi

@@ -1,6 +1,7 @@
 {{- $name := include "tidegate.name" . }}
 {{- $component := list . "server" }}
 {{- $etcd := .Values.etcd }}
+{{- $global := .Values.globalStore | default dict }}
 {{- if and (gt (int .Values.replicas) 1) (not $etcd.endpoints) }}
 {{- fail "several replicas need a shared store: set etcd.endpoints, or replicas=1" }}
 {{- end }}
@@ -45,6 +46,15 @@ spec:
             {{- else }}
             - --store=/var/lib/tidegate/store
             {{- end }}
+            {{- if $global.url }}
+            - --global-store={{ $global.url }}
+            - --global-store-cert=/etc/tidegate/global-store/tls.crt
+            - --global-store-key=/etc/tidegate/global-store/tls.key
+            - --global-store-ca=/etc/tidegate/global-store/ca.crt
+            {{- if $global.tokenSecretName }}
+            - --global-store-token=/etc/tidegate/global-store-token/token
+            {{- end }}
+            {{- end }}
             - --store-backups=/var/lib/tidegate/store-backups
             - --archive-dir=/var/lib/tidegate/store-archive
             - --cost-dir=/var/lib/tidegate/store-cost
@@ -82,6 +92,12 @@ spec:
             {{- if $etcd.endpoints }}
             - { name: etcd, mountPath: /etc/tidegate/etcd, readOnly: true }
             {{- end }}
+            {{- if $global.url }}
+            - { name: global-store, mountPath: /etc/tidegate/global-store, readOnly: true }
+            {{- if $global.tokenSecretName }}
+            - { name: global-store-token, mountPath: /etc/tidegate/global-store-token, readOnly: true }
+            {{- end }}
+            {{- end }}
             {{- include "tidegate.commonMounts" . | nindent 12 }}
       volumes:
         - { name: fleet, configMap: { name: {{ quote .Values.fleet.configMap }} } }
@@ -93,6 +109,13 @@ spec:
         {{- if $etcd.endpoints }}
         {{- $secret := required "set etcd.secretName to a Secret with the client certificate for etcd" $etcd.secretName }}
         {{- include "tidegate.secretVolume" (list "etcd" $secret "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
+        {{- end }}
+        {{- if $global.url }}
+        {{- $secret := required "set globalStore.secretName to a Secret with the client certificate for the global store" $global.secretName }}
+        {{- include "tidegate.secretVolume" (list "global-store" $secret "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
+        {{- if $global.tokenSecretName }}
+        {{- include "tidegate.secretVolume" (list "global-store-token" $global.tokenSecretName "token") | nindent 8 }}
+        {{- end }}
         {{- end }}
         {{- include "tidegate.commonVolumes" (list . .Values.tls.secretName) | nindent 8 }}
   volumeClaimTemplates:
