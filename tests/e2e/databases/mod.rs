@@ -7,6 +7,7 @@ mod example;
 mod failover;
 mod fault_test;
 mod gate;
+mod global_store;
 mod members;
 mod mysql;
 mod newest;
