@@ -13,6 +13,8 @@ use tidegate_store::{Condition, Op, StoreError, Txn};
 /// Prefixes of the keys that a restore never overwrites. Locks are not among them, because servers take locks in an
 /// empty store too.
 const RECORDS: &[&str] = &[DATABASES];
+/// Present in a server's own store once it has used a separate global store. Any database record beside it is out of date.
+pub const MOVED: &str = "databases/moved";
 /// A new incarnation is the Unix time in this many milliseconds, so that it exceeds those that the backup never saw.
 const TICK_MS: u64 = 100;
 
@@ -34,6 +36,9 @@ pub enum GlobalBackupError {
     /// Nothing was changed.
     #[error("the global store already holds database records: restore into an unused prefix")]
     NotEmpty,
+    /// Nothing was changed.
+    #[error("it is from servers that use a separate global store: restore a file written by --backup-global")]
+    Moved,
     /// Some keys may have been restored.
     #[error("the restore did not finish ({0}): run it again with an unused prefix")]
     Interrupted(String),
@@ -67,6 +72,9 @@ pub fn restore(input: impl Read, store: &dyn GlobalStore, now: Wall) -> Result<u
     let (mut reader, mut keys) = (BackupReader::begin(io::BufReader::new(input))?, BTreeMap::new());
     while let Some(part) = reader.part()? {
         if let BackupPart::Keys(found) = part {
+            if found.iter().any(|(key, _)| key == MOVED) {
+                return Err(GlobalBackupError::Moved);
+            }
             keys.extend(found.into_iter().filter(|(key, _)| prefixes().any(|prefix| key.starts_with(prefix))));
         }
     }

@@ -13,7 +13,6 @@ use tokio::process::Command;
 async fn move_record(db: &mut TestDatabase, url: &str) -> Result<()> {
     let file = |name: &str| db.testbed.folder().join(name).display().to_string();
     let (backup, embedded) = (file("store.backup"), file("embedded"));
-    db.tidegate(&["store", "backup", &backup]).await?;
     for server in &mut db.servers {
         server.kill().await;
         server.flags.push(format!("--global-store={url}"));
@@ -22,6 +21,8 @@ async fn move_record(db: &mut TestDatabase, url: &str) -> Result<()> {
         member.kill(ALL_PROCESSES).await;
         url.clone_into(&mut member.store);
     }
+    let mut save = Command::new(db.testbed.program("xds-server")?);
+    output(save.args(["--global-store", &db.store.store_url("/tidegate"), "--backup-global", &backup])).await?;
     let mut restore = Command::new(db.testbed.program("xds-server")?);
     output(restore.args(["--global-store", url, "--restore-global", &backup])).await?;
     db.servers[1].flags.push(format!("--store={embedded}"));
@@ -59,6 +60,16 @@ async fn database_in_consul_fails_over_and_stays_routed_without_it() -> Result<(
             backup.args(["--global-store", store, "--backup-global", file]).current_dir(dir.path());
             ensure!(output(&mut backup).await?.contains("1 database record") && output(&mut backup).await.is_err());
         }
+
+        let stale = dir.path().join("stale").display().to_string();
+        until("server-0 backs up its own store", TIMEOUT, || async {
+            test.db.tidegate(&["store", "backup", &stale]).await
+        })
+        .await?;
+        let mut restore = Command::new(test.db.testbed.program("xds-server")?);
+        restore.args(["--global-store", &consul.store_url("/unused"), "--restore-global", &stale]);
+        let refusal = output(&mut restore).await.err().context("the record from before the move was restored")?;
+        ensure!(format!("{refusal:#}").contains("use a separate global store"), "{refusal:#}");
 
         // server-0 answers the commands. On a stalled host, it may have taken the lock.
         let (before, owner) = until("server-0 names the owner", TIMEOUT, || async {

@@ -45,9 +45,10 @@ use tidegate_failover::{
     Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, GroupCoordinator, TransitionEvent,
 };
 use tidegate_global::GlobalStore;
+use tidegate_global::backup::MOVED;
 use tidegate_global::lock::Guard;
 use tidegate_identity::Identity;
-use tidegate_store::Store;
+use tidegate_store::{Op, Store, Txn};
 use tidegate_xds::server::Engine;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -126,8 +127,8 @@ impl Databases {
             }
         }
         if model.is_leader {
-            plan.databases
-                .extend(self.elsewhere().into_values().map(|why| format!("{why}, so it is not planned here")));
+            let lines = if self.lock_error().is_some() { &mut plan.gaps } else { &mut plan.databases };
+            lines.extend(self.elsewhere().into_values().map(|why| format!("{why}, so it is not planned here")));
         }
         Ok(plan)
     }
@@ -195,7 +196,11 @@ impl Databases {
             ));
         }
         let elsewhere = self.elsewhere().into_values().filter(|_| model.is_leader);
-        all.extend(elsewhere.map(|why| line("warning", why, "run this check against the owner of the lock")));
+        let (grade, hint) = match self.lock_error() {
+            Some(_) => ("failed", "run `tidegate explain runbook global-store-unreachable`"),
+            None => ("warning", "run this check against the owner of the lock"),
+        };
+        all.extend(elsewhere.map(|why| line(grade, why, hint)));
         for (database, snapshot) in self.snapshots() {
             let (status, name) = (render::line(&database, &snapshot), &database.name);
             let (before, hint) = (all.len(), format!("run `tidegate explain database {name}`"));
@@ -416,6 +421,15 @@ fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>>
         deps.store.is_shared() || deps.is_global_separate,
         "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX, or --global-store"
     );
+    let has_moved = deps.store.get(MOVED)?.is_some();
+    ensure!(
+        deps.is_global_separate || !has_moved,
+        "--global-store is missing: these servers keep their database records there. If the records in --store are the \
+         current ones, delete its key `{MOVED}`"
+    );
+    if deps.is_global_separate && !has_moved {
+        deps.store.txn(Txn::of(vec![Op::put(MOVED, [])]).urgent())?;
+    }
     all.into_iter().map(|database| ManagedDatabase::new(database, deps)).collect()
 }
 

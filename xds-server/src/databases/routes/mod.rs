@@ -172,8 +172,9 @@ impl Routes {
                 (Arc::clone(&routed.database), routed.target, routed.failing_over)
             };
             let records = records.clone();
-            let update =
-                move |store: &dyn Store| saved::update(store, &database, here, || stored_target(&records).ok());
+            // A missing or damaged record must not replace the copy.
+            let global = move || records.read().ok().map(|stored| Target::of(&stored.record, stored.store));
+            let update = move |store: &dyn Store| saved::update(store, &database, here, global);
             if let Ok(saved) = off_runtime(Arc::clone(&deps.store), update).await
                 && self.all()[at].catch_up([saved].into_iter(), boot_time())
             {
