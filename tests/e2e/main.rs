@@ -1,7 +1,6 @@
 //! End-to-end tests with real processes, a real Envoy and real kills.
 
 mod backup;
-mod cells;
 mod clocks;
 mod console;
 mod cost;

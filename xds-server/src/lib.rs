@@ -7,7 +7,6 @@ mod admission;
 mod alerting;
 mod app;
 pub mod backup;
-mod cells;
 mod clock;
 pub mod cluster;
 mod cost;

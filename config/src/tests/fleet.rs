@@ -3,7 +3,7 @@
 use super::*;
 
 /// The example `minimal` in short form.
-pub(super) const SHORT: &str = "\
+const SHORT: &str = "\
 apiVersion: tidegate/v1
 kind: Fleet
 name: shop

@@ -22,7 +22,6 @@ import {
   type Column,
   type Tone,
 } from "../ui";
-import { denyTitle } from "./cells";
 import { DrainButton } from "./drain-dialog";
 
 const PICKER_SERVICES = 30;
@@ -66,14 +65,11 @@ function item(state: string, title: string, detail?: string, tone?: Tone) {
   );
 }
 
-function problems(status: Api["Status"], denies: Api["DenyLine"][]) {
+function problems(status: Api["Status"]) {
   const leaderless = status.driver && !status.driver.here && !status.driver.name;
   return [
     ...(status.store === "ok" ? [] : [item("alarm", "Store", status.store)]),
     ...(leaderless ? [item("alarm", "No server is the leader")] : []),
-    ...denies
-      .filter((deny) => !deny.enforcement.enforced)
-      .map((deny) => item("not enforced", `Deny of ${denyTitle(deny)}`, capital(deny.enforcement.summary), "bad")),
     ...status.alarms.map((alarm) => (
       <>
         <Badge state="alarm" /> {alarm}
@@ -188,10 +184,10 @@ function RegionTable({ traffic }: { traffic: Api["Regions"] }) {
 }
 
 export function Overview() {
-  const { status, cells } = useFleet();
+  const { status } = useFleet();
   const selected = useStore(route).query.get("traffic") ?? "";
   const traffic = useLive<Api["Regions"]>(withQuery("regions", { traffic: selected }));
-  const wrong = problems(status, cells.data?.denies ?? []);
+  const wrong = problems(status);
   return (
     <Page title="Overview" command={command(["status"])}>
       <Tiles />

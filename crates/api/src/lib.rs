@@ -2,7 +2,6 @@
 //!
 //! Every body carries `api_version`. Within a version, fields may be added but never renamed or removed.
 
-pub mod cells;
 pub mod checks;
 pub mod cost;
 pub mod databases;
@@ -18,7 +17,6 @@ pub mod skew;
 pub mod tokens;
 pub mod write;
 
-pub use cells::*;
 pub use cost::*;
 pub use databases::*;
 pub use error::{ApiError, Code};

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Time allowed for an election on a busy host.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The HTTP, server RPC and gossip ports of a server in its own namespace.
-pub(crate) const DEFAULT_PORTS: [u16; 3] = [8500, 8300, 8301];
+const DEFAULT_PORTS: [u16; 3] = [8500, 8300, 8301];
 
 /// Where one server runs.
 #[derive(Debug, Clone)]
@@ -98,13 +98,7 @@ impl Consul {
     /// The `--global-store` value for this datacenter. `prefix` begins with a slash.
     #[must_use]
     pub fn store_url(&self, prefix: &str) -> String {
-        self.store_url_preferring(0, prefix)
-    }
-
-    /// The `--global-store` value that lists server `i` first.
-    pub(crate) fn store_url_preferring(&self, i: usize, prefix: &str) -> String {
-        let mut all: Vec<String> = self.clients().iter().map(ToString::to_string).collect();
-        all.rotate_left(i);
+        let all: Vec<String> = self.clients().iter().map(ToString::to_string).collect();
         format!("consul://{}{prefix}", all.join(","))
     }
 

@@ -127,11 +127,7 @@ impl World {
                 return self.poll_store(server);
             }
             Effect::Publish { .. } | Effect::Targets(_) | Effect::Notify(_) | Effect::Acked { .. } => return Ok(()),
-            Effect::Detected { .. }
-            | Effect::Reply { .. }
-            | Effect::Stop { .. }
-            | Effect::Canary(_)
-            | Effect::CommitHead(_) => return Ok(()),
+            Effect::Detected { .. } | Effect::Reply { .. } | Effect::Stop { .. } | Effect::Canary(_) => return Ok(()),
         };
         self.work(server, work)
     }

@@ -2,7 +2,6 @@
 
 pub(crate) mod baseline;
 pub(crate) mod canary;
-pub(crate) mod cells;
 pub(crate) mod clusters;
 pub(crate) mod config_diff;
 pub(crate) mod demand;
@@ -21,5 +20,4 @@ pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;
 pub(crate) mod sorted;
-pub(crate) mod wants;
 pub(crate) mod window;

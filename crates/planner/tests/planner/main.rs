@@ -1,7 +1,6 @@
 //! Integration tests of the planner.
 
 mod api;
-mod cells;
 mod cut_off;
 mod drains;
 mod failback;

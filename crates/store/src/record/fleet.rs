@@ -2,9 +2,8 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
 use tidegate_domain::{
-    Area, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
-    HealthCheck, Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath,
-    Vantage,
+    Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
+    Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -14,8 +13,7 @@ record! {
 
 mirror! {
     Fleet => w::Fleet { revision, providers, areas, regions, services, classes, endpoints, vantages, references, groups,
-        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell; rules }
-    Cell => w::Cell { name, groups, regions, servers }
+        apis, economics, kubernetes, sidecars, control_plane; rules }
     ControlPlane => w::ControlPlane { servers, store }
     ProviderApi => w::ProviderApi { provider, host, port; check }
     Area => w::Area { name, rings }

@@ -3,9 +3,9 @@
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, required, values};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiOverride, Automation, AutomationSwitch, CellView, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember,
-    MilliRps, Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope,
-    SiteSignal, TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
+    ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember, MilliRps,
+    Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope, SiteSignal,
+    TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -22,7 +22,6 @@ mirror! {
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
     SiteSignal => w::SiteSignal { region, service, group, failing }
-    CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, reason, by, at; scope }
     Restore => w::Restore { service, at; scope }
@@ -72,7 +71,6 @@ impl Wire<w::View> for Observations {
             held_receivers,
             cost,
             pods,
-            cell,
             intents,
             wall,
         } = self;
@@ -91,7 +89,6 @@ impl Wire<w::View> for Observations {
             held_receivers: held_receivers.to_wire(),
             cost: cost.to_wire(),
             pods: pods.to_wire(),
-            cell: cell.to_wire(),
             intents: Some(intents.to_wire()),
             wall: wall.0,
         }
@@ -108,7 +105,6 @@ impl Wire<w::View> for Observations {
             held_receivers,
             cost,
             pods,
-            cell,
             intents,
             wall,
         } = msg;
@@ -131,7 +127,6 @@ impl Wire<w::View> for Observations {
             held_receivers: parse("Observations.held_receivers", held_receivers)?,
             cost: parse("Observations.cost", cost)?,
             pods: parse("Observations.pods", pods)?,
-            cell: parse("Observations.cell", cell)?,
             intents: required("Observations.intents", intents)?,
             wall: Wall(wall),
         })

@@ -1,4 +1,0 @@
-//! Tests of the state that cells replicate.
-
-mod sim;
-mod simulation;
