@@ -92,11 +92,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), forwarder), fleet_in, ending.clone()));
     tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
     tasks.spawn(observations::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
-    if app.store.is_shared() {
-        tasks.spawn(peers::watch(Arc::clone(&app), app.inputs.clone()).map(Ok));
-        tasks.spawn(peers::confirm_freshness(Arc::clone(&app)).map(Ok));
-        tasks.spawn(Arc::clone(&app.peers).run(incarnation, load_out, app.inputs.clone()));
-    }
+    spawn_peer_tasks(&app, incarnation, load_out, &mut tasks);
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
     let for_tokens = Arc::clone(&app);
     tasks.spawn(tidegate_identity::follow(token_file, move |lines| for_tokens.replace_tokens(lines)).map(Ok));
@@ -119,6 +115,15 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.shutdown().await;
     app.market.close(app.model.load_full()).await;
     ended
+}
+
+/// Starts the tasks that follow the other servers, if the store is shared.
+fn spawn_peer_tasks(app: &Arc<App>, incarnation: u64, loads: mpsc::Sender<Input>, tasks: &mut JoinSet<Result<()>>) {
+    if app.store.is_shared() {
+        tasks.spawn(peers::watch(Arc::clone(app), app.inputs.clone()).map(Ok));
+        tasks.spawn(peers::confirm_freshness(Arc::clone(app)).map(Ok));
+        tasks.spawn(Arc::clone(&app.peers).run(incarnation, loads, app.inputs.clone()));
+    }
 }
 
 /// Resigns leadership and starts to disconnect edges. Returns the time over which the disconnects are spread.
