@@ -5,6 +5,7 @@ use std::error::Error;
 fn main() -> Result<(), Box<dyn Error>> {
     let files = [
         "tidegate/v1/agents.proto",
+        "tidegate/v1/cells.proto",
         "tidegate/v1/clusters.proto",
         "tidegate/v1/gossip.proto",
         "tidegate/v1/prober.proto",

@@ -19,6 +19,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     facts_into(crate::facts::kubernetes::facts(fleet), &mut out);
     facts_into(crate::facts::proxies::facts(fleet), &mut out);
     facts_into(crate::facts::control_plane(fleet), &mut out);
+    facts_into(crate::facts::cells(fleet), &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -69,6 +70,8 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         kubernetes: _,
         sidecars: _,
         control_plane: _,
+        cells: _,
+        local_cell: _,
     } = fleet;
     out.list(providers, |out, Provider { name }| out.text(name.as_str()));
     out.list(areas, |out, Area { name, rings }| {

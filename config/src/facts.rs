@@ -7,9 +7,9 @@ pub(crate) mod proxies;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Area, AreaIx, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Endpoint, Fleet, FreezeWindow, HealthCheck,
-    Jurisdiction, Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region, RegionIx, Route,
-    SafetyRules, Service, UserPath, Vantage,
+    Area, AreaIx, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Endpoint, Fleet, FreezeWindow,
+    HealthCheck, Jurisdiction, Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region,
+    RegionIx, Route, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_process::timestamp::format_millis;
 
@@ -24,6 +24,8 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         kubernetes: _,
         sidecars: _,
         control_plane: _,
+        cells: _,
+        local_cell: _,
         revision: _,
         providers,
         areas,
@@ -73,6 +75,7 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     }
     all.insert("Rules".to_owned(), rules(values));
     all.extend(control_plane(fleet));
+    all.extend(cells(fleet));
     all.extend(kubernetes::facts(fleet));
     all.extend(economics.iter().flat_map(|values| economics::facts(values, fleet)));
     all
@@ -83,6 +86,15 @@ pub(crate) fn control_plane(fleet: &Fleet) -> Option<(String, Keys)> {
     let ControlPlane { servers, store } = fleet.control_plane.as_ref()?;
     let names = |regions: &[RegionIx]| format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
     Some(("ControlPlane".to_owned(), keys([("servers", names(servers)), ("store", names(store))])))
+}
+
+/// The revision hashes these texts, so they must not change.
+pub(crate) fn cells(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
+    fleet.cells.iter().map(|Cell { name, groups, regions, servers }| {
+        let regions = format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
+        let (groups, servers) = (format!("[{}]", listed(groups.iter())), format!("[{}]", listed(servers.iter())));
+        (format!("Cell {name}"), keys([("clientGroups", groups), ("regions", regions), ("servers", servers)]))
+    })
 }
 
 /// The object name of an endpoint: its address, service and region.

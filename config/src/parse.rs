@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 19] = [
+const KINDS: [&str; 20] = [
     "Provider",
     "Area",
     "Region",
@@ -29,6 +29,7 @@ const KINDS: [&str; 19] = [
     "Placement",
     "Sidecar",
     "ControlPlane",
+    "Cell",
     "Fleet",
 ];
 
@@ -153,6 +154,7 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
         "Placement" => take(src, text, &mut raw.placements, sink),
         "Sidecar" => take(src, text, &mut raw.sidecars, sink),
         "ControlPlane" => take(src, text, &mut raw.control_planes, sink),
+        "Cell" => take(src, text, &mut raw.cells, sink),
         "Fleet" => {
             let mut fleets: Vec<Doc<FleetSpec>> = Vec::new();
             let parsed = take(src, text, &mut fleets, sink);

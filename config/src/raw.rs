@@ -139,6 +139,7 @@ pub(crate) struct Raw {
     pub(crate) placements: Vec<Doc<PlacementSpec>>,
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     pub(crate) control_planes: Vec<Doc<ControlPlaneSpec>>,
+    pub(crate) cells: Vec<Doc<CellSpec>>,
     /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Services that failed to parse and list no endpoints.
@@ -188,6 +189,24 @@ pub(crate) struct ControlPlaneSpec {
     pub(crate) servers: At<Vec<At<String>>>,
     /// The region of each etcd member. Leave it out for a single server with the embedded store.
     pub(crate) store: Option<At<Vec<At<String>>>>,
+}
+
+/// A group of servers with its own store, which plans for its client groups and grants the capacity of its regions. With
+/// any Cell, every client group and every region that is not vantage-only belongs to exactly one.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct CellSpec {
+    /// Providers whose regions all belong to the cell.
+    #[serde(default)]
+    pub(crate) providers: Vec<At<String>>,
+    /// Single regions that belong to the cell.
+    #[serde(default)]
+    pub(crate) regions: Vec<At<String>>,
+    /// The client groups whose edges the cell serves.
+    #[serde(default)]
+    pub(crate) client_groups: Vec<At<String>>,
+    /// The gRPC URL of each of the cell's servers, such as `https://10.0.0.1:8401`.
+    pub(crate) servers: At<Vec<At<String>>>,
 }
 
 /// A geographic area, used to rank regions by distance from clients.

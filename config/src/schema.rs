@@ -1,9 +1,9 @@
 //! The JSON schema of the configuration files, generated from the types that parse them.
 
 use crate::raw::{
-    AreaSpec, BudgetSpec, ClientGroupSpec, ClusterSpec, ControlPlaneSpec, EconomicsSpec, FleetSpec, PlacementSpec,
-    PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec, TariffSpec,
-    VantageSpec, WorkloadSpec,
+    AreaSpec, BudgetSpec, CellSpec, ClientGroupSpec, ClusterSpec, ControlPlaneSpec, EconomicsSpec, FleetSpec,
+    PlacementSpec, PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec,
+    TariffSpec, VantageSpec, WorkloadSpec,
 };
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -32,6 +32,7 @@ pub fn json_schema() -> Value {
         ("Placement", generator.subschema_for::<PlacementSpec>()),
         ("Sidecar", generator.subschema_for::<SidecarSpec>()),
         ("ControlPlane", generator.subschema_for::<ControlPlaneSpec>()),
+        ("Cell", generator.subschema_for::<CellSpec>()),
         ("Fleet", generator.subschema_for::<FleetSpec>()),
     ];
     let mut definitions = Value::Object(generator.take_definitions(true));

@@ -1,6 +1,7 @@
 //! Tests of whole configurations: the example, error reporting, revisions, the reload guard and the schema.
 
 mod aliases;
+mod cells;
 mod defaults;
 mod economics;
 mod files;

@@ -2,11 +2,13 @@
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import type { Api } from "./api";
+import type { Live } from "./live";
 
 export interface Fleet {
   me: Api["WhoAmI"];
   status: Api["Status"];
   regions: Api["RegionLine"][];
+  cells: Live<Api["Cells"]>;
 }
 
 export const FleetContext = createContext<Fleet | null>(null);

@@ -8,6 +8,7 @@ import { route, session, signIn, signOut, theme, toggleTheme } from "./session";
 import { useStore } from "./store";
 import { Empty, ErrorNotice, LeaderLink, Notice } from "./ui";
 import { Audit } from "./views/audit";
+import { Cells } from "./views/cells";
 import { Cost } from "./views/cost";
 import { Databases } from "./views/databases";
 import { DrainDialog } from "./views/drain-dialog";
@@ -30,6 +31,7 @@ const VIEWS: [string, string, FunctionComponent, string][] = [
   ["cost", "Cost and carbon", Cost, "M3 3v14h14M7 13V9M11 13V5M15 13V8"],
   ["what-if", "What-if", WhatIf, "M10 18v-7L4 4M10 11l6-7M4 8V4h4M16 8V4h-4"],
   ["drains", "Drains", Drains, "M10 2q6 7 6 10a6 6 0 0 1-12 0q0-3 6-10M7 12h6"],
+  ["cells", "Cells", Cells, "M10 2l7 4v8l-7 4l-7-4V6zM10 10V2M10 10l7 4M10 10l-7 4"],
   ["audit", "Audit", Audit, "M2 10a8 8 0 1 0 16 0a8 8 0 1 0-16 0M10 6v4l3 2"],
 ];
 /** The controller plans about once a second. */
@@ -73,7 +75,13 @@ function SignIn({ rejected }: { rejected?: string }) {
   );
 }
 
-function Sidebar({ me, connection }: { me?: Api["WhoAmI"]; connection: "Live" | "Connecting" | "Not live" }) {
+interface SidebarProps {
+  me?: Api["WhoAmI"];
+  connection: "Live" | "Connecting" | "Not live";
+  hasCells: boolean;
+}
+
+function Sidebar({ me, connection, hasCells }: SidebarProps) {
   const [{ view }, current] = [useStore(route), useStore(theme)];
   return (
     <aside>
@@ -82,8 +90,8 @@ function Sidebar({ me, connection }: { me?: Api["WhoAmI"]; connection: "Live" | 
       </button>
       <Brand />
       <nav aria-label="Views">
-        {VIEWS.map(([path, title, , icon]) => (
-          <a href={`#/${path}`} aria-current={path === view ? "page" : undefined}>
+        {VIEWS.filter(([path]) => hasCells || path !== "cells").map(([path, title, , icon]) => (
+          <a key={path} href={`#/${path}`} aria-current={path === view ? "page" : undefined}>
             <svg viewBox="0 0 20 20" aria-hidden="true">
               <path d={icon} />
             </svg>
@@ -142,12 +150,17 @@ function Console() {
   const [{ view, name }, stream] = [useStore(route), useStore(streamState)];
   const me = useLive<Api["WhoAmI"]>("whoami").data;
   const [status, regions] = [useLive<Api["Status"]>("status?quick=true"), useLive<Api["Regions"]>("regions")];
+  const cells = useLive<Api["Cells"]>("cells");
   const lost = stream === "lost" || [status, regions].some((live) => live.error ?? (live.at && live.stale));
-  const fleet = me && status.data && regions.data && { me, status: status.data, regions: regions.data.regions };
+  const fleet = me && status.data && regions.data && { me, status: status.data, regions: regions.data.regions, cells };
   const View = VIEWS.find(([path]) => path === view)?.[2] ?? Overview;
   return (
     <div class="console">
-      <Sidebar me={me} connection={lost ? "Not live" : fleet && stream === "open" ? "Live" : "Connecting"} />
+      <Sidebar
+        me={me}
+        hasCells={Boolean(cells.data?.here)}
+        connection={lost ? "Not live" : fleet && stream === "open" ? "Live" : "Connecting"}
+      />
       <main>
         <div class="banners">
           <Banners status={status} lost={lost} />

@@ -108,8 +108,48 @@ groups:
         labels: { severity: page }
         annotations:
           summary: '{{ $labels.instance }} cannot use the global store'
-          description: This server cannot fail over a database. Traffic failover is not affected.
+          description: This server cannot fail over a database or, with cells, change the configuration or move workers. Traffic failover is not affected.
           runbook: docs/runbooks/global-store-unreachable.md
+      - alert: TidegateCellSilent
+        expr: tidegate_cell_problems{kind="silent"} > 0
+        for: 10s
+        labels: { severity: page }
+        annotations:
+          summary: '{{ $labels.instance }} gets no reports from another cell'
+          description: That cell is cut off or down. Its proxies keep their routes and its quota stays reserved. No change is enforced everywhere until it returns or is evicted.
+          runbook: docs/runbooks/cell-silent.md
+      - alert: TidegateNotEnforced
+        expr: tidegate_cell_problems{kind="not_enforced"} > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: '{{ $labels.instance }} has a revision or deny that not every cell has confirmed'
+          description: Proxies of the other cells may still send traffic to a country that is now forbidden.
+          runbook: docs/runbooks/not-enforced.md
+      - alert: TidegateQuotaLent
+        expr: tidegate_cell_problems{kind="quota_lent"} > 0
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: '{{ $labels.instance }} reports quotas above the safe utilisation of a region'
+          description: A silent cell holds quota, so the region's owner has lent the margin up to full capacity.
+          runbook: docs/runbooks/quota-lent.md
+      - alert: TidegateDrainConflict
+        expr: tidegate_cell_problems{kind="drain_conflict"} > 0
+        for: 15s
+        labels: { severity: page }
+        annotations:
+          summary: '{{ $labels.instance }} has drains that together leave a class no region'
+          description: Drains from different cells conflict, so traffic stays in a drained region.
+          runbook: docs/runbooks/drain-conflict.md
+      - alert: TidegateCellNotActive
+        expr: tidegate_cell_problems{kind="not_active"} > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: The cell of {{ $labels.instance }} is not active
+          description: This cell is joining, was removed, or cannot use the committed configuration. Its proxies may get no new routes.
+          runbook: docs/runbooks/cell-not-active.md
       - alert: TidegateStoreFilling
         # A directory has no quota, and an etcd's quota is not always known.
         expr: tidegate_store_file_bytes / (tidegate_store_quota_bytes > 0) > 0.7

@@ -9,6 +9,11 @@ tests:
       - { series: 'tidegate_last_cycle_timestamp_seconds{instance="s1"}', values: '0+5x80' }
       - { series: 'tidegate_store_well{instance="s1"}', values: '1x80' }
       - { series: 'tidegate_store_away{instance="s1"}', values: '0x80' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="silent"}', values: '0x80' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="not_enforced"}', values: '0x80' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="quota_lent"}', values: '0x80' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="drain_conflict"}', values: '0x80' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="not_active"}', values: '0x80' }
       - { series: 'tidegate_store_file_bytes{instance="s1"}', values: '900x160' }
       - { series: 'tidegate_store_quota_bytes{instance="s1"}', values: '0x160' }
       - { series: 'tidegate_store_file_bytes{instance="s2"}', values: '700x160' }
@@ -83,6 +88,21 @@ tests:
         exp_alerts: []
       - eval_time: 5m
         alertname: TidegateGlobalStoreUnreachable
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateCellSilent
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateNotEnforced
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateQuotaLent
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateDrainConflict
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: TidegateCellNotActive
         exp_alerts: []
       - eval_time: 5m
         alertname: TidegateServerUnheard
@@ -354,8 +374,72 @@ tests:
           - exp_labels: { instance: "s2", severity: "page" }
             exp_annotations:
               summary: 's2 cannot use the global store'
-              description: 'This server cannot fail over a database. Traffic failover is not affected.'
+              description: 'This server cannot fail over a database or, with cells, change the configuration or move workers. Traffic failover is not affected.'
               runbook: 'docs/runbooks/global-store-unreachable.md'
+  - name: each problem of cells fires its own alert, after its delay
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_cell_problems{instance="s1",kind="silent"}', values: '1x20' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="not_enforced"}', values: '1x20' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="quota_lent"}', values: '1x20' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="drain_conflict"}', values: '1x20' }
+      - { series: 'tidegate_cell_problems{instance="s1",kind="not_active"}', values: '1x20' }
+    alert_rule_test:
+      - eval_time: 5s
+        alertname: TidegateCellSilent
+        exp_alerts: []
+      - eval_time: 10s
+        alertname: TidegateCellSilent
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "silent", severity: "page" }
+            exp_annotations:
+              summary: 's1 gets no reports from another cell'
+              description: 'That cell is cut off or down. Its proxies keep their routes and its quota stays reserved. No change is enforced everywhere until it returns or is evicted.'
+              runbook: 'docs/runbooks/cell-silent.md'
+      - eval_time: 25s
+        alertname: TidegateNotEnforced
+        exp_alerts: []
+      - eval_time: 30s
+        alertname: TidegateNotEnforced
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "not_enforced", severity: "page" }
+            exp_annotations:
+              summary: 's1 has a revision or deny that not every cell has confirmed'
+              description: 'Proxies of the other cells may still send traffic to a country that is now forbidden.'
+              runbook: 'docs/runbooks/not-enforced.md'
+      - eval_time: 25s
+        alertname: TidegateQuotaLent
+        exp_alerts: []
+      - eval_time: 30s
+        alertname: TidegateQuotaLent
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "quota_lent", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 reports quotas above the safe utilisation of a region'
+              description: 'A silent cell holds quota, so the region''s owner has lent the margin up to full capacity.'
+              runbook: 'docs/runbooks/quota-lent.md'
+      - eval_time: 10s
+        alertname: TidegateDrainConflict
+        exp_alerts: []
+      - eval_time: 15s
+        alertname: TidegateDrainConflict
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "drain_conflict", severity: "page" }
+            exp_annotations:
+              summary: 's1 has drains that together leave a class no region'
+              description: 'Drains from different cells conflict, so traffic stays in a drained region.'
+              runbook: 'docs/runbooks/drain-conflict.md'
+      - eval_time: 25s
+        alertname: TidegateCellNotActive
+        exp_alerts: []
+      - eval_time: 30s
+        alertname: TidegateCellNotActive
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "not_active", severity: "page" }
+            exp_annotations:
+              summary: 'The cell of s1 is not active'
+              description: 'This cell is joining, was removed, or cannot use the committed configuration. Its proxies may get no new routes.'
+              runbook: 'docs/runbooks/cell-not-active.md'
   - name: TidegateStoreFilling fires long before an etcd is full
     interval: 1m
     input_series:

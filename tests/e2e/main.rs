@@ -1,6 +1,7 @@
 //! End-to-end tests with real processes, a real Envoy and real kills.
 
 mod backup;
+mod cells;
 mod clocks;
 mod console;
 mod cost;

@@ -88,6 +88,13 @@ pub(crate) enum Verb {
     },
     /// List the locks in the global store: owner, fencing token and what blocks the owner.
     Locks,
+    /// List the cells, their quotas and the denies, and show which changes are not enforced everywhere.
+    Cells,
+    /// Manage a cell.
+    #[command(subcommand)]
+    Cell(CellVerb),
+    /// Forbid a country at once, even in a cell that is cut off, or lift such a deny. Requires cells.
+    Deny(Deny),
     /// Move a database's primary without data loss. Writes pause during the handover.
     Switchover {
         #[command(flatten)]
@@ -323,6 +330,47 @@ pub(crate) struct Restore {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Deny {
+    /// ISO 3166 code, such as `NL`.
+    #[arg(required_unless_present = "lift")]
+    pub(crate) country: Option<String>,
+    /// Deny it only for this service instead of all.
+    #[arg(long)]
+    pub(crate) service: Option<String>,
+    /// Deny it only for this class, such as `payroll/eu`.
+    #[arg(long, value_name = "SERVICE/CLASS", conflicts_with = "service")]
+    pub(crate) class: Option<String>,
+    /// End the deny with this ID from `tidegate cells`. Requires the admin role and the global store.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["country", "service", "class", "dry_run", "wait", "timeout"])]
+    pub(crate) lift: Option<String>,
+    /// Reason, recorded in the audit log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Preview the result without changing anything.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Wait until every cell enforces the deny.
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// With --wait: stop waiting after this long.
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "30m")]
+    pub(crate) timeout: u64,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CellVerb {
+    /// Free a lost cell's quota and stop waiting for it. Stop its edges first: they keep their routes. Requires the admin
+    /// role and the global store.
+    Evict {
+        /// Cell name.
+        name: String,
+        /// Reason, recorded in the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Automation {
     pub(crate) action: SwitchAction,
     /// Kind of automation to pause or resume.
@@ -449,7 +497,8 @@ pub(crate) enum ConfigVerb {
     History,
     /// Roll back the running canary or, if there is none, roll out an earlier revision.
     Rollback {
-        /// Revision or rollout number from `config history`. Defaults to the one before the active revision.
+        /// Revision or rollout number from `config history`; each cell has its own numbers. Defaults to the one before
+        /// the active revision.
         revision: Option<String>,
         #[command(flatten)]
         options: RolloutArgs,

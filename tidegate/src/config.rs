@@ -5,7 +5,7 @@ use crate::args::{ConfigVerb, Output};
 use crate::client::Client;
 use crate::failure::{DENIED, Failure, PENDING};
 use crate::ui::{out, print_json, print_marked, show, state};
-use crate::{diff, rollout};
+use crate::{cells, diff, rollout};
 use serde::Serialize;
 use std::path::Path;
 use tidegate_api::render::counted;
@@ -57,8 +57,12 @@ pub(crate) async fn config(
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
             let request =
                 ReloadRequest { documents, yes_remove, accept_gap, skip_probes, dry_run, reason: reason.clone() };
-            let done: Done = client()?.post("/v1/config/reload", &request).await?;
+            let client = client()?;
+            let done: Done = client.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
+            if done.changed && !dry_run {
+                cells::report_revision(&client, out, None).await;
+            }
             // A dry run has no pending change if the revision is already active.
             let pending = dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
             Ok(if pending { PENDING } else { 0 })

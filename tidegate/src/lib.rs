@@ -10,6 +10,7 @@ mod actions;
 mod args;
 pub mod backtest;
 mod bootstrap;
+mod cells;
 mod client;
 mod config;
 mod context;
@@ -38,7 +39,7 @@ mod store;
 mod tls_files;
 mod ui;
 
-use args::{Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
+use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
 use clap::CommandFactory;
 use client::Client;
 use failure::Failure;
@@ -106,6 +107,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Edges
         | Verb::Replicas { .. }
         | Verb::Locks
+        | Verb::Cells
         | Verb::Clusters
         | Verb::Workloads
         | Verb::Splits
@@ -123,6 +125,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Cost(_) => None,
         Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
         Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
+        Verb::Deny(_) | Verb::Cell(_) => Some("omit -w; `tidegate cells -w` shows the effect"),
         Verb::Restore(_) | Verb::Ramp { .. } => Some("omit -w; `tidegate splits -w` shows the effect"),
         Verb::Switchover { .. } | Verb::Promote(_) => Some("omit -w: the command already waits for the new primary"),
         Verb::JoinToken { .. } => Some("omit -w: a token is shown only once"),
@@ -164,6 +167,9 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Switchover { common, to } => promote::switchover(&client()?, out, common, to).await,
         Verb::Promote(args) => promote::promote(&client()?, out, args).await,
         Verb::Locks => locks::locks(&client()?, out).await,
+        Verb::Cells => cells::cells(&client()?, out).await,
+        Verb::Cell(CellVerb::Evict { name, reason }) => cells::evict(&client()?, out, name, reason).await,
+        Verb::Deny(args) => cells::deny(&client()?, out, args).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
         Verb::Workloads => kubernetes::workloads(&client()?, out).await,
         Verb::Splits => reads::splits(&client()?, out).await,

@@ -122,11 +122,13 @@ async fn send(
     }
     let rollout = wait_for_rollout(client, begun.id, &progress.spinner("starting the rollout")).await?;
     ended(Some(rollout.clone()))?;
-    report_outcome(out, &rollout, begun.narrowed_to.as_deref())
+    report_outcome(out, &rollout, begun.narrowed_to.as_deref())?;
+    crate::cells::report_revision(client, out, Some(&rollout.to)).await;
+    Ok(0)
 }
 
 /// Prints the success line, or fails if the rollout was rolled back.
-fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>) -> Result<u8, Failure> {
+fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>) -> Result<(), Failure> {
     let RolloutLine { id, edge, to, why, stage, .. } = rollout;
     if stage == "rolled back" {
         let code = Code::RolledBack;
@@ -143,7 +145,7 @@ fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>)
     if out == Output::Table {
         out!("{} applied revision {to} (rollout {id})", state("ok"));
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Prompts for confirmation. Fails if stdin is not a terminal.

@@ -1,6 +1,7 @@
 //! State shared by the main loop and the API: immutable snapshots, channels and pending operator requests.
 
 use crate::alerting::Paging;
+use crate::cells::Cells;
 use crate::cluster::{Events, HostResolver, Peers, ServerContext, refusal};
 use crate::cost::Market;
 use crate::databases::Databases;
@@ -44,6 +45,7 @@ pub(crate) struct App {
     pub(crate) global: Arc<dyn GlobalStore>,
     /// The alarm while a separate global store cannot be used.
     pub(crate) global_problem: Mutex<Option<String>>,
+    pub(crate) cells: Cells,
     pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
@@ -106,6 +108,7 @@ impl App {
             names,
             global: global.unwrap_or_else(|| tidegate_global::over(Arc::clone(&store))),
             global_problem: Mutex::default(),
+            cells: Cells::default(),
             store,
             market: Arc::new(Market::new(inputs.clone(), clock::now)),
             inputs,

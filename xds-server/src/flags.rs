@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
+use tidegate_domain::Name;
 use tidegate_identity::{Identity, TlsArgs};
 use tidegate_process::log::LogFormat;
 
@@ -58,6 +59,9 @@ pub(crate) struct Serve {
     pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
     #[command(flatten)]
     pub(crate) global: crate::global::Flags,
+    /// The cell that this server belongs to. All servers of one --store have the same.
+    #[arg(long, value_name = "NAME", requires = "global_store", value_parser = Name::new)]
+    pub(crate) cell: Option<Name>,
     /// Directory for the automatic backup taken before a store layout migration. Defaults to a location next to the
     /// store directory.
     #[arg(long, value_name = "DIR")]

@@ -7,6 +7,7 @@ mod admission;
 mod alerting;
 mod app;
 pub mod backup;
+mod cells;
 mod clock;
 pub mod cluster;
 mod cost;

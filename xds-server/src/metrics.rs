@@ -5,6 +5,7 @@
 
 mod kubernetes;
 
+use crate::cells::problems::ProblemKind;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
@@ -55,6 +56,7 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) servers: &'a [ServerLine],
     /// All live servers and probers.
     pub(crate) components: &'a [ComponentInfo],
+    pub(crate) cell_problems: &'a [(ProblemKind, String)],
 }
 
 fn registry() -> anyhow::Result<Registry> {
@@ -157,6 +159,11 @@ impl Metrics {
         let help = "Bytes of disk or etcd quota reserved for safety moves when the store is full.";
         make.gauge("store_reserve_bytes", help, store.reserve_bytes)?;
         make.gauge("store_reserve_wanted_bytes", "Target size of the store's reserve in bytes.", store.reserve_wanted)?;
+        let cell_problems = make.vec("cell_problems", "Active alarms about cells, by kind.", &["kind"])?;
+        for kind in ProblemKind::ALL {
+            let count = inputs.cell_problems.iter().filter(|(of, _)| *of == kind).count();
+            cell_problems.with_label_values(&[kind.names().0]).set(int(count));
+        }
         gossip(&make, inputs.gossip)?;
         peer_metrics(&make, inputs.servers, inputs.components)?;
         if let Some(model) = inputs.model {

@@ -7,7 +7,7 @@ use crate::cluster::{self as peers, ServerContext};
 use crate::databases::DatabaseDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::{clock, discovery, http, observations, retention, start, targets};
+use crate::{cells, clock, discovery, http, observations, retention, start, targets};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, Controller, DetectionLatency, Effect, HeadRead, Input, Model, persist,
 };
 use tidegate_detector::gossip::{KeyFile, task::RunningGossip};
-use tidegate_domain::{Fleet, Mono, Plan};
+use tidegate_domain::{Fleet, Mono, Name, Plan};
 use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
@@ -98,6 +98,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.spawn(tidegate_identity::follow(token_file, move |lines| for_tokens.replace_tokens(lines)).map(Ok));
     let cost_state = spawn_observers(&app, &mut tasks)?;
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
+    cells::check_start(&app.flags, &loaded)?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
     let mut main_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
@@ -141,8 +142,9 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
     let alert_inputs = move || {
         let global_store = crate::lock(&for_alerts.global_problem).clone();
-        let other = OtherProblems { database_outages: for_alerts.databases.outages(), global_store };
-        Some((for_alerts.model.load_full()?, other))
+        let model = for_alerts.model.load_full()?;
+        let (database_outages, cells) = (for_alerts.databases.outages(), cells::problems::all(&for_alerts, &model));
+        Some((model, OtherProblems { database_outages, global_store, cells }))
     };
     tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
     let App { flags, databases, .. } = &**app;
@@ -161,6 +163,9 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     if flags.global.is_given() {
         tasks.spawn(crate::global::watch(Arc::clone(app)).map(Ok));
+    }
+    if flags.cell.is_some() {
+        cells::spawn(app, tasks);
     }
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
@@ -209,6 +214,7 @@ async fn grpc(
         .add_service(app.engine.status_service())
         .add_service(lrs::service(LoadConfig::new(groups, Arc::new(loads))))
         .add_service(app.peers.service())
+        .add_service(cells::service(&app))
         .add_service(ClusterAgentsServer::new(agents))
         .add_service(ProberFeedServer::new(probers))
         .add_service(crate::preflight::service(&app))
@@ -256,8 +262,9 @@ struct Loop {
 
 impl Loop {
     fn new(app: Arc<App>, groups: Arc<Groups>, fleet_out: watch::Sender<Option<Arc<Fleet>>>) -> Self {
+        let in_cell = |controller: Controller, name: &Name| controller.in_cell(name.as_str(), &app.flags.name);
         Self {
-            controller: app.peers.controller(),
+            controller: app.flags.cell.iter().fold(app.peers.controller(), in_cell),
             app,
             groups,
             fleet_out,
@@ -349,6 +356,7 @@ impl Loop {
             let model = Arc::new(model);
             self.app.model.store(Some(Arc::clone(&model)));
             self.app.discovery.announce(&model);
+            self.app.cells.announce(&model);
         }
         for answer in replies {
             self.run_effect(answer);
@@ -413,6 +421,10 @@ impl Loop {
                     number,
                     answer: persist::heartbeat(store, &row),
                 });
+            }
+            Effect::CommitHead(proposal) => {
+                let app = Arc::clone(&self.app);
+                self.writes.spawn_blocking(move || cells::commit(&app, *proposal));
             }
             Effect::Follow => {
                 tracing::warn!("another server is the leader; now following");

@@ -119,6 +119,7 @@ impl TestServer {
                     | Effect::Targets(_)
                     | Effect::Acked { .. }
                     | Effect::Detected { .. } => {}
+                    Effect::CommitHead(_) => anyhow::bail!("this fleet has no cells"),
                     Effect::Stop { why } => anyhow::bail!(why),
                 }
             }
@@ -508,6 +509,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 gossip,
                 servers,
                 components,
+                cell_problems: &[],
             };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();

@@ -44,7 +44,7 @@ enum Verb {
     Ci,
     /// Runs the repository checks: crate dependencies, size limits, leftover macros, error pages and licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `outlive`, `cells`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -14,7 +14,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, sink: &mut Sink) -> Option<Contr
     let (servers, store) = (&doc.spec.servers, doc.spec.store.as_ref().map_or(&[][..], |store| &store.value));
     if servers.value.is_empty() {
         sink.error(&doc.src, servers.line, "spec.servers", "the list is empty", "name the region of each server");
-    } else if servers.value.len() > 1 && store.is_empty() {
+    } else if servers.value.len() > raw.cells.len().max(1) && store.is_empty() {
         let (what, hint) =
             ("several servers need etcd, but no member is listed", "name the region of each etcd member");
         sink.error(&doc.src, servers.line, "spec.store", what, hint);

@@ -2,6 +2,7 @@
 //! placeholder, so that one error does not hide another.
 
 mod api;
+mod cells;
 mod check;
 mod control_plane;
 mod countries;
@@ -157,6 +158,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fle
     sort(&mut raw.placements, "Placement", sink);
     sort(&mut raw.sidecars, "Sidecar", sink);
     sort(&mut raw.control_planes, "ControlPlane", sink);
+    sort(&mut raw.cells, "Cell", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -170,6 +172,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fle
     kubernetes::lower(&raw, &tables, &mut built, sink);
     sidecars::lower(&raw, &mut built, sink);
     built.fleet.control_plane = control_plane::lower(&raw, &tables, sink);
+    built.fleet.cells = cells::lower(&raw, &tables, &built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
     check::check_fleet(&raw, &built, sink);
     if !built.incomplete {

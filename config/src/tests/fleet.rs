@@ -3,7 +3,7 @@
 use super::*;
 
 /// The example `minimal` in short form.
-const SHORT: &str = "\
+pub(super) const SHORT: &str = "\
 apiVersion: tidegate/v1
 kind: Fleet
 name: shop

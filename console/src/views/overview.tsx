@@ -22,6 +22,7 @@ import {
   type Column,
   type Tone,
 } from "../ui";
+import { denyTitle } from "./cells";
 import { DrainButton } from "./drain-dialog";
 
 const PICKER_SERVICES = 30;
@@ -65,11 +66,14 @@ function item(state: string, title: string, detail?: string, tone?: Tone) {
   );
 }
 
-function problems(status: Api["Status"]) {
+function problems(status: Api["Status"], denies: Api["DenyLine"][]) {
   const leaderless = status.driver && !status.driver.here && !status.driver.name;
   return [
     ...(status.store === "ok" ? [] : [item("alarm", "Store", status.store)]),
     ...(leaderless ? [item("alarm", "No server is the leader")] : []),
+    ...denies
+      .filter((deny) => !deny.enforcement.enforced)
+      .map((deny) => item("not enforced", `Deny of ${denyTitle(deny)}`, capital(deny.enforcement.summary), "bad")),
     ...status.alarms.map((alarm) => (
       <>
         <Badge state="alarm" /> {alarm}
@@ -184,10 +188,10 @@ function RegionTable({ traffic }: { traffic: Api["Regions"] }) {
 }
 
 export function Overview() {
-  const { status } = useFleet();
+  const { status, cells } = useFleet();
   const selected = useStore(route).query.get("traffic") ?? "";
   const traffic = useLive<Api["Regions"]>(withQuery("regions", { traffic: selected }));
-  const wrong = problems(status);
+  const wrong = problems(status, cells.data?.denies ?? []);
   return (
     <Page title="Overview" command={command(["status"])}>
       <Tiles />

@@ -2,6 +2,7 @@
 //!
 //! Every body carries `api_version`. Within a version, fields may be added but never renamed or removed.
 
+pub mod cells;
 pub mod checks;
 pub mod cost;
 pub mod databases;
@@ -17,6 +18,7 @@ pub mod skew;
 pub mod tokens;
 pub mod write;
 
+pub use cells::*;
 pub use cost::*;
 pub use databases::*;
 pub use error::{ApiError, Code};

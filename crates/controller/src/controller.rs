@@ -6,23 +6,25 @@ use crate::protocol::effect::{Denial, DenialKind, Effect, ServerIdentity};
 use crate::protocol::input::{
     CampaignResult, CanaryEdgeState, Input, LoadEvent, LoadedState, Now, OperatorCommand, StoreState, WriteResult,
 };
+use crate::reconcile::cell::{self, CellSync};
 use crate::reconcile::committer::{CommitOutcome, Committer, NextStep};
 use crate::reconcile::cycle::{Urgency, with_previous_weights};
 use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Findings;
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
-use crate::reconcile::{admission, drains, overrides, recovery, reload, requests};
+use crate::reconcile::{admission, cell_requests, drains, overrides, recovery, reload, requests};
 use crate::state::change::{CommandAction, CommandQueue, ConfigSwitch, Requester, StateChange};
 use crate::state::context::Context;
-use crate::state::current::{ActiveConfig, Current};
+use crate::state::current::{ActiveConfig, Current, own_part};
 use crate::state::decisions::Decisions;
-use crate::state::model::Model;
+use crate::state::model::{CellSnapshot, Model};
 use crate::state::schedule::Schedule;
 use crate::state::stages::CanaryEvent;
 use crate::storage::outbox::Outbox;
 use std::sync::Arc;
-use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Mono};
+use tidegate_cells::{CellState, Inbox, Phase};
+use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Mono, RolloutStage};
 use tidegate_planner::cost::CostInput;
 use tidegate_store::record::{EventKind, LeaderRow};
 
@@ -38,6 +40,7 @@ pub struct Controller {
     /// Submitted configurations and the running canary.
     rollouts: Rollouts,
     findings: Findings,
+    cell: CellSync,
     commands: CommandQueue,
     out: Outbox,
 }
@@ -55,6 +58,13 @@ impl Controller {
         let mut follower = Self { election: Election::follower(me), ..Self::default() };
         follower.out.journal.abandon();
         follower
+    }
+
+    /// Makes this the controller of `server` in the cell `name`.
+    #[must_use]
+    pub fn in_cell(mut self, name: &str, server: &str) -> Self {
+        self.cell.names = Some((name.to_owned(), server.to_owned()));
+        self
     }
 
     /// Applies one input without deciding. Call [`Self::step`] once after all ready inputs.
@@ -104,7 +114,8 @@ impl Controller {
                 self.finish_write(result, now);
             }
             Input::Head { number, head } => {
-                let result = self.committer.on_head_read(number, &head, &mut self.out, now);
+                let result =
+                    self.committer.on_head_read(number, &head, self.election.is_standalone(), &mut self.out, now);
                 self.finish_write(result, now);
             }
             Input::Nacked { node, resource_type, generation, message } => {
@@ -124,6 +135,13 @@ impl Controller {
             Input::CampaignResult(answer) => self.on_campaign_result(answer, now),
             Input::StoreHealth(store) => self.on_store_health(store),
             Input::HeartbeatResult { number, answer } => self.on_heartbeat_result(number, &answer, now),
+            Input::Cell(input) => self.schedule.dirty |= self.observed.cells.record(input, now.mono),
+            Input::HeadCommitted { number, result } => {
+                if let Some((requester, denial)) = self.cell.on_commit(number, result, now) {
+                    self.refuse(&requester, denial, now);
+                }
+                self.schedule.mark_dirty();
+            }
             Input::Tick => {}
         }
         self.out.take()
@@ -140,6 +158,9 @@ impl Controller {
             self.election.run_election(&self.observed.reports, &self.schedule, &mut self.out, now);
             self.update_costs(now);
             self.advance(now);
+            if let Some(cell) = &self.current.cell {
+                self.cell.answer(cell, &mut self.out, now);
+            }
             if let (Some(fleet), Some(plan)) = (self.current.fleet(), &self.decisions.published) {
                 self.observed.note_drains(fleet, plan, &self.current.intents, self.decisions.is_acknowledged(), now);
             }
@@ -167,6 +188,13 @@ impl Controller {
         let live = self.current.live.as_ref()?;
         Some(Model {
             fleet: Arc::clone(&live.fleet),
+            whole_fleet: Arc::clone(&live.whole),
+            cell: self.current.cell.as_ref().map(|state| CellSnapshot {
+                state: Arc::clone(state),
+                heard: self.observed.cells.heard.clone(),
+                since: self.observed.cells.since,
+                agreeing: self.observed.cells.agreeing(state, self.schedule.cycled),
+            }),
             mask: Arc::clone(&live.mask),
             plan: self.decisions.published.clone(),
             generation: self.decisions.generation,
@@ -304,7 +332,8 @@ impl Controller {
         let expiry = if postponed { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
             // Run a due cycle first, so that safety moves never wait behind commands.
-            self.decide(expiry.unwrap_or_default(), now);
+            let change = expiry.or_else(|| self.cell_change(now));
+            self.decide(change.unwrap_or_default(), now);
         } else if self.commands.is_empty() {
             self.flush(now);
         }
@@ -317,10 +346,19 @@ impl Controller {
         }
     }
 
-    /// Whether the first plan should wait for cluster agents that have not reported yet.
+    fn cell_change(&mut self, now: Now) -> Option<StateChange> {
+        let Self { current, decisions, observed, out, .. } = self;
+        let cx = Context { current, decisions, observed, journal: &out.journal };
+        let may_write = !self.committer.backoff.is_active(true, now);
+        may_write.then(|| self.cell.next_change(cx, &self.findings.report, self.rollouts.canary.is_some(), now))?
+    }
+
+    /// Whether the first plan should wait for cluster agents that have not reported yet. A cell waits by itself,
+    /// because it must answer other cells meanwhile.
     fn awaits_cluster_agents(&self, now: Now) -> bool {
         let idle = self.current.state.plan.is_none() && self.commands.is_empty() && self.committer.pending.is_none();
-        idle && self.current.fleet().is_some_and(|fleet| self.observed.clusters.are_awaited(fleet, now.mono))
+        idle && self.current.own_cell().is_none()
+            && self.current.fleet().is_some_and(|fleet| self.observed.clusters.are_awaited(fleet, now.mono))
     }
 
     /// Queues a request, or rejects it at once.
@@ -339,7 +377,25 @@ impl Controller {
     fn begin_command(&mut self, requester: Requester, command: OperatorCommand, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let cx = self.context();
+        // An eviction may be what a joining cell waits for.
+        let is_evict = matches!(command, OperatorCommand::Evict { .. });
+        if let (false, Err(denial)) = (is_evict, cell_requests::check_active(cx)) {
+            return self.refuse(&requester, denial, now);
+        }
         let action = match command {
+            OperatorCommand::Reload(_)
+            | OperatorCommand::Withdraw { .. }
+            | OperatorCommand::Lift { .. }
+            | OperatorCommand::Evict { .. }
+                if self.cell.is_proposing() =>
+            {
+                Err(Denial::new(DenialKind::Raced, "another change is being committed", "try again in a moment"))
+            }
+            OperatorCommand::Deny { country, scope, dry_run } => {
+                cell_requests::request_deny(cx, &live, &requester, (&country, scope), dry_run, now)
+            }
+            OperatorCommand::Lift { deny } => cell_requests::request_lift(cx, &requester, deny),
+            OperatorCommand::Evict { cell } => cell_requests::request_evict(cx, &requester, cell, now),
             OperatorCommand::Drain(drain) => drains::request_drain(cx, &live, &requester, &drain, now),
             OperatorCommand::Restore(restore) => drains::request_restore(cx, &live, &requester, &restore, now),
             OperatorCommand::Automation { pause, safety, economic, duration } => {
@@ -360,7 +416,16 @@ impl Controller {
             }
             OperatorCommand::Withdraw { id } => self.rollouts.request_withdraw(&requester, id, &mut self.out, now),
         };
+        self.act(&live, requester, action, now);
+    }
+
+    fn act(&mut self, live: &ActiveConfig, requester: Requester, action: Result<CommandAction, Denial>, now: Now) {
         match action {
+            Ok(CommandAction::Propose(proposal, answer)) => {
+                let Some(state) = self.current.cell.clone() else { return };
+                let agreeing = self.observed.cells.agreeing(&state, now.mono);
+                self.cell.propose(state, agreeing, *proposal, (requester, answer), &mut self.out);
+            }
             Ok(CommandAction::Reply(answer)) => requester.grant(answer, &mut self.out),
             Ok(CommandAction::Persist(change, answer)) => {
                 self.decide(StateChange { reply: Some((requester, answer)), ..*change }, now)
@@ -368,7 +433,7 @@ impl Controller {
             Ok(CommandAction::Canary(proposal, answer)) => {
                 let (validated, change) = *proposal;
                 let (cx, term) = (self.context(), self.election.term);
-                match transaction::propose_canary(cx, term, &live, validated, &change, &requester, now) {
+                match transaction::propose_canary(cx, term, live, validated, &change, &requester, now) {
                     Ok(mut transaction) => {
                         transaction.pending.reply = Some((requester, answer));
                         self.send(transaction, now);
@@ -414,20 +479,28 @@ impl Controller {
 
     /// Promotes a canary that has passed to all edges. Returns whether a promotion was started.
     fn promote_canary(&mut self, now: Now) -> bool {
-        let Some(change) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
-        self.decide(change, now);
+        let promotion = reload::promotion(self.context(), &self.rollouts, now).filter(|_| !self.cell.is_proposing());
+        let (Some((requester, action)), Some(live)) = (promotion, self.current.live.clone()) else { return false };
+        self.act(&live, requester, Ok(action), now);
         true
     }
 
     /// Runs one cycle with the change applied and writes the result.
-    fn decide(&mut self, change: StateChange, now: Now) {
+    fn decide(&mut self, mut change: StateChange, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
+        if let Err(denial) = cell::complete(self.context(), &mut change, now) {
+            return change.reply.into_iter().for_each(|(requester, _)| self.refuse(&requester, denial.clone(), now));
+        }
         let (input, live) = self.context().cycle_input(&old, &change, now);
         let reconfigures = change.config_change.is_some();
         self.findings.save_edge_measurements(&input.view, &mut self.observed.reports.onsets, reconfigures, now.mono);
         // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.mark_cycled(now);
+        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
+            let output = cycle();
+            return self.keep_weights(change, live, input, output, now);
+        }
         let output = match tidegate_planner::authorize(&input, cycle()) {
             Ok(authorized) => authorized.into_inner(),
             Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
@@ -437,13 +510,34 @@ impl Controller {
         let can_wait = !urgent && change.intents.is_none() && self.rollouts.canary.is_some();
         if moved && change.reply.is_none() && (can_wait || self.committer.backoff.is_active(safety, now)) {
             // Verdicts advance while the weights wait. The committer has already counted a move held by backoff.
-            return self.adopt(with_previous_weights(&input, output), now);
+            let change = if can_wait { change } else { StateChange::default() };
+            return self.keep_weights(change, live, input, output, now);
         }
-        if !moved && change.intents.is_none() {
+        if !moved && change.intents.is_none() && change.cell.is_none() {
             self.adopt(output, now);
             return self.flush(now);
         }
         self.write(change, CycleOutcome { live, input, output, moved, safety, canary_edge: None }, now);
+    }
+
+    /// Advances the verdicts and stores the cell's state, if it has changed, without a new plan.
+    fn keep_weights(
+        &mut self,
+        change: StateChange,
+        live: ActiveConfig,
+        input: CycleInput,
+        output: CycleOutput,
+        now: Now,
+    ) {
+        let mut output = with_previous_weights(&input, output);
+        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
+            // They are about a plan that is never published.
+            output.report.alarms.clear();
+        }
+        if change.cell.is_none() {
+            return self.adopt(output, now);
+        }
+        self.write(change, CycleOutcome { live, input, output, moved: false, safety: true, canary_edge: None }, now);
     }
 
     /// Handles a plan that failed the checker: a command is rejected, otherwise the current plan stays and an alarm is
@@ -546,7 +640,12 @@ impl Controller {
             self.switch_config(&new);
             // The next publication goes to all edges, including the canary.
             self.rollouts.canary = None;
-            self.rollouts.ended.0 += 1;
+            // A deny changes the fleet without a rollout.
+            self.rollouts.ended.0 += u64::from(pending.rows.iter().any(|row| row.stage == RolloutStage::Complete));
+        }
+        if let (Some(after), Some(before)) = (pending.cell, &self.current.cell) {
+            cell::announce(before, &after, &mut self.out, now);
+            self.set_cell(after);
         }
         if let Some(intents) = pending.intents {
             (self.current.intents, self.current.intents_stored) = (intents, true);
@@ -573,6 +672,17 @@ impl Controller {
         }
     }
 
+    fn set_cell(&mut self, cell: Arc<CellState>) {
+        if !cell.may_publish() {
+            self.decisions.published = None;
+        }
+        if cell.phase == Phase::Standalone {
+            // It is about cells that no longer exist.
+            self.observed.cells.inbox = Inbox::default();
+        }
+        self.current.cell = Some(cell);
+    }
+
     /// Handles a write by another server: steps down, or stops permanently if this server was standalone.
     fn on_write_conflict(&mut self, pending: PendingWrite, now: Now) {
         if !self.election.is_standalone() {
@@ -589,6 +699,7 @@ impl Controller {
         if self.current.live.is_some() {
             return;
         }
+        self.observed.cells.since = now.mono;
         let (term, version) = (loaded.term, loaded.version.clone());
         let orphaned_drains = self.apply_loaded(loaded, now);
         self.out.note(now, "server", "", EventKind::Started { version });
@@ -689,13 +800,23 @@ impl Controller {
         let canary_decision =
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
         self.rollouts.newest = rollout;
-        let (fleet, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        let (whole, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        if let Some((name, _)) = &self.cell.names {
+            self.set_cell(Arc::new(CellState::load(
+                loaded.cell,
+                name,
+                !whole.cells.is_empty(),
+                loaded.store_incarnation,
+            )));
+        }
+        let fleet = own_part(&whole, self.current.cell.as_deref());
         let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
-        let unchanged =
-            self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
+        // Denies change the classes within one revision.
+        let is_same = |l: &ActiveConfig| l.fleet.revision == fleet.revision && l.fleet.classes == fleet.classes;
+        let unchanged = self.current.live.as_ref().is_some_and(|l| is_same(l) && l.mask == mask);
         if !unchanged {
-            let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
-            self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), mask, gaps });
+            let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
+            self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, mask, gaps });
         }
         let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
         let orphaned_drains =
@@ -707,6 +828,7 @@ impl Controller {
         };
         let is_new =
             self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
+        let is_new = is_new && self.current.cell.as_ref().is_none_or(|cell| cell.may_publish());
         let decision = committed.decision;
         (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(canary_decision));
         self.decisions.remember_decision(committed.generation, decision);
@@ -719,7 +841,7 @@ impl Controller {
             Arc::make_mut(&mut self.observed.loads).set_plan(&fleet, &plan);
             self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
-        let canary = canary.filter(|_| !self.is_leader());
+        let canary = canary.filter(|_| !self.is_leader() && self.decisions.published.is_some());
         self.rollouts.follow_canary(canary, self.current.fleet(), &mut self.out, now);
         orphaned_drains
     }

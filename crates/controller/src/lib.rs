@@ -14,22 +14,25 @@ mod state;
 mod storage;
 
 pub use controller::Controller;
+pub use observe::cells::{CELL_REACHABLE_WITHIN, region_resource};
 pub use observe::economy::Economy;
 pub use observe::endpoints::{AddressChange, AddressSet};
 pub use observe::loads::{ConnectedEdges, DrainPhase, DrainProgress, Loads};
 pub use observe::reports::DiscardReason;
+pub use observe::wants::safe_limit;
 pub use protocol::effect::{
-    CanaryPlan, CommandReply, Denial, DenialKind, DetectionLatency, Effect, EventNotification, LeaderClaim,
-    ServerIdentity,
+    CanaryPlan, CommandReply, Denial, DenialKind, DetectionLatency, Effect, EventNotification, HeadProposal,
+    LeaderClaim, ServerIdentity,
 };
 pub use protocol::input::{
-    CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand, DrainOwner,
-    EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand,
-    QueriedFailure, RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState, Ticket,
-    WriteResult,
+    CampaignResult, CanaryEdgeState, Candidate, CellInput, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand,
+    DrainOwner, EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now,
+    OperatorCommand, QueriedFailure, RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState,
+    Ticket, WriteResult,
 };
+pub use state::cell_pods::{replicas_to_run, scaling_term, sync_layouts};
 pub use state::decisions::LastDecision;
-pub use state::model::{AlarmLine, EdgeMeasurements, Model};
+pub use state::model::{AlarmLine, CellSnapshot, EdgeMeasurements, Model};
 pub use state::stages;
 pub use state::what_if::{ForecastMove, PriceChange, WhatIf, WhatIfForecast};
 pub use storage::journal::notification_from_entry;

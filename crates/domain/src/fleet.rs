@@ -1,5 +1,6 @@
 //! The validated fleet configuration. Only `config` and tests construct it.
 
+use crate::cell::Cell;
 use crate::economics::Economics;
 use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
@@ -46,6 +47,10 @@ pub struct Fleet {
     /// Sorted by name.
     pub sidecars: Vec<Sidecar>,
     pub control_plane: Option<ControlPlane>,
+    /// Sorted by name. Empty if one control plane owns everything.
+    pub cells: Vec<Cell>,
+    /// The cell to which [`Self::for_cell`] has reduced this fleet. Never set by the configuration.
+    pub local_cell: Option<Name>,
 }
 
 /// The regions in which Tidegate's servers and their store run. Only checks use it.

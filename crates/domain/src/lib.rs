@@ -6,6 +6,7 @@
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
 pub mod blocker;
+pub mod cell;
 pub mod cost;
 pub mod cost_state;
 pub mod database;
@@ -32,6 +33,7 @@ pub mod upstream;
 pub mod verdict;
 
 pub use blocker::{CandidateRejection, FailoverBlocker};
+pub use cell::{Cell, CellView, Deny};
 pub use cost::{
     CostBreakdown, CostDecision, CostEvaluation, CostLine, CostTerm, CostTerms, MoveBasis, MoveEvidence, StayReason,
 };

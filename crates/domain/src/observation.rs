@@ -278,6 +278,8 @@ pub struct Observations {
     /// The result of the last cost evaluation, including evicted endpoints.
     pub cost: crate::cost::CostEvaluation,
     pub pods: crate::pods::PodView,
+    /// `None` in a fleet without cells.
+    pub cell: Option<crate::cell::CellView>,
     pub intents: crate::intent::Intents,
     /// Wall-clock time, used for freeze windows and expiry.
     pub wall: Wall,

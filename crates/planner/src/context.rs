@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use tables::{demand, permission_bits};
 use tidegate_domain::{
     Backends, ClassIx, ClassSplit, CostDecision, CycleInput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono,
-    MoveKind, Observations, PathFailure, PlannerState, PolicyMask, Region, RegionIx, ServiceIx, Wall,
+    MoveKind, Observations, PathFailure, PlannerState, PolicyMask, RegionIx, ServiceIx, Wall,
 };
 
 /// The status of a service in a region.
@@ -162,7 +162,7 @@ pub(crate) struct PlanningContext<'a> {
     pub(crate) evicting: Vec<bool>,
     /// Group × region.
     rings: Vec<u16>,
-    /// Per region: capacity × safe utilisation.
+    /// Per region: capacity × safe utilisation, or this cell's quota.
     pub(crate) limit: Vec<Load>,
     /// Splits in planning order: by priority, then fewest usable regions, then index.
     pub(crate) sequence: Vec<usize>,
@@ -209,7 +209,6 @@ impl<'a> PlanningContext<'a> {
         let owner = |c: usize, group: usize| {
             (c.into(), group.into(), fleet.classes[c].service, backends.of_class(c.into()) as u32)
         };
-        let safe_limit = |r: &Region| Load::from(r.capacity.0) * Load::from(r.safe_utilisation.get()) * 10_000;
         let mut context = Self {
             q,
             regions,
@@ -228,7 +227,7 @@ impl<'a> PlanningContext<'a> {
             priced: Vec::new(),
             evicting: vec![false; regions],
             rings: Vec::new(),
-            limit: fleet.regions.iter().map(safe_limit).collect(),
+            limit: (0..regions).map(|r| q.view.limit(fleet, r.into()) * 10_000).collect(),
             sequence: Vec::new(),
             width: Vec::new(),
             mode: Vec::new(),
@@ -355,7 +354,12 @@ impl<'a> PlanningContext<'a> {
     /// Permitted by the configuration and by policy for this kind of move.
     #[inline]
     pub(crate) fn may(&self, split: usize, region: RegionIx, kind: MoveKind) -> bool {
-        let bits = self.permissions[self.class_of(split).at() * self.regions + region.at()];
+        self.class_may(self.class_of(split), region, kind)
+    }
+    /// Like [`Self::may`], by class. A cell without client groups has no splits.
+    #[inline]
+    pub(crate) fn class_may(&self, class: ClassIx, region: RegionIx, kind: MoveKind) -> bool {
+        let bits = self.permissions[class.at() * self.regions + region.at()];
         bits & CONFIG != 0 && bits & bit(kind) != 0
     }
     /// Whether the region may have weight: some kind of move is permitted, and the service has an endpoint there.

@@ -56,6 +56,8 @@ pub(crate) enum Receivers {
     FitOrUnknown,
     /// Degraded regions.
     Slow,
+    /// Unknown regions that the active plan already lists, unless the clients cannot reach them.
+    Listed,
     /// Any undrained region, as a last resort.
     Any,
 }
@@ -345,7 +347,7 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
         LocationStatus::Healthy => match pass.to {
             Receivers::Settled => !returning(),
             Receivers::Returning => returning(),
-            Receivers::Slow => false,
+            Receivers::Slow | Receivers::Listed => false,
             Receivers::Fit
             | Receivers::Goal
             | Receivers::GoalIgnoringApis
@@ -354,6 +356,9 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
         },
         // A break-glass drain may go where nothing is known, but not where the clients are known to fail.
         LocationStatus::Unknown if pass.kind == MoveKind::Voluntary && cx.failed_path(split, region).is_some() => false,
+        LocationStatus::Unknown if pass.to == Receivers::Listed => {
+            was_listed(cx, split, region) && cx.failed_path(split, region).is_none()
+        }
         LocationStatus::Unknown => matches!(pass.to, Receivers::FitOrUnknown | Receivers::Any),
         LocationStatus::Degraded => matches!(pass.to, Receivers::Slow | Receivers::Any),
         LocationStatus::Unreachable | LocationStatus::Held | LocationStatus::Down => pass.to == Receivers::Any,
@@ -453,13 +458,15 @@ pub(crate) fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Se
     (Serving::Routed { shed: Bps::clamped(u64::from(ledger.unplaced[split])) }, weights)
 }
 
+/// Whether the active plan, if there is one, has the region in the split's weights or spill order.
+fn was_listed(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    cx.active_split(split).is_none_or(|s| s.share(region) > Bps::ZERO || s.spill.iter().flatten().any(|r| *r == region))
+}
+
 /// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
 /// Those that are known to fail are listed only when nothing else is left, and then last.
 pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
     let mut order = Vec::with_capacity(cx.regions);
-    let was_listed = |r: RegionIx| {
-        cx.active_split(split).is_none_or(|s| s.share(r) > Bps::ZERO || s.spill.iter().any(|ring| ring.contains(&r)))
-    };
     let all_down = cx.mode[split] == SplitMode::AllDown;
     for region in cx.ranked(split).iter().copied() {
         let location = cx.location(split, region);
@@ -467,9 +474,11 @@ pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> V
             LocationStatus::Empty => continue,
             LocationStatus::Down | LocationStatus::Unreachable => false,
             // Losing sight of a region does not bring it back.
-            LocationStatus::Unknown if !cx.q.health.awaits_first_quorum(location.first.at()) => was_listed(region),
+            LocationStatus::Unknown if !cx.q.health.awaits_first_quorum(location.first.at()) => {
+                was_listed(cx, split, region)
+            }
             LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown | LocationStatus::Held => {
-                cx.may_join_spill(split, region) || was_listed(region)
+                cx.may_join_spill(split, region) || was_listed(cx, split, region)
             }
         };
         let open = location.drain.is_none() && !location.starting && cx.may(split, region, MoveKind::Safety);

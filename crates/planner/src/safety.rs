@@ -158,7 +158,9 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
     let unplaced = draft.now.unplaced[split];
     let touched = draft.touched[split];
     let held = cx.is_held(cx.service_of(split)) && !draft.fresh[split] && !draft.vacated[split];
-    if unplaced == 0 || held {
+    // A cell is granted quota for the load that it sheds, and must be able to use it during a hold or a pause too.
+    let has_quotas = cx.q.view.cell.is_some();
+    if unplaced == 0 || (held && !has_quotas) {
         return;
     }
     if draft.fresh[split] {
@@ -176,10 +178,15 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
     for capped in [true, false] {
         left -= draft.now.fill(cx, split, left, pass(capped, Receivers::Settled));
     }
-    left -= preempt(cx, draft, split, left, touched, tail);
+    if !held {
+        left -= preempt(cx, draft, split, left, touched, tail);
+    }
     // Load that would otherwise be shed goes to returning regions immediately, without a ramp.
     left -= draft.now.fill(cx, split, left, pass(false, Receivers::Returning));
     left -= draft.now.fill(cx, split, left, pass(false, Receivers::Slow));
+    if has_quotas {
+        left -= draft.now.fill(cx, split, left, pass(false, Receivers::Listed));
+    }
     if touched || draft.now.worth_filling(cx, split, &row, unplaced, slack) {
         draft.now.unplaced[split] = left;
         draft.touched[split] |= left != unplaced;

@@ -1,15 +1,17 @@
 //! Caches encoded resources between plans, so unchanged ones are not encoded or hashed again.
 //!
-//! The cache is reset when the fleet revision changes. Clusters and listeners are built once per fleet; routes when a
-//! class's outcome for the group changes; an assignment when its split, its service's removed endpoints or their
-//! addresses change. Groups with identical resources share them.
+//! The cache is reset when the fleet changes, by a revision or a deny. Clusters and listeners are built once per fleet;
+//! routes when a class's outcome for the group changes; an assignment when its split, its service's removed endpoints or
+//! their addresses change. Groups with identical resources share them.
 
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
 use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, names, routes, serving, tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_domain::{ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
+use tidegate_domain::{
+    ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Name, Permitted, Plan, Revision, ServiceIx,
+};
 use tidegate_xds::server::{Resource, ResourceError};
 
 /// All encoded resources for one kind of subscriber in one client group.
@@ -45,6 +47,10 @@ pub struct Encoder {
 #[derive(Debug)]
 struct ResourceCache {
     fleet: Revision,
+    /// With `permitted`, what [`Fleet::for_cell`] varies within a revision.
+    cell: Option<Name>,
+    /// By class.
+    permitted: Vec<Permitted>,
     /// In the order of [`Profile::all`].
     profiles: Vec<ProfileCache>,
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
@@ -73,7 +79,7 @@ impl Encoder {
     ) -> Result<Vec<EncodedGroup>, EncodeError> {
         crate::same_fleet(fleet, plan)?;
         self.encoded = 0;
-        let mut cache = match self.cache.take().filter(|cache| cache.fleet == fleet.revision) {
+        let mut cache = match self.cache.take().filter(|cache| cache.is_for(fleet)) {
             Some(cache) => cache,
             None => self.new_cache(fleet)?,
         };
@@ -114,6 +120,8 @@ impl Encoder {
         }
         Ok(ResourceCache {
             fleet: fleet.revision,
+            cell: fleet.local_cell.clone(),
+            permitted: fleet.classes.iter().map(|class| class.permitted.clone()).collect(),
             profiles,
             assignments: BTreeMap::new(),
             excluded: BTreeSet::new(),
@@ -200,6 +208,12 @@ impl Encoder {
 }
 
 impl ResourceCache {
+    fn is_for(&self, fleet: &Fleet) -> bool {
+        self.fleet == fleet.revision
+            && self.cell == fleet.local_cell
+            && self.permitted.iter().eq(fleet.classes.iter().map(|class| &class.permitted))
+    }
+
     /// Evicts the assignments of classes whose pools' addresses changed.
     fn evict_changed_pools(&mut self, fleet: &Fleet, discovered: &Discovered) {
         let changed = fleet.pools().map(|(pool, _)| pool).filter(|pool| {

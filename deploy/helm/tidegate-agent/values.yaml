@@ -12,6 +12,8 @@ fullnameOverride: ""
 cluster: ""
 # Required: the xDS URL of every server, such as https://tidegate-server.tidegate.svc:8401.
 servers: []
+# With cells: the xDS URL of every server of the other cells. The agent connects to these too, and the probers do not.
+otherCellServers: []
 tls:
   # The agent's certificate. Keys: tls.crt, tls.key and ca.crt.
   secretName: tidegate-agent-tls

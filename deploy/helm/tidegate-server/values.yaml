@@ -37,6 +37,8 @@ etcd:
   prefix: tidegate
   # Required with endpoints. Keys: tls.crt, tls.key and ca.crt.
   secretName: ""
+# The name of these servers' Cell document. Needs globalStore.url.
+cell: ""
 globalStore:
   # etcd://HOST:PORT,HOST:PORT/PREFIX or consul://HOST:PORT,HOST:PORT/PREFIX. Default: the servers' own store.
   url: ""

@@ -8,7 +8,9 @@
 //! - `mysql`: faults in a MySQL group, compared with MySQL's defaults.
 //! - `edge`: the proxy's CPU and memory, compared with Envoy, nginx and haproxy.
 //! - `xds`: the server's CPU and memory with many streams.
+//! - `cells`: partitions between cells, and the takeover of a lock.
 
+mod cells;
 mod detection;
 mod edge;
 mod kubernetes;
@@ -44,11 +46,11 @@ const BENCH_SCENARIOS: [&str; 6] =
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge` or `xds`.
+    /// `failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds` or `cells`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
-    /// kills (20); other faults and Patroni get a fraction of that. `mysql`: runs per fault (5). `kubernetes`: samples per row (3). `edge` and
+    /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5). `kubernetes`: samples per row (3). `edge` and
     /// `xds`: interleaved rounds (7 and 21).
     #[arg(long)]
     runs: Option<u32>,
@@ -67,7 +69,7 @@ pub(crate) struct BenchOptions {
     /// Run only this section; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
     /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
     /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row id.
-    /// For `edge` and `xds`: a row id up to its first dot.
+    /// For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or `lock-takeover`.
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
@@ -88,7 +90,7 @@ impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
             "stories" | "kubernetes" => 3,
-            "mysql" => 5,
+            "mysql" | "cells" => 5,
             "edge" => 7,
             "detection" => 12,
             "xds" => 21,
@@ -115,6 +117,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
             "kubernetes" => &kubernetes::ROWS,
             "edge" => &edge::PARTS,
             "xds" => &xds::PARTS,
+            "cells" => &cells::PARTS,
             other => bail!("`--only` does not apply to `bench {other}`"),
         };
         ensure!(known.contains(&part.as_str()), "unknown section `{part}`; expected one of: {}", known.join(", "));
@@ -146,6 +149,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         "kubernetes" => kubernetes::run(&mut runner, &options).await?,
         "edge" => edge::run(&mut runner, &options).await?,
         "xds" => xds::run(&mut runner, &options).await?,
+        "cells" => cells::run(&mut runner, &options).await?,
         other => bail!("unknown benchmark `{other}`; `tidegate-stage bench --help` lists the names"),
     };
     let machine = runner.machine.clone().context("no runs were requested")?;

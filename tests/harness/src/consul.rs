@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Time allowed for an election on a busy host.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The HTTP, server RPC and gossip ports of a server in its own namespace.
-const DEFAULT_PORTS: [u16; 3] = [8500, 8300, 8301];
+pub(crate) const DEFAULT_PORTS: [u16; 3] = [8500, 8300, 8301];
 
 /// Where one server runs.
 #[derive(Debug, Clone)]
@@ -98,7 +98,13 @@ impl Consul {
     /// The `--global-store` value for this datacenter. `prefix` begins with a slash.
     #[must_use]
     pub fn store_url(&self, prefix: &str) -> String {
-        let all: Vec<String> = self.clients().iter().map(ToString::to_string).collect();
+        self.store_url_preferring(0, prefix)
+    }
+
+    /// The `--global-store` value that lists server `i` first.
+    pub(crate) fn store_url_preferring(&self, i: usize, prefix: &str) -> String {
+        let mut all: Vec<String> = self.clients().iter().map(ToString::to_string).collect();
+        all.rotate_left(i);
         format!("consul://{}{prefix}", all.join(","))
     }
 

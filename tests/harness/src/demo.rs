@@ -3,6 +3,7 @@
 pub(crate) mod grpc;
 pub(crate) mod tls;
 
+use crate::cells::{self, CellScenario};
 use crate::cost_scenarios;
 use crate::databases::scenarios::{DatabaseScenario, outcome};
 use crate::deployment::{DeploymentOptions, TestDeployment};
@@ -57,6 +58,7 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> Result<Ve
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
     let names = all.iter().map(|s| s.name).chain(DatabaseScenario::ALL.map(DatabaseScenario::name));
+    let names = names.chain(CellScenario::ALL.map(CellScenario::name));
     let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE]).collect();
     if let Some(unknown) = options.scenarios.iter().find(|name| !names.contains(&name.as_str())) {
         bail!("unknown scenario `{unknown}`; expected one of: {}", names.join(", "));
@@ -73,17 +75,22 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     let requested =
         |name: &str| options.scenarios.iter().any(|n| n == name) || (options.all && options.scenarios.is_empty());
     databases.retain(|s| requested(s.name()));
+    // `--all` leaves these out where packets cannot be dropped.
+    let has_namespaces = nix::unistd::geteuid().is_root() && !options.deployment.loopback;
+    let mut in_cells = CellScenario::ALL.to_vec();
+    in_cells.retain(|s| requested(s.name()) && (has_namespaces || !options.scenarios.is_empty()));
     // Each of these runs on its own deployment.
     let separate: Vec<&str> =
         cost_scenarios::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| requested(name)).collect();
     let has_proxies = !wanted.is_empty() || !separate.is_empty();
-    ensure!(has_proxies || !options.stay, "--stay needs proxies, which database scenarios lack: add another scenario");
+    ensure!(has_proxies || !options.stay, "--stay does not apply to database and cell scenarios: add another scenario");
     ensure_unused(&options.deployment.runs)?;
     let timeline = Timeline::new(options.headless);
     timeline.legend();
     for scenario in &databases {
         scenario.run(&options.deployment.runs, &timeline).await?;
     }
+    cells::run(&in_cells, &options.deployment, &timeline).await?;
     for name in &separate {
         let runner = match *name {
             PODS_MOVE => real_pods::run(&options.deployment, &timeline).await?,
@@ -102,7 +109,7 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     }
     let ok = report(&timeline, &options.deployment.runs, options.json.as_deref())?;
     let seconds = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    let count = counted(wanted.len() + databases.len() + separate.len(), "scenario");
+    let count = counted(wanted.len() + databases.len() + in_cells.len() + separate.len(), "scenario");
     timeline.always(&format!("Ran {count} in {seconds} s."));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.deployment.runs);
@@ -169,7 +176,7 @@ pub(crate) fn report(timeline: &Timeline, runs: &Path, json: Option<&Path>) -> R
 fn ensure_unused(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     let files = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE];
-    let used = files.iter().chain(&cost_scenarios::NAMES).any(|name| dir.join(name).exists());
+    let used = files.iter().chain(&cost_scenarios::NAMES).chain(&cells::FOLDERS).any(|name| dir.join(name).exists());
     ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
 }
@@ -245,6 +252,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
             m.storm.as_ref().map(storm_line),
             m.tls.as_ref().map(tls_line),
             m.grpc.as_ref().map(grpc_line),
+            m.lost_outside_outages.map(|n| format!("{n} requests failed or were shed outside the stated outages")),
         ];
         for line in lines.into_iter().flatten() {
             timeline.always(&format!("  {}: {line}", row.name));

@@ -1,6 +1,7 @@
 //! A running test deployment: backends, reference hosts, probers, servers, proxies, subscribers and load. Processes are
 //! started, killed and restarted by location, so an outage takes down everything located there.
 
+mod cells;
 mod clusters;
 mod control;
 mod machines;
@@ -89,6 +90,18 @@ impl Default for DeploymentOptions {
     }
 }
 
+impl DeploymentOptions {
+    fn interconnect(&self, sites: &[Site], topology: &Topology, fleet: &Fleet) -> Result<Interconnect> {
+        let relay = |delays, loss_bps| Interconnect::Relay { delays, loss_bps, seed: SEED };
+        Ok(match (&self.links, self.servers) {
+            (Some(links), _) => relay(links.delays(sites, topology, fleet)?, links.loss_bps),
+            (None, ControlPlane::Cells { round_trip_ms: ms @ 1.., .. }) => relay(cells::delays(sites, ms), 0),
+            (None, _) if self.loopback => Interconnect::Loopback,
+            (None, _) => Interconnect::Bridge,
+        })
+    }
+}
+
 /// Emulated link latency and loss.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct LinkEmulation {
@@ -139,6 +152,7 @@ pub(crate) struct TestDeployment {
     pub server: ApiClient,
     /// Present when there are several servers.
     pub etcd: Option<Etcd>,
+    pub cells: cells::CellStores,
     pub event_log: Arc<EventLog>,
     pub secrets: Secrets,
     pub envoy: Option<PathBuf>,
@@ -166,19 +180,13 @@ impl TestDeployment {
         let slot = Arc::new(Slot::take(&home())?);
         let paths = create_directories(&slot, &options)?;
         let site_per = if options.links.is_some() { Sites::Region } else { Sites::Provider };
-        let layout = Layout { groups: Groups::of(&config.fleet)?, site_per, control: options.servers };
+        let has_cells = matches!(options.servers, ControlPlane::Cells { .. });
+        let groups = if has_cells { None } else { Some(Groups::of(&config.fleet)?) };
+        let layout = Layout { groups, site_per, control: options.servers };
         // Sites do not depend on the kind of network; only addresses do.
         let draft = lay_out(&config.fleet, &Network::Loopback { slot: slot.number }, &layout)?;
         let sites: Vec<Site> = draft.sites().into_iter().collect();
-        let interconnect = match &options.links {
-            Some(links) => Interconnect::Relay {
-                delays: links.delays(&sites, &draft, &config.fleet)?,
-                loss_bps: links.loss_bps,
-                seed: SEED,
-            },
-            None if options.loopback => Interconnect::Loopback,
-            None => Interconnect::Bridge,
-        };
+        let interconnect = options.interconnect(&sites, &draft, &config.fleet)?;
         let (network, why) = Network::open(&slot, &sites, interconnect)?;
         let mut topology = lay_out(&config.fleet, &network, &layout)?;
         network.assign_addresses(&topology.sites().into_iter().collect::<Vec<_>>())?;
@@ -221,6 +229,7 @@ impl TestDeployment {
             options,
             server,
             etcd: None,
+            cells: cells::CellStores::default(),
             event_log: Arc::new(event_log),
             secrets,
             envoy,
@@ -247,9 +256,7 @@ impl TestDeployment {
     /// Starts everything in order and waits until it responds.
     pub(crate) async fn start_all(&mut self, config: &FleetConfig, timeline: &Timeline) -> Result<()> {
         self.start_backends(config.machines)?;
-        for (name, at) in self.topology.references.clone() {
-            self.start_helper(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
-        }
+        self.start_references()?;
         if self.options.control {
             self.start_control(&config.server_flags, timeline).await?;
         }
@@ -267,8 +274,15 @@ impl TestDeployment {
             self.start_with_spec("subscribers", OUTSIDE, "subscribers", &spec)?;
             self.await_edges().await?;
         }
-        self.start_load().await?;
+        self.start_load("load", OUTSIDE, self.proxies()).await?;
         self.watch_attempts()
+    }
+
+    fn start_references(&mut self) -> Result<()> {
+        for (name, at) in self.topology.references.clone() {
+            self.start_helper(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
+        }
+        Ok(())
     }
 
     fn groups(&self) -> Vec<String> {
@@ -323,12 +337,7 @@ impl TestDeployment {
                     self.start_envoy(&envoy, &proxy, &path, 2)?;
                 }
                 ("envoy" | SIDECAR, Some(envoy)) => {
-                    let path = self.paths.file(&format!("{}.yaml", proxy.name));
-                    let argv = programs::bootstrap(&self.topology, &proxy);
-                    let program = self.paths.program("tidegate")?;
-                    let bootstrap = output(tokio::process::Command::new(program).args(argv)).await?;
-                    std::fs::write(&path, bootstrap)?;
-                    self.start_envoy(&envoy, &proxy, &path, if proxy.name == SIDECAR { 3 } else { 1 })?;
+                    self.start_steered_envoy(&envoy, &self.topology.clone(), &proxy).await?;
                 }
                 ("envoy" | BASELINE_PROXY, None) => continue,
                 _ => self.start(&programs::edge(&self.paths, &self.topology, &proxy)?)?,
@@ -344,9 +353,19 @@ impl TestDeployment {
         Ok(())
     }
 
+    /// Starts an Envoy that the servers of `topology` configure.
+    async fn start_steered_envoy(&mut self, envoy: &Path, topology: &Topology, proxy: &Proxy) -> Result<()> {
+        let path = self.paths.file(&format!("{}.yaml", proxy.name));
+        let mut tidegate = tokio::process::Command::new(self.paths.program("tidegate")?);
+        std::fs::write(&path, output(tidegate.args(programs::bootstrap(topology, proxy))).await?)?;
+        self.start_envoy(envoy, proxy, &path, if proxy.name == SIDECAR { 3 } else { 1 })
+    }
+
     fn start_envoy(&mut self, envoy: &Path, proxy: &Proxy, bootstrap: &Path, base_id: u32) -> Result<()> {
         let id = base_id + u32::from(self.slot.number) * 10;
-        self.start(&self.paths.process(&proxy.name, &proxy.name, envoy.to_owned(), envoy::arguments(bootstrap, id)))
+        // Cell scenarios change the permitted countries under load, so they need the documented drain time.
+        let args = envoy::arguments(bootstrap, id, if proxy.provider.is_some() { 5 } else { 1 });
+        self.start(&self.paths.process(&proxy.name, &proxy.site(), envoy.to_owned(), args))
     }
 
     /// The proxies that run in this deployment.
@@ -387,9 +406,10 @@ impl TestDeployment {
         Ok(())
     }
 
-    async fn start_load(&mut self) -> Result<()> {
+    /// Starts a load generator for `proxies`. Its `name` begins with `load`.
+    async fn start_load(&mut self, name: &str, site: &str, proxies: Vec<Proxy>) -> Result<()> {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
-        let targets = self.proxies().into_iter().map(|p| {
+        let targets = proxies.into_iter().map(|p| {
             let (mut parts, grpc) = (self.topology.class_shares(&p), p.name == SIDECAR);
             // The gRPC service has only the classes that are permitted at its sidecar.
             parts.retain(|part| !(grpc && part.refused));
@@ -408,8 +428,8 @@ impl TestDeployment {
                 parts,
             }
         });
-        let spec = LoadSpec { proxies: targets.collect(), raw: self.options.runs.join("load.jsonl") };
-        self.start_with_spec("load", OUTSIDE, "load", &spec)?;
+        let spec = LoadSpec { proxies: targets.collect(), raw: self.options.runs.join(format!("{name}.jsonl")) };
+        self.start_with_spec(name, site, "load", &spec)?;
         let has_requests = || async { std::fs::metadata(&spec.raw).is_ok_and(|file| file.len() > 2_000).then_some(()) };
         until("the first requests", Duration::from_secs(10), has_requests).await
     }
@@ -547,14 +567,19 @@ impl TestDeployment {
         }
         out
     }
+    /// Closes the standard input of these load generators, which tells them to flush their output and exit.
+    async fn end_loads(&mut self, ends: impl Fn(&str) -> bool) {
+        let loads = self.running.values_mut().filter(|load| ends(&load.spec.name));
+        futures::future::join_all(loads.map(|load| {
+            load.stdin = None;
+            load.wait_for_exit(Duration::from_secs(7))
+        }))
+        .await;
+    }
     /// Stops all processes in order.
     pub(crate) async fn close(mut self) {
         self.tasks.abort_all();
-        if let Some(load) = self.running.get_mut("load") {
-            // Closing stdin tells the load generator to flush its output and exit.
-            load.stdin = None;
-            load.wait_for_exit(Duration::from_secs(7)).await;
-        }
+        self.end_loads(|name| name.starts_with("load")).await;
         for running in self.running.values_mut() {
             running.signal(Signal::SIGCONT);
             running.signal(Signal::SIGTERM);

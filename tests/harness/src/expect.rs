@@ -66,7 +66,9 @@ fn violations(row: &ScenarioRow) -> Vec<String> {
         // Counted from when new weights apply. In `all-down` the old weights are kept, whatever load they cause.
         expect_zero(m.over_limit_ms, "ms during which Tidegate's weights put a region over its limit");
     }
-    if !matches!(row.name.as_str(), "capacity-cascade" | "two-providers" | "control-plane-death") {
+    if let Some(lost) = m.lost_outside_outages {
+        expect_zero(lost, "requests failed or were shed outside the stated outages");
+    } else if !matches!(row.name.as_str(), "capacity-cascade" | "two-providers" | "control-plane-death") {
         expect_zero(m.shed, "requests were shed despite sufficient capacity");
     }
     match row.name.as_str() {

@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn written_fleet_round_trips() {
         let config = example().expect("example");
-        let groups = Groups::of(&config.fleet).expect("groups");
+        let groups = Groups::of(&config.fleet).ok();
         let layout = Layout { groups, site_per: Sites::Provider, control: ControlPlane::Single };
         let topology = lay_out(&config.fleet, &Network::Loopback { slot: 3 }, &layout).expect("topology");
         let loads = BTreeMap::from([("edge-de".to_owned(), 400), ("edge-us".to_owned(), 200)]);

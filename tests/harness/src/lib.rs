@@ -6,6 +6,7 @@
 mod args;
 mod backend;
 mod bench;
+mod cells;
 mod clock;
 pub mod consul;
 mod cost_scenarios;

@@ -180,7 +180,8 @@ async fn send_request(
     share: &ClassShare,
     t_sched_ns: u64,
 ) -> SentRequest {
-    let id = format!("{}-{}", target.name, due.number);
+    // A proxy may get a second generator later in a run.
+    let id = format!("{}-{}-{}", target.name, std::process::id(), due.number);
     let (method, path, body) = if target.grpc {
         (Method::POST, grpc::METHOD, grpc::frame(&id))
     } else if due.post {

@@ -118,6 +118,14 @@ impl Network {
         let drop = ["saddr", "daddr"].map(|end| format!("ip {end} {{ {others} }} drop"));
         self.set_filter(location, &drop, true)
     }
+    /// Like [`Self::drop_between`], but only for TCP connections of which either end uses one of `ports`.
+    pub(crate) fn drop_ports_between(&self, location: &str, others: &[Ipv4Addr], ports: &[u16]) -> Result<()> {
+        let others = others.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
+        let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+        let rule = |end, port| format!("ip {end} {{ {others} }} tcp {port} {{ {ports} }} drop");
+        let rules = ["saddr", "daddr"].map(|end| ["sport", "dport"].map(|port| rule(end, port)));
+        self.set_filter(location, rules.as_flattened(), true)
+    }
     /// Installs or removes the nftables rules `matchers` for packets that enter or leave the sites of `location`.
     fn set_filter(&self, location: &str, matchers: &[String], on: bool) -> Result<()> {
         let Self::Namespaces { slot, sites, .. } = self else { bail!("packets cannot be filtered on loopback") };

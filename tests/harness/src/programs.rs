@@ -106,7 +106,7 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> Result<
         ("--listen-override", format!("{}={}", topology.listener, proxy.address)),
         ("--drain-grace", "2s".to_owned()),
     ];
-    paths.component(&proxy.name, &proxy.name, "edge-proxy", &args, servers(topology))
+    paths.component(&proxy.name, &proxy.site(), "edge-proxy", &args, servers(topology))
 }
 
 pub(crate) fn cluster_agent(

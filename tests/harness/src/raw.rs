@@ -164,6 +164,12 @@ pub(crate) enum MarkKind {
     Noticed { endpoint: String },
     /// The instance is killed.
     Evicted { endpoint: String },
+    /// Begins or ends a time in which requests of a cell scenario may fail.
+    Outage { lasts: bool },
+    /// No request sent from now on may reach this country: from this client group, or from any.
+    Forbidden { country: String, group: Option<String> },
+    /// Requests may reach this country again.
+    Permitted { country: String },
     /// The scenario cannot run on this host.
     Skipped { why: String },
     /// The last mark of a scenario, also written if a step failed.

@@ -1,6 +1,7 @@
 //! Runs scenarios on a deployment: executes each step, writes marks and narrates. Requests are counted separately by
 //! `summary`, from the raw files.
 
+mod cells;
 mod control;
 mod cost;
 mod degraded;
@@ -297,6 +298,7 @@ impl<'a> ScenarioRunner<'a> {
             Step::RestartEdge => self.restart_edge().await?,
             Step::Cost(cost_step) => self.cost_step(cost_step).await?,
             Step::Pods(step) => self.pod_step(step).await?,
+            Step::Cells(scenario) => self.cell_scenario(*scenario).await?,
             Step::Control => self.begin_control_run(),
             Step::SharesSame => {
                 let now = self.splits().await;

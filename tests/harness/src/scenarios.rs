@@ -95,6 +95,8 @@ pub(crate) enum Step {
     Cost(crate::cost_scenarios::CostStep),
     /// Checks or prints the pods of the Kubernetes clusters.
     Pods(crate::pod_scenarios::PodStep),
+    /// Runs a whole scenario of cells.
+    Cells(crate::cells::CellScenario),
     /// Starts the control run, which has no residency rules and so must record forbidden requests.
     Control,
     /// Checks that the shares have not changed since `Before`.

@@ -110,6 +110,9 @@ pub(crate) struct Measures {
     pub over_limit_ms: u64,
     /// Requests rejected deliberately for lack of capacity.
     pub shed: u64,
+    /// In cell scenarios: requests that failed or were shed outside the stated outages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_outside_outages: Option<u64>,
     /// Failed or shed requests of the highest class: the sum of `failed_high_get`, `failed_high_post` and `shed_high`.
     pub failed_high: u64,
     /// GETs that completed or failed more than 200 ms after their scheduled time.

@@ -3,6 +3,7 @@
 //! The only inputs are the marks, the recorded topology, and the records of the generator, backends, server,
 //! subscribers and proxies. They are cross-checked against each other in `integrity`.
 
+mod cells;
 mod cost;
 mod degraded;
 mod demo_tls;
@@ -66,6 +67,7 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
     let databases = crate::databases::scenarios::outcome::rows(dir)?;
     let skipped = real_pods::skipped_row(dir);
     let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::cost_scenarios::NAMES).chain(&[real_pods::PODS_MOVE]);
+    let parts = parts.chain(&crate::cells::FOLDERS);
     let parts: Vec<_> = parts.map(|part| dir.join(part)).filter(|part| part.exists()).collect();
     let mut all = if (databases.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
         RunRecords::read(dir)?.summarise()
@@ -272,6 +274,10 @@ impl RunRecords {
             (m.cost, m.storm) = (self.cost(scenario), self.storm(scenario));
             m.database = self.database.as_ref().and_then(|row| row.measures.database.clone());
             (m.tls, m.grpc) = (self.tls(), self.grpc(scenario));
+            m.lost_outside_outages = self.lost_outside_outages(scenario);
+            // Cells have no common leader.
+            m.servers.take_if(|_| m.lost_outside_outages.is_some());
+            m.forbidden_requests += self.served_against_marks(scenario);
             m.reached_drained = self.reached_drained(scenario);
             m.empty_or_older = self.empty_or_older(scenario);
             m.idle_forbidden_s = self.idle_forbidden_s(scenario);

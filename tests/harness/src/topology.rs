@@ -89,6 +89,9 @@ pub(crate) enum ControlPlane {
     Single,
     /// One server and one etcd member in each provider.
     EachProvider,
+    /// Proxies in each provider, with addresses for both a cell and a server of a stretched etcd. `is_stretched` says
+    /// which of them starts. `round_trip_ms` is added between providers.
+    Cells { is_stretched: bool, round_trip_ms: u64 },
 }
 
 impl ControlPlane {
@@ -98,6 +101,7 @@ impl ControlPlane {
         match self {
             Self::Single => 200,
             Self::EachProvider => 60,
+            Self::Cells { .. } => crate::cells::fleet::RATE,
         }
     }
 }
@@ -105,8 +109,11 @@ impl ControlPlane {
 /// A proxy that Tidegate configures, or the static baseline Envoy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proxy {
-    /// `envoy`, `edge`, `edge-us` or `anchor`. Also the name of its site.
+    /// `envoy`, `edge`, `edge-us` or `anchor`. With cells, `envoy-GROUP` or `edge-GROUP`.
     pub name: String,
+    /// The provider in which it runs, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
     pub group: String,
     /// Jurisdiction in which it runs.
     pub jurisdiction: String,
@@ -114,6 +121,13 @@ pub(crate) struct Proxy {
     pub address: SocketAddr,
     /// Admin address, which serves its statistics.
     pub admin: SocketAddr,
+}
+
+impl Proxy {
+    /// Each proxy has a site of its own.
+    pub(crate) fn site(&self) -> String {
+        self.provider.as_ref().map_or_else(|| self.name.clone(), |provider| format!("{provider}/{}", self.name))
+    }
 }
 
 /// The complete layout. Written to `run.json`, so that a run can be evaluated without the fleet's files.
@@ -164,13 +178,14 @@ mod last {
     pub(super) const VANTAGES: u8 = 20;
     pub(super) const SERVERS: u8 = 40;
     pub(super) const ENDPOINTS: u8 = 50;
+    pub(super) const CELL_PROXIES: u8 = 100;
 }
 
 /// Layout options in addition to the fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Layout {
-    /// The client groups of the DE and the US edges.
-    pub groups: Groups,
+    /// The client groups of the DE and the US edges. With `None`, every group has proxies in its provider.
+    pub groups: Option<Groups>,
     pub site_per: Sites,
     pub control: ControlPlane,
 }
@@ -212,6 +227,7 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> Resu
     let references = references.map(|(i, r)| (r.name.to_string(), at(last::REFERENCES, i, 9000))).collect();
     let proxy = |i: usize, name: &str, group: &(String, String)| Proxy {
         name: name.to_owned(),
+        provider: None,
         group: group.0.clone(),
         jurisdiction: group.1.clone(),
         address: at(last::PROXIES, i, service.listener.port),
@@ -222,18 +238,32 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> Resu
         classes,
         vantages: vantages.collect(),
         references,
-        proxies: vec![
-            proxy(0, "envoy", &groups.de),
-            proxy(1, "edge", &groups.de),
-            proxy(2, "edge-us", &groups.us),
-            proxy(3, "anchor", &groups.de),
-        ],
+        proxies: match groups {
+            Some(Groups { de, us }) => {
+                vec![proxy(0, "envoy", de), proxy(1, "edge", de), proxy(2, "edge-us", us), proxy(3, "anchor", de)]
+            }
+            None => proxies_in_providers(fleet, service.listener.port, at),
+        },
         listener: service.listener.name.to_string(),
         host: service.domains.iter().find(|d| !d.contains('*')).cloned().unwrap_or_else(|| "payroll".to_owned()),
         servers: servers(&regions, *control, at),
         regions,
         tls: None,
     })
+}
+
+/// An Envoy and an edge for each client group. A group's name ends in that of its provider.
+fn proxies_in_providers(fleet: &Fleet, port: u16, at: impl Fn(u8, usize, u16) -> SocketAddr) -> Vec<Proxy> {
+    let all = fleet.groups.iter().flat_map(|group| ["envoy", "edge"].map(|kind| (kind, group)));
+    let proxy = |(i, (kind, group)): (usize, (&str, &tidegate_domain::ClientGroup))| Proxy {
+        name: format!("{kind}-{}", group.name),
+        provider: group.name.as_str().rsplit('-').next().map(str::to_owned),
+        group: group.name.to_string(),
+        jurisdiction: group.jurisdiction.to_string(),
+        address: at(last::CELL_PROXIES, i, port),
+        admin: at(last::CELL_PROXIES, i, 9901),
+    };
+    all.enumerate().map(proxy).collect()
 }
 
 /// One server outside, or one at the first site of each provider that serves.
@@ -253,8 +283,9 @@ fn servers(
         return vec![server("server-1".to_owned(), OUTSIDE, (last::SERVER, 0))];
     }
     let mut out: Vec<ServerAddresses> = Vec::new();
-    for region in regions {
-        let name = format!("server-{}", region.provider);
+    let kinds: &[&str] = if control == ControlPlane::EachProvider { &["server"] } else { &["server", "stretched"] };
+    for (kind, region) in kinds.iter().flat_map(|kind| regions.iter().map(move |region| (kind, region))) {
+        let name = format!("{kind}-{}", region.provider);
         if !out.iter().any(|s| s.name == name) {
             out.push(server(name, &region.site, (last::SERVERS, out.len())));
         }
@@ -332,7 +363,7 @@ impl Topology {
             region.endpoints.values().for_each(|a| put(&region.site, *a));
         }
         self.vantages.iter().for_each(|v| put(&v.site, v.gossip));
-        self.proxies.iter().for_each(|p| put(&p.name, p.address));
+        self.proxies.iter().for_each(|p| put(&p.site(), p.address));
         self.servers.iter().for_each(|s| put(&s.site, s.api));
         self.references.values().for_each(|a| put(OUTSIDE, *a));
         out

@@ -127,7 +127,11 @@ impl World {
                 return self.poll_store(server);
             }
             Effect::Publish { .. } | Effect::Targets(_) | Effect::Notify(_) | Effect::Acked { .. } => return Ok(()),
-            Effect::Detected { .. } | Effect::Reply { .. } | Effect::Stop { .. } | Effect::Canary(_) => return Ok(()),
+            Effect::Detected { .. }
+            | Effect::Reply { .. }
+            | Effect::Stop { .. }
+            | Effect::Canary(_)
+            | Effect::CommitHead(_) => return Ok(()),
         };
         self.work(server, work)
     }

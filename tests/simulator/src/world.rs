@@ -623,6 +623,7 @@ impl World {
                 }
             }
             Effect::Stop { why } => self.monitor.violation(self.now, &format!("the server stopped: {why}")),
+            Effect::CommitHead(_) => self.monitor.violation(self.now, "a fleet without cells used the global store"),
             Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => {
                 self.monitor.violation(self.now, "a single server attempted leader election");
             }

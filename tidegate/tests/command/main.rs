@@ -3,6 +3,7 @@
 
 mod archive;
 mod backtest;
+mod cells;
 mod contexts;
 mod cost;
 mod first_run;
@@ -109,6 +110,8 @@ fn watch_is_rejected_for_writes() {
         "drain aws --reason x",
         "drain aws --reason x --dry-run",
         "restore aws --reason x",
+        "deny NL --reason x",
+        "cell evict aws --reason x",
         "ramp pause --reason x",
         "join-token aws-1 --reason x",
         "automation pause --reason x",

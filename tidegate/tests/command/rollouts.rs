@@ -1,9 +1,10 @@
 //! Tests of `config diff`, `apply`, `history` and `rollback` against a mock server.
 
+use crate::cells::cells;
 use crate::server::{Reply, json, start};
 use crate::{assert_exit, code, fleet, golden, run, run_at, shown, stdout};
 use std::process::Stdio;
-use tidegate_api::{Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
+use tidegate_api::{Cells, Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
 
 /// The example fleet as the active configuration.
 fn live() -> Configuration {
@@ -90,6 +91,14 @@ fn apply_survives_server_restart() {
     assert_exit(&out, 0, "edge-de-1: canary running (the edge has taken it");
     golden("config-apply.json", stdout(&out));
     assert_eq!(requests[..3], ["GET /v1/config", "POST /v1/config/rollouts", "POST /v1/config/rollouts"]);
+}
+
+#[test]
+fn apply_with_cells_reports_the_enforcement_of_its_own_revision() {
+    let previous = || json(&Cells { revision: "eed4364bb840".to_owned(), ..cells(true) });
+    let (out, _) = apply(&["--yes"], vec![|| json(&line(7, "taken", "")), previous, || json(&cells(true))]);
+    let expected = "(rollout 7)\n+ ok revision 000000000007: enforced in all 2 cells\n  disconnected without";
+    assert!(code(&out) == 0 && stdout(&out).contains(expected), "{out:?}");
 }
 
 #[test]

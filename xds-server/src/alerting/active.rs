@@ -21,6 +21,7 @@ pub(crate) struct Key {
 pub(crate) struct OtherProblems {
     pub(crate) database_outages: Vec<String>,
     pub(crate) global_store: Option<String>,
+    pub(crate) cells: Vec<(crate::cells::problems::ProblemKind, String)>,
 }
 
 /// All active alerts, each with its message.
@@ -52,6 +53,13 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
     }
     if let Some(message) = &other.global_store {
         add("TidegateGlobalStoreUnreachable", vec![], message.clone());
+    }
+    for kind in crate::cells::problems::ProblemKind::ALL {
+        let messages: Vec<&str> =
+            other.cells.iter().filter(|(of, _)| *of == kind).map(|(_, text)| text.as_str()).collect();
+        if !messages.is_empty() {
+            add(kind.names().1, vec![], messages.join("; "));
+        }
     }
     if model.is_leaderless() {
         add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());

@@ -271,9 +271,10 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     let term = persist::term(store)?;
     let term = (term, advanced(term, head.at, now));
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
-    if !store.range(DATABASES)?.1.is_empty() || !store.range(LOCKS)?.1.is_empty() {
-        // The records may name former primaries, so invalidate everything that this store issued to database members
-        // and lock owners.
+    if !store.range(DATABASES)?.1.is_empty() || !store.range(LOCKS)?.1.is_empty() || store.get(keys::CELL[0])?.is_some()
+    {
+        // The records may name former primaries, so invalidate everything that this store issued to database members,
+        // lock owners and other cells.
         puts.insert(INCARNATION.to_owned(), term.1.to_be_bytes().to_vec());
     }
     let mut generation = None;

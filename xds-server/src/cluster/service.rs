@@ -98,7 +98,7 @@ fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityEr
 }
 
 /// Formats a status: the server's own message, or the full cause chain of a transport error.
-fn status_message(status: &Status) -> String {
+pub(crate) fn status_message(status: &Status) -> String {
     std::error::Error::source(status)
         .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
 }
@@ -138,6 +138,11 @@ impl Peers {
     pub fn controller(&self) -> Controller {
         let LocalServer { name, api, .. } = self.me.clone();
         if self.store.is_shared() { Controller::clustered(ServerIdentity { name, api }) } else { Controller::new() }
+    }
+
+    /// Connects to a server of another cell.
+    pub(crate) async fn connect(&self, address: &str) -> Result<Channel> {
+        Ok(tidegate_identity::connect(peer_endpoint(address, &self.me)?, self.me.identity.as_deref()).await?)
     }
 
     /// Records a load report from one of this server's edges.

@@ -468,7 +468,7 @@ fn phase(phase: &FailoverPhase) -> &'static str {
 
 /// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
 /// ends.
-fn boot_time() -> Mono {
+pub(crate) fn boot_time() -> Mono {
     let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
     let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));
     Mono(nanos.map_or(0, |(seconds, nanos)| seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))

@@ -1,17 +1,19 @@
 //! The desired state of one cluster, made from the committed plan.
 
-use tidegate_controller::Model;
+use tidegate_controller::{Model, replicas_to_run, scaling_term};
 use tidegate_domain::{Name, PoolIx, Reach, Scaler, WorkloadRole};
 use tidegate_proto::v1::{self, DesiredState, DesiredWorkload};
 
-/// Returns `None` if the fleet has no such cluster. Only the leader sets a term and replicas.
+/// Returns `None` if the fleet has no such cluster. Only the leader sets a term and replicas and, with cells, only that of
+/// the cluster's owner.
 pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
-    let plan = model.plan.as_deref().filter(|plan| model.is_leader && plan.fleet == fleet.revision);
+    let term = scaling_term(model, fleet.kubernetes.clusters[index].region).filter(|_| model.is_leader);
+    let plan = model.plan.as_deref().filter(|plan| term.is_some() && plan.fleet == fleet.revision);
     let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
         .map(|(pool, _)| {
-            let replicas = plan.and_then(|plan| plan.replicas_of(pool));
+            let replicas = plan.and_then(|plan| replicas_to_run(model, pool, plan.replicas_of(pool)));
             (fleet.workload_priority(fleet.placement_of(pool)), workload(model, pool, replicas))
         })
         .collect();
@@ -20,7 +22,7 @@ pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredStat
     workloads.dedup_by(|(_, a), (_, b)| (&a.namespace, &a.deployment) == (&b.namespace, &b.deployment));
     workloads.sort_by_key(|(priority, _)| *priority);
     Some(DesiredState {
-        term: plan.map_or(0, |_| model.term),
+        term: plan.and(term).unwrap_or(0),
         generation: model.generation,
         workloads: workloads.into_iter().map(|(_, workload)| workload).collect(),
     })

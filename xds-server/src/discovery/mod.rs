@@ -112,7 +112,9 @@ impl Discovery {
 
     /// Wakes the agents' streams if `model` may change their desired state.
     pub(crate) fn announce(&self, model: &Arc<Model>) {
-        let key = |m: &Model| (m.term, m.is_leader, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some());
+        let cell = |m: &Model| m.cell.as_ref().map(|cell| Arc::as_ptr(&cell.state));
+        let key =
+            |m: &Model| (m.term, m.is_leader, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some(), cell(m));
         self.model.send_if_modified(|sent| {
             let changed = sent.as_deref().map(key) != Some(key(model));
             if changed {

@@ -11,7 +11,7 @@ use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "global")]
 pub(crate) struct Flags {
-    /// Store for database records and locks, which several groups of servers may share:
+    /// Store for database records, locks and what cells agree on, which several groups of servers may share:
     /// `etcd://HOST:2379,HOST:2379/PREFIX` or `consul://HOST:8500,HOST:8500/PREFIX`. By default, records are in --store.
     #[arg(long, value_name = "etcd://...|consul://...")]
     global_store: Option<String>,
@@ -33,7 +33,7 @@ pub(crate) struct Flags {
     /// Write a backup of the store given by --global-store to this new file, then exit.
     #[arg(long, value_name = "FILE", requires = "global_store", conflicts_with_all = ["restore", "restore_global"])]
     backup_global: Option<PathBuf>,
-    /// Restore the database records and locks from a file of --backup-global or `tidegate store backup` into the unused
+    /// Restore the database records, locks and cells' records from a file of --backup-global or `tidegate store backup` into the unused
     /// store given by --global-store, then exit. Stop all database agents first.
     #[arg(long, value_name = "FILE", requires = "global_store", conflicts_with = "restore")]
     restore_global: Option<PathBuf>,

@@ -14,7 +14,9 @@ pub(crate) async fn watch(app: Arc<App>) {
         let read = tokio::task::spawn_blocking(move || tidegate_global::incarnation(&*store)).await;
         // A store that answers reads but refuses locks stops failover just the same.
         let cause = read.ok().and_then(Result::err).map(|error| error.to_string()).or(app.databases.lock_error());
-        let problem = cause.map(|cause| format!("global store unreachable, so no database can fail over: {cause}"));
+        let effect = if app.flags.cell.is_some() { " and the configuration cannot change" } else { "" };
+        let problem =
+            cause.map(|cause| format!("global store unreachable, so no database can fail over{effect}: {cause}"));
         app.metrics.global_store_unreachable.set(i64::from(problem.is_some()));
         let before = std::mem::replace(&mut *lock(&app.global_problem), problem.clone());
         match (before, problem) {

@@ -31,9 +31,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         alertmanagers: app.paging.statuses(),
         cost: app.market.checks(&model).into_iter().chain(crate::health_query::check(&app)).collect(),
-        unhandled_losses: unhandled_losses(&model.fleet).collect(),
+        unhandled_losses: unhandled_losses(&model.whole_fleet).collect(),
         unwatched_losses,
-        control_plane_declared: model.fleet.control_plane.is_some(),
+        control_plane_declared: model.fleet.control_plane.is_some() || !model.fleet.cells.is_empty(),
     };
     let mut checks = api::checks::checks(&status, &inputs);
     checks.checks.extend(app.retention.warning());

@@ -2,6 +2,7 @@
 
 mod auth;
 mod backup;
+mod cells;
 mod checks;
 mod console;
 mod cost;
@@ -84,6 +85,10 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::members,
         reads::edges,
         reads::databases, locks::locks, kubernetes::clusters, kubernetes::workloads,
+        cells::cells,
+        cells::deny,
+        cells::lift,
+        cells::evict,
         reads::splits,
         fleet::whoami,
         fleet::regions,
@@ -140,6 +145,10 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/databases", get(reads::databases))
         .route("/v1/databases/{name}/orders", post(writes::database))
         .route("/v1/locks", get(locks::locks))
+        .route("/v1/cells", get(cells::cells))
+        .route("/v1/cells/{name}/evict", post(cells::evict))
+        .route("/v1/denies", post(cells::deny))
+        .route("/v1/denies/{id}/lift", post(cells::lift))
         .route("/v1/clusters", get(kubernetes::clusters))
         .route("/v1/workloads", get(kubernetes::workloads))
         .route("/v1/splits", get(reads::splits))
@@ -212,6 +221,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
             gossip,
             servers,
             components,
+            cell_problems: &model.map(|model| crate::cells::problems::all(&app, model)).unwrap_or_default(),
         })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))

@@ -1,6 +1,7 @@
 //! Converts the controller's snapshot to API responses.
 
 use crate::app::App;
+use crate::cells::render::Snapshot;
 use crate::{clock, outages};
 use std::sync::Arc;
 use tidegate_api as api;
@@ -23,7 +24,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     // Judge the reports first, because they age while the losses are planned.
     let unwatched = outages::unwatched_losses(model, clock::mono());
     let is_watched = unwatched.is_empty();
-    let mut unprotected: Vec<String> = unhandled_losses(&model.fleet).chain(unwatched).collect();
+    let mut unprotected: Vec<String> = unhandled_losses(&model.whole_fleet).chain(unwatched).collect();
     if plan_losses {
         unprotected.extend(super::protection::unprotected(app, model).await);
     }
@@ -40,6 +41,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     alarms.extend(app.misplaced.load().iter().cloned());
     alarms.extend(crate::lock(&app.global_problem).clone());
     alarms.extend(app.databases.alarms(model));
+    alarms.extend(crate::cells::problems::all(app, model).into_iter().map(|(_, message)| message));
     let leader_status = leader(app, model);
     let can_decide =
         model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
@@ -103,8 +105,11 @@ pub(super) fn decision_line(model: &Model) -> Option<api::DecisionLine> {
 
 pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState {
     let fleet = &model.fleet;
-    let DrainProgress { phase, left, milli_rps, open, waits } =
+    let DrainProgress { phase, left, milli_rps, open, mut waits } =
         model.drain_progress(drain, &app.peers.connected(), clock::mono());
+    let elsewhere = Snapshot::of(model).map(|cells| cells.drain_waits(drain.id)).unwrap_or_default();
+    let phase = if phase == DrainPhase::Done && !elsewhere.is_empty() { DrainPhase::Emptying } else { phase };
+    waits.extend(elsewhere);
     let left = left.into_iter().map(|(class, group, share)| api::ClassShare {
         class: fleet.class_name(class),
         group: fleet.groups[group.at()].name.to_string(),

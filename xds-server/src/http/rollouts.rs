@@ -206,14 +206,14 @@ async fn narrowing_step(
     let found = tokio::task::spawn_blocking(move || {
         let denies_more = !is_same_policy && {
             let mask = new.bundle.mask(&new.fleet, None).mask;
-            !lifted_denials((&new.fleet, &mask), (&old.fleet, &old.mask)).is_empty()
+            !lifted_denials((&new.fleet, &mask), (&old.whole_fleet, &old.mask)).is_empty()
         };
-        Narrowing::between(&old.fleet, &new.fleet, denies_more).map(|narrowing| (narrowing, old, new))
+        Narrowing::between(&old.whole_fleet, &new.fleet, denies_more).map(|narrowing| (narrowing, old, new))
     });
     let Some((narrowing, old, new)) = found.await.map_err(|e| task_failed(&e))? else { return Ok(NarrowingStep::None) };
     let narrowed = read(app, move |store| {
         let sources = persist::documents(store)?.unwrap_or_default();
-        Ok(narrowing.apply((&old.fleet, &sources), (&new.fleet, &new.sources)))
+        Ok(narrowing.apply((&old.whole_fleet, &sources), (&new.fleet, &new.sources)))
     });
     let Some(narrowed) = narrowed.await? else { return Ok(NarrowingStep::Inseparable) };
     let documents = configuration(narrowed.fleet.revision, narrowed.sources).0.documents;

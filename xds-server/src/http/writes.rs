@@ -276,7 +276,7 @@ pub(super) async fn prepare(
     model: &Arc<Model>,
     options: ReloadCommand,
 ) -> Result<(ReloadCommand, Vec<String>), Box<ApiError>> {
-    let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.fleet));
+    let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.whole_fleet));
     let widenings_refused = app.metrics.widenings_refused.clone();
     let read = tokio::task::spawn_blocking(move || {
         let loaded = match (documents.is_empty(), dir) {

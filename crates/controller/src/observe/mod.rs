@@ -2,6 +2,7 @@
 
 pub(crate) mod baseline;
 pub(crate) mod canary;
+pub(crate) mod cells;
 pub(crate) mod clusters;
 pub(crate) mod config_diff;
 pub(crate) mod demand;
@@ -20,4 +21,5 @@ pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;
 pub(crate) mod sorted;
+pub(crate) mod wants;
 pub(crate) mod window;

@@ -1,5 +1,6 @@
 //! All observations of one server, and the view of them that the planner reads.
 
+use crate::observe::cells::CellObservations;
 use crate::observe::clusters::Clusters;
 use crate::observe::demand::Demand;
 use crate::observe::economy::Economy;
@@ -30,6 +31,7 @@ pub(crate) struct Observers {
     pub(crate) clusters: Clusters,
     /// Gossip members reachable from this server.
     pub(crate) members: Members,
+    pub(crate) cells: CellObservations,
 }
 
 impl Observers {
@@ -128,6 +130,7 @@ impl Observers {
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
+            cell: None,
             intents: intents.clone(),
             wall: now.wall,
         }

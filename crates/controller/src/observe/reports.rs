@@ -4,7 +4,7 @@ use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::input::IncomingReport;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageReport,
+    Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageIx, VantageReport,
 };
 
 /// Why a report was discarded. The variant names are values of a metric label.
@@ -73,6 +73,8 @@ impl TargetMapping {
 pub(crate) struct Reports {
     pub(crate) newest: Vec<Option<VantageReport>>,
     pub(crate) discarded: BTreeMap<DiscardReason, u64>,
+    /// The probers that a leader must hear: those of its cell, or all.
+    pub(crate) essential: Vec<VantageIx>,
     /// When each vantage first reported each failure.
     pub(crate) onsets: FailureOnsets,
     previous_mapping: Option<TargetMapping>,
@@ -86,6 +88,10 @@ impl Reports {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
         self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
         self.onsets.reset(new, &self.newest);
+        self.essential = match new.own_cell() {
+            Some(cell) => new.probers_of(cell).collect(),
+            None => (0..new.vantages.len()).map(VantageIx::from).collect(),
+        };
     }
 
     /// Returns the stored reports, mapped to the indexes of `new`.

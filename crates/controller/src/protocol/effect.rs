@@ -1,7 +1,9 @@
 //! Effects that the I/O task executes for the controller. The effects of one input run in order.
 
 use crate::protocol::input::Ticket;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use tidegate_cells::{CellState, HeadChange};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
 use tidegate_store::record::{BlobHash, LeaderRow};
 
@@ -69,8 +71,20 @@ pub enum Effect {
     /// This server lost its term and is now a follower. Read the leader row and the persisted state as at startup, then
     /// reply with `Input::Leader` and `Input::Followed`.
     Follow,
+    /// Commit a change in the global store, then reply with `Input::HeadCommitted`.
+    CommitHead(Box<HeadProposal>),
     /// Another server has taken over this standalone server's store. Stop deciding.
     Stop { why: String },
+}
+
+/// The arguments of [`tidegate_cells::global::commit`].
+#[derive(Debug)]
+pub struct HeadProposal {
+    pub number: u64,
+    pub state: Arc<CellState>,
+    pub agreeing: BTreeSet<String>,
+    pub change: HeadChange,
+    pub documents: Option<Vec<u8>>,
 }
 
 /// A server's name and operator API address.

@@ -1,7 +1,11 @@
 //! The controller's inputs, as one closed enum. The I/O task supplies the timestamps.
 
 use crate::policy::Bundle;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use tidegate_cells::global::GlobalError;
+use tidegate_cells::workers::Layout;
+use tidegate_cells::{Acknowledged, CellState, Head, Message};
 use tidegate_domain::{
     AvailableReading, DeploymentName, EndpointIx, Fleet, Millis, Mono, Name, PoolObservation, ProbeFailure, Revision,
     RttClass, TargetState, VantageHealth, Wall,
@@ -227,6 +231,41 @@ pub enum OperatorCommand {
         /// Rollout id. `None` means the running canary.
         id: Option<u64>,
     },
+    /// Forbid a country in every cell, at once.
+    Deny {
+        country: String,
+        /// A service or a class. `None` covers every class.
+        scope: Option<String>,
+        dry_run: bool,
+    },
+    /// End a deny.
+    Lift { deny: String },
+    /// Stop waiting for a cell, and free its quota.
+    Evict { cell: String },
+}
+
+/// News for a server that belongs to a cell.
+#[derive(Debug)]
+pub enum CellInput {
+    /// An exchange with a server of another cell.
+    Gossip {
+        /// `None` if that server has sent the same before.
+        message: Option<Box<Message>>,
+        /// The time since it heard each cell, its own included.
+        ages: Vec<(String, Millis)>,
+    },
+    /// A head that is newer than the adopted one, with its configuration if this cell runs another.
+    Head(Box<Head>, Option<Candidate>),
+    GlobalStore {
+        answers: bool,
+    },
+    /// The generation that all edges of this cell have acknowledged, if they have.
+    Acknowledged(Option<(u64, Acknowledged)>),
+    Layouts {
+        /// By worker. `None` if they cannot be read.
+        layouts: Option<BTreeMap<String, Layout>>,
+        holds_lock: bool,
+    },
 }
 
 /// A request to drain a location. Once accepted, it is stored as a [`tidegate_domain::Drain`].
@@ -319,6 +358,11 @@ impl OperatorCommand {
                 };
                 format!("an override ({state}) for the API of {provider}")
             }
+            Self::Deny { country, scope, dry_run } => {
+                preview(*dry_run, format!("the deny of {}", target(country, scope)))
+            }
+            Self::Lift { deny } => format!("the lift of deny {deny}"),
+            Self::Evict { cell } => format!("the eviction of cell {cell}"),
             Self::Withdraw { .. } => "the withdrawal of a canary".to_owned(),
             Self::Ramp(RampCommand::Pause) => "a pause of the ramps".to_owned(),
             Self::Ramp(RampCommand::Resume) => "a resumption of the ramps".to_owned(),
@@ -502,6 +546,12 @@ pub enum Input {
         number: u64,
         answer: WriteResult,
     },
+    Cell(CellInput),
+    /// The result of the [`crate::Effect::CommitHead`] with this number.
+    HeadCommitted {
+        number: u64,
+        result: Result<Box<Head>, GlobalError>,
+    },
     /// The requested deadline or a regular tick has passed.
     Tick,
 }
@@ -528,6 +578,10 @@ pub struct LoadedState {
     pub canary: Option<(CommittedPlan, Fleet)>,
     /// Root of the stored documents.
     pub documents: Option<BlobHash>,
+    /// The state of this server's cell, if the store has one.
+    pub cell: Option<CellState>,
+    /// Rises when the store is restored.
+    pub store_incarnation: u64,
     /// The fleet to run: from the directory, or from the store if the directory has errors.
     pub candidate: Candidate,
     /// The server's software version.

@@ -170,12 +170,18 @@ impl Committer {
         &mut self,
         number: u64,
         head: &HeadRead,
+        is_standalone: bool,
         out: &mut Outbox,
         now: Now,
     ) -> Option<CommitOutcome> {
         let mut pending = self.pending.take_if(|p| p.number == number && p.phase == WritePhase::ReadingHead)?;
+        // A write without journal entries leaves the end's value as it was, and so does a takeover.
+        let is_ambiguous = pending.cell.is_some() && pending.end == out.journal.end;
+        let is_written = |revision: u64| !is_ambiguous || (is_standalone && revision != self.end_revision);
         Some(match head {
-            HeadRead::Found { end, revision } if *end == pending.end => self.on_committed(pending, *revision),
+            HeadRead::Found { end, revision } if *end == pending.end && is_written(*revision) => {
+                self.on_committed(pending, *revision)
+            }
             HeadRead::Found { revision, .. } if *revision == self.end_revision => {
                 let message = "the last write was not persisted";
                 self.on_write_failed(pending, DenialKind::Unavailable, message, out, now)

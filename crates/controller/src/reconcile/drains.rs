@@ -37,8 +37,7 @@ pub(crate) fn request_drain(
         let why = format!("{} drains are already active", intents::DRAINS_MAX);
         return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
-    // The journal sequence grows with every persisted drain, so ids are unique.
-    let (id, at) = own.map_or((cx.journal.end.sequence + 1, now.wall), |d| (d.id, d.at));
+    let (id, at) = own.map_or((next_id(cx, fleet), now.wall), |d| (d.id, d.at));
     let (grace, reason) = (command.grace, clip(&requester.reason, REASON_MAX));
     let mut drain = Drain { id, scope, service, until, grace, break_glass, reason, by, at };
     let (mut messages, plans) = match own {
@@ -67,6 +66,16 @@ pub(crate) fn request_drain(
     intents.drains.sort_by_key(|d| d.id);
     let answer = CommandReply { id, messages, plans, changed: true };
     Ok(CommandAction::set_intents(intents, vec![requester.event(kind)], answer))
+}
+
+/// The journal sequence grows with every persisted drain, so ids are unique. With cells, the last two digits name the cell.
+fn next_id(cx: Context, fleet: &Fleet) -> u64 {
+    let next = cx.journal.end.sequence + 1;
+    let newest = cx.current.intents.drains.iter().map(|drain| drain.id).max().unwrap_or(0);
+    match fleet.cells.iter().position(|cell| Some(&cell.name) == fleet.local_cell.as_ref()) {
+        Some(cell) => next.max(newest / 100 + 1) * 100 + cell as u64,
+        None => next.max(newest + 1),
+    }
 }
 
 /// Checks a drain against the safety rules, and returns a description of its steps and its final plan. A drain of a

@@ -164,10 +164,10 @@ impl Election {
         Some(Denial::new(DenialKind::NotLeader, why, remedy))
     }
 
-    /// Whether at least half of the fleet's probers have reported recently.
+    /// Whether at least half of the essential probers have reported recently.
     fn has_prober_reports(reports: &Reports, now: Now) -> bool {
-        let recent = reports.newest.iter().flatten().filter(|r| r.arrived + PROBER_SILENCE >= now.mono);
-        recent.count() * 2 >= reports.newest.len()
+        let newest = reports.essential.iter().filter_map(|vantage| reports.newest[vantage.at()].as_ref());
+        newest.filter(|r| r.arrived + PROBER_SILENCE >= now.mono).count() * 2 >= reports.essential.len()
     }
 
     /// Sends a heartbeat or attempts a takeover if one is due. A leader cut off from its probers cannot see outages, so

@@ -67,7 +67,7 @@ impl Findings {
             onsets.record_edges(view, now);
         }
         let (demand, traffic, endpoints) = (view.measured_demand.clone(), view.traffic.clone(), view.endpoints.clone());
-        let measurements = EdgeMeasurements { demand, traffic, endpoints };
+        let measurements = EdgeMeasurements { demand, cell: view.cell.clone(), traffic, endpoints };
         self.edge_measurements = Arc::new(if config_changes { EdgeMeasurements::default() } else { measurements });
     }
 

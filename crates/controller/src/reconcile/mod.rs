@@ -2,6 +2,8 @@
 //! them in order.
 
 pub(crate) mod admission;
+pub(crate) mod cell;
+pub(crate) mod cell_requests;
 pub(crate) mod committer;
 pub(crate) mod cycle;
 pub(crate) mod drains;

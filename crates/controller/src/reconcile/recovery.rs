@@ -19,7 +19,7 @@ pub(crate) fn configuration(
 ) -> (Arc<Fleet>, Arc<PolicyMask>) {
     if let Some(live) = current.live.as_ref().filter(|_| stored.is_none() && !current.documents.is_empty()) {
         current.documents_stored = false;
-        return (Arc::clone(&live.fleet), Arc::clone(&live.mask));
+        return (Arc::clone(&live.whole), Arc::clone(&live.mask));
     }
     let Candidate { fleet, bundle, sources } = candidate;
     let root = persist::root_of(&sources);

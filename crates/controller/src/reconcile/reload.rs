@@ -4,10 +4,11 @@ use crate::observe::canary;
 use crate::observe::config_diff::{self, ChangedItem};
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{Candidate, ConnectedEdge, Now, ReloadCommand, RolloutMode};
+use crate::reconcile::cell_requests;
 use crate::reconcile::rollouts::Rollouts;
 use crate::state::change::{CommandAction, ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
-use crate::state::current::ActiveConfig;
+use crate::state::current::{ActiveConfig, own_part};
 use crate::state::intents::{REASON_MAX, SUBJECT_MAX};
 use crate::state::stages::{self, CanaryEvent};
 use crate::storage::journal::{clip, event};
@@ -53,11 +54,16 @@ pub(crate) fn request_reload(
     let mask = Arc::new(outcome.mask);
     check_comparison(&command, live)?;
     let ReloadCommand { candidate, yes_remove, accept_gap, changes, mode, dry_run, .. } = command;
-    let Candidate { fleet, sources, .. } = candidate;
+    let Candidate { fleet: whole, sources, .. } = candidate;
+    let fleet = own_part(&whole, cx.current.cell.as_deref());
     if fleet.revision == live.fleet.revision && mask == live.mask {
         // Released CLIs choose the exit code of a dry run by the words "hold already".
         let message = format!("nothing to change: revision {} and its policy hold already", fleet.revision);
         return Ok(CommandAction::unchanged(message));
+    }
+    let needs_head = needs_head(live, &whole);
+    if needs_head {
+        cell_requests::check_configuration(cx, &live.whole, &whole, dry_run)?;
     }
     let mut changed = config_diff::between(&live.fleet, &fleet);
     let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &mode, now)?;
@@ -66,17 +72,18 @@ pub(crate) fn request_reload(
         .filter(|(name, changed)| *changed && *name != edge.profile);
     changed.extend(other_sidecars.map(|(what, _)| ChangedItem { what, exercised_by: None }));
     let stranded = super::stranded::warnings(cx, live, &fleet, &mask, now);
-    let gaps = tidegate_planner::gaps(&fleet, &mask);
+    let gaps = tidegate_planner::gaps(&whole, &mask);
     if !gaps.is_empty() && !accept_gap {
         let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
         let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
         return Err(Denial { details: [stranded, gaps].concat(), ..Denial::new(DenialKind::Gap, why, remedy) });
     }
-    let lifted = crate::policy::lifted_denials((&live.fleet, &live.mask), (&fleet, &mask));
+    let lifted = crate::policy::lifted_denials((&live.whole, &live.mask), (&whole, &mask));
     let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
     let changes = [widens.clone(), changes].concat();
     let row = new_rollout(cx, live, &fleet.revision, &sources, requester, (changes, edge), now)?;
-    let config_change = ConfigSwitch { live: ActiveConfig { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
+    let config_change =
+        ConfigSwitch { live: ActiveConfig { fleet, whole, mask, gaps: Arc::new(gaps) }, documents: sources };
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens.into_iter().chain(stranded));
@@ -87,10 +94,32 @@ pub(crate) fn request_reload(
     if dry_run {
         return Ok(CommandAction::Reply(CommandReply::unchanged(answer.messages)));
     }
-    if validated.row.edge.is_empty() {
-        return Ok(CommandAction::Persist(Box::new(change), answer));
-    }
-    Ok(CommandAction::Canary(Box::new((validated, change)), answer))
+    Ok(match (validated.row.edge.is_empty(), needs_head) {
+        (true, true) => cell_requests::propose_configuration(validated, requester, answer),
+        (true, false) => CommandAction::Persist(Box::new(change), answer),
+        (false, _) => CommandAction::Canary(Box::new((validated, change)), answer),
+    })
+}
+
+/// Whether the change from `live` to `new` must be committed in the global store.
+pub(crate) fn needs_head(live: &ActiveConfig, new: &Fleet) -> bool {
+    !live.whole.cells.is_empty() || !new.cells.is_empty()
+}
+
+/// Prepares a configuration that another cell has checked and committed.
+pub(super) fn committed_elsewhere(
+    cx: Context,
+    live: &ActiveConfig,
+    Candidate { fleet: whole, bundle, sources }: Candidate,
+    requester: &Requester,
+    now: Now,
+) -> Result<ValidatedConfig, Denial> {
+    let mask = Arc::new(bundle.mask(&whole, None).mask);
+    let (fleet, gaps) = (own_part(&whole, cx.current.cell.as_deref()), Arc::new(tidegate_planner::gaps(&whole, &mask)));
+    let row = new_rollout(cx, live, &whole.revision, &sources, requester, Default::default(), now)?;
+    let row = Rollout { why: "another cell committed it".to_owned(), ..row };
+    let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, mask, gaps }, documents: sources };
+    Ok(ValidatedConfig { config_change, row, yes_remove: false, accept_gap: false })
 }
 
 /// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
@@ -173,7 +202,7 @@ fn new_rollout(
 }
 
 /// Builds the change that applies a configuration to all edges, and its reply.
-fn apply_config_change(
+pub(super) fn apply_config_change(
     cx: Context,
     live: &ActiveConfig,
     requester: &Requester,
@@ -198,11 +227,11 @@ fn apply_config_change(
     let answer = CommandReply::applied(row.id, messages);
     let rollout = Some(Rollout { stage: Complete, ended: Some(now.wall), ..row });
     let (config_change, intents) = (Some(config_change), Some(intents));
-    (StateChange { config_change, intents, rollout, events, reply: None }, answer)
+    (StateChange { config_change, intents, rollout, events, ..StateChange::default() }, answer)
 }
 
-/// The change that promotes a canary to all edges, once it has passed.
-pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<StateChange> {
+/// Promotes a canary to all edges, once it has passed.
+pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<(Requester, CommandAction)> {
     let mut validated = rollouts.canary.as_ref().filter(|canary| canary.passes)?.config.clone();
     let live = cx.current.live.as_ref()?;
     let Rollout { by, reason, to, .. } = &validated.row;
@@ -211,8 +240,12 @@ pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<St
     validated.row.why =
         stages::next(validated.row.stage, CanaryEvent::Healthy).map_or("", |step| step.message).to_owned();
     let Rollout { id, to, edge, why: message, decision, .. } = validated.row.clone();
+    if needs_head(live, &validated.config_change.live.whole) {
+        let action = cell_requests::propose_configuration(validated, &requester, CommandReply::applied(id, Vec::new()));
+        return Some((requester, action));
+    }
     let (mut change, answer) = apply_config_change(cx, live, &requester, validated, now);
     let kind = EventKind::RolloutMoved { id, to, edge, stage: Complete, message };
     change.events.push(Event { decision: Some(decision), ..event("server", "", kind) });
-    Some(StateChange { reply: Some((requester, answer)), ..change })
+    Some((requester, CommandAction::Persist(Box::new(change), answer)))
 }

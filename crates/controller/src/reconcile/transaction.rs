@@ -7,8 +7,9 @@ use crate::state::change::{ConfigSwitch, Requester, StateChange, ValidatedConfig
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
 use crate::storage::journal::{Draft, clip};
-use crate::storage::keys;
+use crate::storage::{keys, persist};
 use std::sync::Arc;
+use tidegate_cells::CellState;
 use tidegate_domain::RolloutStage::CanarySent;
 use tidegate_domain::{CycleInput, CycleOutput, Fleet, Intents, Mono, Move, MoveKind, Plan};
 use tidegate_store::record::{
@@ -39,6 +40,7 @@ pub(crate) struct PendingWrite {
     pub(crate) notifications: Vec<EventNotification>,
     pub(crate) config_change: Option<ConfigSwitch>,
     pub(crate) intents: Option<Intents>,
+    pub(crate) cell: Option<Arc<CellState>>,
     pub(crate) output: Option<CycleOutput>,
     pub(crate) decision: Option<Decision>,
     /// The canary to start.
@@ -120,7 +122,7 @@ pub(crate) fn prepare(
     outcome: CycleOutcome,
     now: Now,
 ) -> Result<Transaction, Box<EncodeFailure>> {
-    let StateChange { config_change, intents, rollout, events, reply } = change;
+    let StateChange { config_change, intents, cell, rollout, events, reply } = change;
     // If the store was wiped while this server ran, the intents must be written again.
     let intents = intents.or_else(|| (!cx.current.intents_stored).then(|| cx.current.intents.clone()));
     let mut draft = cx.journal.draft(now, events);
@@ -128,9 +130,10 @@ pub(crate) fn prepare(
         Ok(filled) => filled,
         Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
     };
+    draft.puts.extend(cell.iter().flat_map(|cell| persist::cell_rows(cell)));
     let (cycled, safety, rows) = (outcome.input.now, outcome.safety, rollout.into_iter().collect());
     let output = Some(outcome.output);
-    let pending = PendingWrite { config_change, intents, output, cycled, reply, safety, rows, ..filled };
+    let pending = PendingWrite { config_change, intents, cell, output, cycled, reply, safety, rows, ..filled };
     Ok(Transaction { draft, blobs, pending })
 }
 

@@ -3,9 +3,12 @@
 use crate::protocol::effect::{CommandReply, Denial, Effect};
 use crate::protocol::input::{Now, OperatorCommand, Ticket};
 use crate::state::current::ActiveConfig;
-use crate::storage::journal::event;
+use crate::state::intents::{REASON_MAX, SUBJECT_MAX};
+use crate::storage::journal::{clip, event};
 use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use tidegate_cells::{Author, CellState, HeadChange};
 use tidegate_domain::Intents;
 use tidegate_store::record::{Event, EventKind, Rollout};
 
@@ -24,6 +27,10 @@ impl Requester {
     /// A journal event that this caller caused.
     pub(crate) fn event(&self, kind: EventKind) -> Event {
         event(&self.by, &self.reason, kind)
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        Author { by: clip(&self.by, SUBJECT_MAX), reason: clip(&self.reason, REASON_MAX) }
     }
 
     pub(crate) fn grant(&self, answer: CommandReply, out: &mut Outbox) {
@@ -54,6 +61,8 @@ pub(crate) enum CommandAction {
     /// Start a canary on one edge, then reply. The `StateChange` is what applying the configuration to all edges
     /// would change.
     Canary(Box<(ValidatedConfig, StateChange)>, CommandReply),
+    /// Commit the change in the global store, and reply once this cell has adopted it.
+    Propose(Box<(HeadChange, Option<ValidatedConfig>)>, CommandReply),
 }
 
 impl CommandAction {
@@ -73,6 +82,7 @@ impl CommandAction {
 pub(crate) struct StateChange {
     pub(crate) config_change: Option<ConfigSwitch>,
     pub(crate) intents: Option<Intents>,
+    pub(crate) cell: Option<Arc<CellState>>,
     /// The rollout row, if the configuration changes.
     pub(crate) rollout: Option<Rollout>,
     /// Events that are written and announced only together with the change.

@@ -21,12 +21,21 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// The planner's view of the observations, under `intents`.
     pub(crate) fn view(&self, intents: &Intents, now: Now) -> Observations {
+        let mut view = self.whole_view(intents, now);
+        if let (Some(fleet), Some(cell)) = (self.current.fleet(), &self.current.cell) {
+            self.observed.cells.restrict(&mut view, fleet, cell, self.current.state.plan.as_ref());
+        }
+        view
+    }
+
+    /// Like [`Self::view`], with the capacity and pods of all cells.
+    pub(crate) fn whole_view(&self, intents: &Intents, now: Now) -> Observations {
         self.observed.view(self.current.fleet(), intents, self.decisions.is_acknowledged(), now)
     }
 
     /// The planner's input with `change` applied, and the configuration that it uses.
     pub(crate) fn cycle_input(&self, old: &ActiveConfig, change: &StateChange, now: Now) -> (CycleInput, ActiveConfig) {
-        let mut view = self.view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
+        let mut view = self.whole_view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
         let (live, state) = match &change.config_change {
             None => (old.clone(), (*self.current.state).clone()),
             Some(ConfigSwitch { live: new, .. }) => {
@@ -44,6 +53,9 @@ impl Context<'_> {
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }
         };
+        if let Some(cell) = change.cell.as_ref().or(self.current.cell.as_ref()) {
+            self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
+        }
         let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));
         (CycleInput { fleet, mask, state, view, now: now.mono }, live)
     }

@@ -5,16 +5,29 @@ use crate::state::intents::{self, Override};
 use crate::storage::outbox::Outbox;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, PlannerState, PolicyMask};
+use tidegate_cells::{CellState, Phase};
+use tidegate_domain::{Deny, Fleet, Intents, Name, PlannerState, PolicyMask};
 use tidegate_store::record::EventKind;
 
 /// The active fleet, its policy mask, and data derived from both.
 #[derive(Debug, Clone)]
 pub(crate) struct ActiveConfig {
+    /// The fleet to plan for. With cells, it is this cell's part of `whole`, without the denied countries.
     pub(crate) fleet: Arc<Fleet>,
+    /// The fleet as it is configured.
+    pub(crate) whole: Arc<Fleet>,
     pub(crate) mask: Arc<PolicyMask>,
     /// Descriptions of the failures for which no plan serves all demand.
     pub(crate) gaps: Arc<Vec<String>>,
+}
+
+/// The fleet that a server with this cell state plans for.
+pub(crate) fn own_part(whole: &Arc<Fleet>, cell: Option<&CellState>) -> Arc<Fleet> {
+    let part = cell.filter(|_| !whole.cells.is_empty()).and_then(|cell| {
+        let denies: Vec<Deny> = cell.denies().map(|(.., deny)| deny).collect();
+        Some(whole.for_cell(&Name::new(&cell.name).ok()?, &denies))
+    });
+    part.map_or_else(|| Arc::clone(whole), Arc::new)
 }
 
 /// The state that the next cycle starts from.
@@ -24,6 +37,8 @@ pub(crate) struct Current {
     /// Shared with the read snapshot built after every step.
     pub(crate) state: Arc<PlannerState>,
     pub(crate) intents: Intents,
+    /// `None` unless this server was given the name of a cell.
+    pub(crate) cell: Option<Arc<CellState>>,
     pub(crate) documents_stored: bool,
     /// Whether the store holds the intents, or there have never been any.
     pub(crate) intents_stored: bool,
@@ -36,6 +51,11 @@ impl Current {
     /// The fleet in effect; none before the store is loaded.
     pub(crate) fn fleet(&self) -> Option<&Fleet> {
         self.live.as_ref().map(|live| &*live.fleet)
+    }
+
+    /// The state of this server's cell, if the fleet has cells.
+    pub(crate) fn own_cell(&self) -> Option<&Arc<CellState>> {
+        self.cell.as_ref().filter(|cell| cell.phase != Phase::Standalone)
     }
 
     /// Announces, once each, overrides that expire within 15 minutes.

@@ -12,7 +12,7 @@ use tidegate_store::record::{Event, EventKind, Location};
 /// How long voluntary and economic moves are blocked after a ramp is aborted.
 pub(crate) const ABORT_DURATION: Millis = Millis(3_600_000);
 /// Maximum active drains and restores. Together they must fit in one store value.
-pub(crate) const DRAINS_MAX: usize = 100;
+pub(crate) const DRAINS_MAX: usize = tidegate_cells::DRAINS_MAX;
 const RESTORES_MAX: usize = 50;
 /// Maximum bytes of a drain's reason and subject. All intents must fit in one store value. The journal has the whole
 /// reason.

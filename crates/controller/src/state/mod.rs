@@ -1,5 +1,6 @@
 //! The committed state, pending changes to it, and the snapshot that readers get.
 
+pub(crate) mod cell_pods;
 pub(crate) mod change;
 pub(crate) mod context;
 pub(crate) mod current;

@@ -5,12 +5,13 @@ use crate::observe::loads::{self, ConnectedEdges, DrainPhase, DrainProgress, Loa
 use crate::observe::reports::DiscardReason;
 use crate::protocol::input::StoreState;
 use crate::state::decisions::LastDecision;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidegate_cells::CellState;
 use tidegate_domain::{
-    Alarm, ClassIx, CycleReport, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents, LostMember,
-    MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport, TrafficStats, VantageReport,
-    Verdict, VoteKind, Wall,
+    Alarm, CellView, ClassIx, CycleReport, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents,
+    LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport, TrafficStats,
+    VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_store::record::{LeaderRow, Rollout};
 
@@ -27,16 +28,36 @@ pub struct AlarmLine {
 pub struct EdgeMeasurements {
     /// Demand, where it exceeds the declared one.
     pub demand: Vec<(ClassIx, GroupIx, MilliRps)>,
+    /// The quotas, in a fleet with cells.
+    pub cell: Option<CellView>,
     /// Requests and errors by site.
     pub traffic: Vec<TrafficStats>,
     /// Requests and errors of outlier endpoints.
     pub endpoints: Vec<EndpointTraffic>,
 }
 
+/// This server's cell and its knowledge of the others.
+#[derive(Debug, Clone)]
+pub struct CellSnapshot {
+    /// As stored.
+    pub state: Arc<CellState>,
+    /// When each cell was last heard, directly or through another.
+    pub heard: BTreeMap<String, Mono>,
+    /// When this server began to listen.
+    pub since: Mono,
+    /// The cells that were heard just now and have no newer head.
+    pub agreeing: BTreeSet<String>,
+}
+
 /// Everything that the operator API shows.
 #[derive(Debug, Clone)]
 pub struct Model {
+    /// The fleet that this server plans for. With cells, it is its cell's part, without the denied countries.
     pub fleet: Arc<Fleet>,
+    /// The fleet as it is configured.
+    pub whole_fleet: Arc<Fleet>,
+    /// `None` unless this server was given the name of a cell.
+    pub cell: Option<CellSnapshot>,
     pub mask: Arc<PolicyMask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,

@@ -205,6 +205,7 @@ impl Model {
             held_receivers: Vec::new(),
             pods: self.pods.as_ref().clone(),
             cost: self.economy.evaluation.clone(),
+            cell: self.edge_measurements.cell.clone(),
             intents: self.intents.as_ref().clone(),
             wall: now.wall,
         };

@@ -149,6 +149,7 @@ fn bounded(mut event: Event) -> Event {
         EventKind::FindingChanged { about, finding, evidence, .. } => vec![about, finding, evidence],
         EventKind::DatabaseCommand { database, command } => vec![database, command],
         EventKind::Started { version } => vec![version],
+        EventKind::CellChanged { message } => vec![message],
         EventKind::DrainRequested { .. }
         | EventKind::Restored { .. }
         | EventKind::DrainExpired { .. }
@@ -225,6 +226,7 @@ fn describe(kind: &EventKind, subject: &str) -> (&'static str, String, Option<St
         EventKind::ApiOverrideSet { provider, .. } | EventKind::ApiOverrideEnded { provider } => {
             ("api", provider.to_string(), by)
         }
+        EventKind::CellChanged { .. } => ("cell", String::new(), by),
         EventKind::RampsPaused | EventKind::RampsResumed | EventKind::RampsAborted => ("ramp", String::new(), by),
         EventKind::TermTaken { .. } | EventKind::Started { .. } => ("server", String::new(), None),
     }

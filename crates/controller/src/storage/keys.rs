@@ -26,6 +26,17 @@ pub const RESOLVED: &str = "tidegate/v1/resolved";
 /// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: a pool's last known state, for a server that starts while the agent is
 /// down.
 pub const POOLS: &str = "tidegate/v1/pool/";
+/// The state of this store's cell, cut into values. Unused ones are empty, and all are absent without cells.
+pub const CELL: [&str; 8] = [
+    "tidegate/v1/cell/0",
+    "tidegate/v1/cell/1",
+    "tidegate/v1/cell/2",
+    "tidegate/v1/cell/3",
+    "tidegate/v1/cell/4",
+    "tidegate/v1/cell/5",
+    "tidegate/v1/cell/6",
+    "tidegate/v1/cell/7",
+];
 /// The store's layout version, four bytes big-endian. Absent in stores that predate versioning.
 pub const LAYOUT: &str = "tidegate/v1/layout";
 /// The layout that this build writes. It also reads the previous one.

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::iter;
 use std::net::IpAddr;
+use tidegate_cells::{CellState, codec};
 use tidegate_domain::Fleet;
 use tidegate_store::record::{
-    BlobError, BlobHash, CommittedPlan, Decision, LeaderRow, Rollout, assemble, chunk, decode_committed_plan,
-    decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row, parts_of,
+    BlobError, BlobHash, CommittedPlan, Decision, INCARNATION, LeaderRow, Rollout, assemble, chunk,
+    decode_committed_plan, decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row,
+    parts_of,
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
@@ -62,8 +64,17 @@ fn leader_of(row: Option<&Row>) -> Result<(u64, Option<LeaderRow>), JournalReadE
 }
 
 /// The head keys, which point to everything else.
-const HEAD_KEYS: [&str; 8] =
-    [keys::LEADER, keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::END, keys::TERM, keys::RESTORING];
+const HEAD_KEYS: [&str; 9] = [
+    keys::LEADER,
+    keys::PLAN,
+    keys::INTENTS,
+    keys::DOCUMENTS,
+    keys::ROLLOUT,
+    keys::END,
+    keys::TERM,
+    keys::RESTORING,
+    INCARNATION,
+];
 
 /// A consistent snapshot of the head keys, read in one request because the store may be far away.
 #[derive(Debug, Clone)]
@@ -71,7 +82,8 @@ pub struct HeadSnapshot(BTreeMap<&'static str, Row>);
 
 impl HeadSnapshot {
     pub fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let rows = HEAD_KEYS.into_iter().zip(store.get_all(&HEAD_KEYS)?);
+        let keys = [&HEAD_KEYS[..], &keys::CELL].concat();
+        let rows = keys.iter().copied().zip(store.get_all(&keys)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
     }
     /// Returns the leader row and the revision that wrote it, or 0 if there was no leader.
@@ -81,6 +93,13 @@ impl HeadSnapshot {
     /// Returns the root hash of the stored configuration documents, or `None` for an empty store.
     pub fn documents(&self) -> Result<Option<BlobHash>, JournalReadError> {
         self.root(keys::DOCUMENTS)
+    }
+    /// Returns the state of the store's cell, if it has one.
+    pub fn cell(&self) -> Result<Option<CellState>, JournalReadError> {
+        let bytes: Vec<u8> =
+            keys::CELL.iter().filter_map(|key| self.0.get(key)).flat_map(|row| row.value.clone()).collect();
+        let state = (!bytes.is_empty()).then(|| codec::decode(&bytes)).transpose();
+        state.map_err(|why| damaged(format!("the cell's state ({why})")))
     }
     fn root(&self, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
         root_of_row(key, self.0.get(key))
@@ -94,8 +113,8 @@ impl HeadSnapshot {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HeadPoller {
     leader: Option<u64>,
-    /// Revisions of the plan, the intents, the documents and the latest rollout.
-    revisions: Option<[u64; 4]>,
+    /// Revisions of the plan, the intents, the documents, the latest rollout and the cell's state.
+    revisions: Option<[u64; 5]>,
 }
 
 /// Changes since the last poll.
@@ -115,7 +134,8 @@ impl HeadPoller {
     pub fn poll(&mut self, store: &dyn Store) -> Result<HeadChanges, JournalReadError> {
         let heads = HeadSnapshot::read(store)?;
         let (revision, leader_row) = heads.leader()?;
-        let written = [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT].map(|key| heads.written(key));
+        let written =
+            [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::CELL[0]].map(|key| heads.written(key));
         let leader_row = (self.leader.replace(revision) != Some(revision)).then_some((revision, leader_row));
         Ok(HeadChanges { leader: leader_row, state_changed: self.revisions.replace(written) != Some(written), heads })
     }
@@ -284,6 +304,16 @@ pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, Jour
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
 }
 
+/// The keys and values that store a cell's state. A state that is too large makes the last value one that the store refuses.
+pub(crate) fn cell_rows(state: &CellState) -> Vec<(String, Vec<u8>)> {
+    let mut rest = codec::encode(state);
+    let row = |(at, key): (usize, &str)| {
+        let length = if at + 1 == keys::CELL.len() { rest.len() } else { rest.len().min(tidegate_store::VALUE_MAX) };
+        (key.to_owned(), rest.drain(..length).collect())
+    };
+    keys::CELL.into_iter().enumerate().map(row).collect()
+}
+
 /// Maximum bytes of host names and addresses per key.
 const RESOLVED_BYTES: usize = 48 * 1024;
 /// Maximum keys for resolved addresses. More would not fit in one transaction, and this is enough for 10,000 names.
@@ -377,6 +407,12 @@ pub fn load_of(
         rollout,
         canary: canary_plan.zip(canary_fleet),
         documents,
+        cell: heads.cell()?,
+        store_incarnation: heads
+            .0
+            .get(INCARNATION)
+            .and_then(|row| row.value.as_slice().try_into().ok())
+            .map_or(0, u64::from_be_bytes),
         candidate,
         version,
     })

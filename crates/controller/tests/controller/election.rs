@@ -186,6 +186,7 @@ impl ServerCluster {
                 }
             }
             Effect::Reply { answer, .. } => self.answers.push(answer),
+            Effect::CommitHead(_) => panic!("this fleet has no cells"),
             Effect::Stop { why } => panic!("a clustered server stopped permanently: {why}"),
             Effect::Canary(canary) => self.servers[i].canaries.push(canary),
             Effect::Targets(_) | Effect::Notify(_) | Effect::Detected { .. } | Effect::Acked { .. } => {}

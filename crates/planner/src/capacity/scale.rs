@@ -242,7 +242,7 @@ impl<'a> Sizer<'a> {
             return Some(PoolStatus::AwaitingMove);
         }
         let WorkloadRole::Server { standby, .. } = placement.role else { return None };
-        let drained = self.cx.location(placement.classes[0].at() * self.cx.groups, region).drain.is_some();
+        let drained = self.cx.location_of(self.cx.backends.of_class(placement.classes[0]), region).drain.is_some();
         if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
             return Some(PoolStatus::AwaitingDemand);
         }

@@ -126,8 +126,11 @@ impl PlanningContext<'_> {
         // Workers are not probed, so the agent's report takes precedence over a verdict on the region.
         let down = health.map_or(self.region_is_down(region) && !observed.fresh, |health| health == Health::Down);
         let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
-        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
+        let is_worker = fleet.placement_of(index).per_pod().is_none();
+        let placed_elsewhere = is_worker && self.q.view.cell.as_ref().is_some_and(|cell| !cell.places_workers);
+        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index)).filter(|_| !placed_elsewhere);
         let reasons = [
+            (placed_elsewhere, PoolStatus::Observed),
             (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),

@@ -86,14 +86,14 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
     let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
     let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
     let current_replicas = current(placement.scaled_by, supply).unwrap_or(supply.observed.replicas);
-    let split = placement.classes[0].at() * cx.groups;
-    let drained = cx.location(split, region).drain.is_some();
+    let class = placement.classes[0];
+    let drained = cx.location_of(cx.backends.of_class(class), region).drain.is_some();
     let frozen = cx.q.health.apis.iter().any(|impairment| impairment.provider == fleet.provider_of(region));
     let (retained, limit) = match supply.fixed {
         Some(PoolStatus::Forbidden) => (0, None),
         Some(PoolStatus::Down) if safe_to_run_twice && cx.safety_on => (0, None),
         Some(_) => (current_replicas, None),
-        None if drained && (steps_paused(cx).is_none() || has_break_glass(cx, split, region)) => (0, Some(0)),
+        None if drained && (steps_paused(cx).is_none() || has_break_glass(cx, class, region)) => (0, Some(0)),
         None if supply.stalled => (current_replicas.min(supply.ready), Some(supply.ready)),
         None if drained || frozen || !allows(cx, pool, MoveKind::Safety) => (current_replicas, Some(current_replicas)),
         None => (current_replicas, Some(supply.obtainable())),
@@ -108,7 +108,7 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
 
 fn allows(cx: &PlanningContext, pool: PoolIx, kind: MoveKind) -> bool {
     let fleet = cx.q.fleet;
-    cx.may(fleet.placement_of(pool).classes[0].at() * cx.groups, fleet.cluster_of(pool).region, kind)
+    cx.class_may(fleet.placement_of(pool).classes[0], fleet.cluster_of(pool).region, kind)
 }
 
 /// Reaches `replicas` from the retained counts, by adding at the cheapest sites or removing at the most expensive.

@@ -6,14 +6,14 @@
 use crate::context::{LocationStatus, PlanningContext};
 use crate::draft::Draft;
 use crate::ledger::{FillPass, Receivers};
-use tidegate_domain::{Drain, Millis, MoveKind, RegionIx};
+use tidegate_domain::{ClassIx, Drain, Millis, MoveKind, RegionIx};
 
 /// Minimum size of a partial step, in basis points. Smaller ones would follow every change in demand.
 const PARTIAL_STEP_MIN: u16 = 100;
 
 /// Whether an active break-glass drain covers the location.
-pub(crate) fn has_break_glass(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
-    let (view, service) = (cx.q.view, cx.service_of(split));
+pub(crate) fn has_break_glass(cx: &PlanningContext, class: ClassIx, region: RegionIx) -> bool {
+    let (view, service) = (cx.q.view, cx.q.fleet.classes[class.at()].service);
     let applies = |d: &Drain| d.break_glass && d.is_active(view.wall) && d.covers(cx.q.fleet, service, region);
     view.intents.drains.iter().any(applies)
 }
@@ -28,7 +28,7 @@ pub(crate) fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -
             && location.status != LocationStatus::Down
             && cx.failed_path(split, r).is_none()
     };
-    has_break_glass(cx, split, region) && cx.all_regions().any(may_serve)
+    has_break_glass(cx, cx.class_of(split), region) && cx.all_regions().any(may_serve)
 }
 
 /// Moves as much as fits out of the split's break-glass locations. Returns whether anything moved.
@@ -37,7 +37,7 @@ pub(crate) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) ->
         return false;
     }
     let before = draft.now.row(split).to_vec();
-    let leaves = |r: &RegionIx| before[r.at()] > 0 && has_break_glass(cx, split, *r);
+    let leaves = |r: &RegionIx| before[r.at()] > 0 && has_break_glass(cx, cx.class_of(split), *r);
     let sources: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(leaves).collect();
     if sources.is_empty() {
         return false;

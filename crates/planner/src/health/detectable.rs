@@ -3,7 +3,7 @@
 
 use super::quorum::assigned;
 use std::collections::BTreeSet;
-use tidegate_domain::{Fleet, ProviderIx, RegionIx, Subject};
+use tidegate_domain::{Cell, Fleet, ProviderIx, RegionIx, Subject};
 
 /// For each provider and region: whether Tidegate would notice and act on its loss together with everything that runs in
 /// it, and a message that explains why. A loss that takes no endpoint, or every endpoint, needs no detection.
@@ -108,9 +108,27 @@ fn check_loss(fleet: &Fleet, serving: &[RegionIx], loss: Subject) -> Result<Stri
 
 fn control_plane_survives(fleet: &Fleet, loss: Subject) -> Result<(), String> {
     let Some(control_plane) = &fleet.control_plane else { return Ok(()) };
+    if fleet.cells.is_empty() {
+        return servers_survive(fleet, loss, &control_plane.servers, &control_plane.store);
+    }
+    // A cell that loses all of its regions loses its edges too, and the other cells do not need its servers.
+    let remains = |cell: &&Cell| !cell.groups.is_empty() && !cell.regions.iter().all(|r| contains(fleet, loss, *r));
+    for cell in fleet.cells.iter().filter(remains) {
+        // What runs in a region without a cell may belong to any cell.
+        let is_own = |r: &RegionIx| fleet.owner_of(*r).is_none_or(|owner| owner.name == cell.name);
+        let own = |regions: &[RegionIx]| regions.iter().copied().filter(is_own).collect::<Vec<_>>();
+        let (servers, store) = (own(&control_plane.servers), own(&control_plane.store));
+        if !servers.is_empty() {
+            servers_survive(fleet, loss, &servers, &store).map_err(|why| format!("in cell {}, {why}", cell.name))?;
+        }
+    }
+    Ok(())
+}
+
+fn servers_survive(fleet: &Fleet, loss: Subject, servers: &[RegionIx], store: &[RegionIx]) -> Result<(), String> {
     let left = |regions: &[RegionIx]| regions.iter().filter(|r| !contains(fleet, loss, **r)).count();
-    let (members, remaining) = (control_plane.store.len(), left(&control_plane.store));
-    if left(&control_plane.servers) == 0 {
+    let (members, remaining) = (store.len(), left(store));
+    if left(servers) == 0 {
         Err("no server would be left to move its traffic; run a server elsewhere".to_owned())
     } else if members > 0 && remaining * 2 <= members {
         Err(format!(

@@ -13,6 +13,7 @@ mod followed;
 mod idle;
 mod mass_failure;
 mod outliers;
+mod own_probers;
 mod partition;
 mod paths;
 mod quorum;
@@ -219,6 +220,9 @@ pub fn evaluate_with_rule(
     idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
     let visibility = FleetVisibility::of(fleet, &voters, &counts, before, now);
     visibility.gate(fleet, &mut counts);
+    let hold_wake = visibility.hold_after_partition(fleet, &mut counts, before);
+    let (own, own_wake) = own_probers::of(fleet, view, &voters, now);
+    own_probers::confirm_healthy(&own, &mut counts);
 
     let (mut sums, mut single) = traffic::measured(view, before);
     let (slowdowns, slowdown_wake) =
@@ -234,14 +238,14 @@ pub fn evaluate_with_rule(
     let first_pass = HealthPass { fleet, mask, view, before, now, visibility, counts, edges, dirty, softened: false };
     let mut assessment = repeat_until_stable(&first_pass);
     (assessment.cut_off, assessment.idle, assessment.slowdowns) = (cut_off, idle, slowdowns);
-    assessment.wake = assessment.wake.into_iter().chain(slowdown_wake).min();
+    assessment.wake = assessment.wake.into_iter().chain(slowdown_wake).chain(hold_wake).chain(own_wake).min();
     let views = RegionViews::views(fleet, &panels, counts);
     let (paths, suspected, paths_wake) =
         paths::evaluate(fleet, &panels, &views, visibility, before, (&assessment.regions, now));
     let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
     (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
         (paths, suspected, passive_failures, apis);
-    let reach_wake = reachability::add_findings(&first_pass, &panels, &mut assessment);
+    let reach_wake = reachability::add_findings(&first_pass, &panels, &own, &mut assessment);
     assessment.ended_paths = paths::ended(fleet, before, &assessment.paths, now);
     let (partition, heal_wake) =
         partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));

@@ -2,6 +2,7 @@
 //!
 //! This module is stateless; transitions between verdicts are in `transition`.
 
+use super::paths::NEAR_MIN;
 use std::cmp::Reverse;
 use tidegate_domain::{
     EndpointIx, Fleet, Health, Millis, Mono, Observations, ProviderIx, RegionIx, TargetState, VantageIx, VantageReport,
@@ -37,7 +38,8 @@ impl Quorum {
 /// the region are chosen by rendezvous hash of the names, so that adding or removing a vantage changes few assignments.
 /// The top-ranked vantages of three other providers come first, then the rest by rank, with at most two from the
 /// region's own provider unless there are too few others. With vantages in fewer than three other providers, one
-/// inside the region is added, because it may be the last that can see the region.
+/// inside the region is added, because it may be the last that can see the region. Each cell then gets two probers of
+/// its own, outside the region if possible, so that it can judge the region while it is cut off.
 #[must_use]
 pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     if fleet.vantages.len() <= PROBE_FROM_ALL {
@@ -63,6 +65,15 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     }
     if few_providers {
         chosen.extend(self::ranked(fleet, &location, |r| r == region).first());
+    }
+    for cell in &fleet.cells {
+        let is_own = |v: VantageIx| cell.regions.contains(&fleet.vantages[v.at()].region);
+        let inside = self::ranked(fleet, &location, |r| r == region && cell.regions.contains(&r));
+        for candidate in ranked.iter().chain(&inside).filter(|c| is_own(c.0)) {
+            if chosen.iter().filter(|c| is_own(c.0)).count() < usize::from(NEAR_MIN) && !chosen.contains(candidate) {
+                chosen.push(*candidate);
+            }
+        }
     }
     let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|c| c.0).collect();
     vantages.sort_unstable();
@@ -139,6 +150,16 @@ fn required_references(fleet: &Fleet) -> (usize, usize) {
     (fleet.references.len().min(2), networks.len().min(2))
 }
 
+fn has_references(report: &VantageReport, (references, networks): (usize, usize)) -> bool {
+    let health = report.local_health;
+    usize::from(health.references_reached) >= references && usize::from(health.reference_networks) >= networks
+}
+
+/// Whether the vantage reaches enough references to vote.
+pub(super) fn reaches_references(fleet: &Fleet, report: &VantageReport) -> bool {
+    has_references(report, required_references(fleet))
+}
+
 /// All voters by vantage index, and the time at which the first eligible report goes stale.
 pub(super) fn all_voters<'a>(fleet: &Fleet, view: &'a Observations, now: Mono) -> (Vec<Voter<'a>>, Option<Mono>) {
     let needed = required_references(fleet);
@@ -187,9 +208,7 @@ fn ineligibility(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, 
     } else if r.local_health.unreliable {
         // Checked before the references: a prober that has just started has not reached any, but is not cut off.
         Some(VoteKind::Unreliable)
-    } else if usize::from(r.local_health.references_reached) < needed.0
-        || usize::from(r.local_health.reference_networks) < needed.1
-    {
+    } else if !has_references(r, needed) {
         Some(VoteKind::CutOff)
     } else {
         None

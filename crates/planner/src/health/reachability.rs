@@ -2,26 +2,29 @@
 //!
 //! Moving one group's traffic is reversible, so it needs less evidence than a verdict. This is how fleets with probers in
 //! fewer than three providers fail over. A finding changes no verdict, and so promotes no database and removes no pod.
+//! In a cell, the cell's own probers are enough, even if they cannot vote.
 
 use super::evidence::RegionView;
+use super::own_probers::OwnProber;
 use super::paths::{NEAR_MIN, probers_near, two_thirds, unless_recovered};
 use super::quorum::{RegionVoters, VoteOutcome, Voter};
 use super::{HealthAssessment, HealthPass};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    GroupIx, Health, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, SiteSignal, VantageIx, VoteKind,
+    GroupIx, Health, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, SiteSignal, TargetState, VantageIx, VoteKind,
 };
 
-type Site = (RegionIx, ServiceIx);
+pub(super) type Site = (RegionIx, ServiceIx);
 
 /// Adds the findings to `assessment.paths`. Returns the next time at which they could change without new input.
 pub(super) fn add_findings(
     pass: &HealthPass<'_>,
     panels: &[RegionVoters<'_>],
+    own: &[OwnProber<'_>],
     assessment: &mut HealthAssessment,
 ) -> Option<Mono> {
     let HealthPass { fleet, view, before, now, visibility, .. } = *pass;
-    let sites = suspect_sites(pass, panels, assessment);
+    let sites = suspect_sites(pass, panels, own, assessment);
     if sites.is_empty() {
         return None;
     }
@@ -33,7 +36,7 @@ pub(super) fn add_findings(
             if PathFailure::find(&assessment.paths, from, to, None).is_some() {
                 continue;
             }
-            let witnesses = Witnesses::of(&panels[to.at()], views, &near);
+            let witnesses = Witnesses::of(&panels[to.at()], own, views, &near, (to, service));
             let previous = PathFailure::find(&before.paths, from, to, Some(service));
             let evidence = by_region.evidence(&view.signals, group, (to, service));
             let (since, healthy_since) = match previous {
@@ -55,9 +58,11 @@ pub(super) fn add_findings(
 }
 
 /// Each prober's view of the sites that are not Down, and that a prober sees failing or that already have a finding.
+/// The views of the region's voters come first, then those of `own`.
 fn suspect_sites(
     pass: &HealthPass<'_>,
     panels: &[RegionVoters<'_>],
+    own: &[OwnProber<'_>],
     assessment: &HealthAssessment,
 ) -> BTreeMap<Site, Vec<RegionView>> {
     let endpoints = || pass.fleet.endpoints.iter().enumerate().filter(|(i, _)| !pass.counts[*i].idle);
@@ -65,6 +70,8 @@ fn suspect_sites(
     let is_doubted = |i: usize| !pass.counts[i].all_healthy || pass.counts[i].outside_region != VoteOutcome::Healthy;
     let doubted = pass.dirty().filter(|i| is_doubted(*i) && is_alive(*i)).map(|i| &pass.fleet.endpoints[i]);
     let known = pass.before.paths.iter().filter_map(|p| Some((p.to, p.service?)));
+    let seen_by_own = own.iter().flat_map(|p| pass.fleet.endpoints.iter().zip(p.voter.targets.unwrap_or_default()));
+    let doubted = doubted.chain(seen_by_own.filter(|(_, state)| **state == TargetState::Failing).map(|(e, _)| e));
     let suspects: BTreeSet<Site> = doubted.map(|e| (e.region, e.service)).chain(known).collect();
     let mut sites: BTreeMap<Site, Vec<RegionView>> = BTreeMap::new();
     if suspects.is_empty() {
@@ -72,9 +79,10 @@ fn suspect_sites(
     }
     // Endpoints that are Down or drained are already out of the routes, so only the others count.
     for (i, e) in endpoints().filter(|(i, e)| is_alive(*i) && suspects.contains(&(e.region, e.service))) {
-        let members = &panels[e.region.at()].members;
-        let views = sites.entry((e.region, e.service)).or_insert_with(|| vec![RegionView::default(); members.len()]);
-        members.iter().zip(views).for_each(|(member, view)| view.add(pass.counts[i].seen_by(member, i.into())));
+        let members = panels[e.region.at()].members.iter().chain(own.iter().map(|p| &p.voter));
+        let unseen = || members.clone().map(|_| RegionView::default()).collect();
+        let views = sites.entry((e.region, e.service)).or_insert_with(unseen);
+        members.zip(views).for_each(|(member, view)| view.add(pass.counts[i].seen_by(member, i.into())));
     }
     sites
 }
@@ -132,6 +140,9 @@ impl Tally {
     fn fails(self) -> bool {
         two_thirds(self.failing, self.probed)
     }
+    fn responds(self) -> bool {
+        two_thirds(self.probed - self.failing, self.probed)
+    }
 }
 
 /// The probers that speak for one group about one site.
@@ -141,13 +152,23 @@ struct Witnesses {
     /// Those outside the region's provider, if they are no quorum. The last reports of probers that died with the
     /// provider stay fresh for some seconds, and must not outvote them.
     foreign: Tally,
+    /// The cell's own probers, if at least two have a result.
+    own: Option<Tally>,
     /// How many see it failing, wherever they are.
     failing: u16,
     has_quorum: bool,
 }
 
 impl Witnesses {
-    fn of(panel: &RegionVoters<'_>, views: &[RegionView], near: &[VantageIx]) -> Self {
+    fn of(
+        panel: &RegionVoters<'_>,
+        own: &[OwnProber<'_>],
+        views: &[RegionView],
+        near: &[VantageIx],
+        site: Site,
+    ) -> Self {
+        let own = own.iter().zip(&views[panel.members.len()..]);
+        let own = own.filter(|(p, view)| p.only_site != Some(site) || view.vote() != VoteKind::Down);
         let first = |count: usize| panel.members.iter().zip(views).take(count);
         let choices = [
             Tally::of(first(panel.outside).filter(|(member, _)| near.binary_search(&member.vantage).is_ok())),
@@ -158,15 +179,19 @@ impl Witnesses {
         Self {
             near: choices.into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
             foreign: if has_quorum { Tally::default() } else { Tally::of(first(panel.foreign)) },
+            own: Some(Tally::of(own.map(|(p, view)| (&p.voter, view)))).filter(|own| own.probed >= NEAR_MIN),
             failing: choices[2].failing,
             has_quorum,
         }
     }
 
-    /// INVARIANT: a finding needs a prober and a second source, or two probers where no quorum is possible. Successful
-    /// requests from the group prevent it (test `finding_needs_two_sources_and_no_successful_requests`).
+    /// INVARIANT: a finding needs a prober and a second source, two probers where no quorum is possible, or two of the
+    /// cell's own. Successful requests from the group prevent it (test
+    /// `finding_needs_two_sources_and_no_successful_requests`).
     fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
         match evidence {
+            Evidence::Confirms | Evidence::None if self.own.is_some_and(Tally::fails) => true,
+            Evidence::None if self.own.is_some_and(Tally::responds) => false,
             Evidence::Confirms => self.near.fails() || self.foreign.fails(),
             Evidence::None => !self.has_quorum && !low_visibility && self.near.fails() && self.failing >= NEAR_MIN,
             Evidence::Contradicts => false,
@@ -174,11 +199,12 @@ impl Witnesses {
     }
 
     fn see_recovery(&self) -> bool {
-        two_thirds(self.near.probed - self.near.failing, self.near.probed) && !self.foreign.fails()
+        self.own.map_or(self.near.responds() && !self.foreign.fails(), Tally::responds)
     }
 
     /// The tally to report.
     fn strongest(&self) -> Tally {
-        if self.foreign.fails() && !self.near.fails() { self.foreign } else { self.near }
+        let failing = self.own.into_iter().chain([self.near, self.foreign]).find(|tally| tally.fails());
+        failing.or(self.own).unwrap_or(self.near)
     }
 }

@@ -3,10 +3,12 @@
 //! fleet is reporting, and has reported since the failure votes began.
 //!
 //! This is about liveness only: a reporting vantage need not probe the subject.
+//!
+//! A cell of any size also waits after a partition, because the probers that it hears again still report it failing.
 
 use super::quorum::{EndpointVotes, PROBE_FROM_ALL, VoteOutcome, Voter};
 use std::cmp::Reverse;
-use tidegate_domain::{Fleet, LowVisibility, Millis, Mono, PlannerState, ProviderIx, RegionIx};
+use tidegate_domain::{Fleet, Health, LowVisibility, Millis, Mono, PlannerState, ProviderIx, RegionIx};
 
 /// Vantages report every second. If half of them have missed two reports, findings do not represent the fleet.
 const SILENCE_MAX: Millis = Millis(2_000);
@@ -18,6 +20,7 @@ pub(super) struct FleetVisibility {
     reported: Option<MajorityReportTimes>,
     /// Providers for which too few outside vantages reported recently.
     pub(super) low_visibility: Vec<LowVisibility>,
+    is_large: bool,
 }
 
 /// By location: the latest time by which half of the outside vantages have reported. `None` if fewer than half are
@@ -36,15 +39,24 @@ impl FleetVisibility {
         before: &PlannerState,
         now: Mono,
     ) -> Self {
-        if fleet.vantages.len() <= PROBE_FROM_ALL {
+        let (is_large, is_cell) = (fleet.vantages.len() > PROBE_FROM_ALL, fleet.own_cell().is_some());
+        if !is_large && !is_cell {
             return Self::default();
         }
-        let reported = (!counts.iter().all(|c| c.all_healthy)).then(|| MajorityReportTimes::of(fleet, voters));
+        let any_doubt = !counts.iter().all(|c| c.all_healthy);
+        let reported = (any_doubt || is_cell).then(|| MajorityReportTimes::of(fleet, voters));
         let low_visibility = (0..fleet.providers.len()).map(ProviderIx::from).filter_map(|provider| {
             let was = before.low_visibility.iter().find(|u| u.provider == provider);
             let quiet = |s: &MajorityReportTimes| s.providers[provider.at()].is_none_or(|at| at + SILENCE_MAX < now);
+            let outside = || voters.iter().filter(|m| m.provider != provider);
+            // A small fleet has as few as two voters per provider, so the cell's own may be half of them.
+            let unheard = outside().filter(|m| m.age.is_none_or(|age| age > SILENCE_MAX)).count();
+            let is_quiet = match is_large {
+                true => reported.as_ref().is_some_and(quiet),
+                false => unheard > 0 && unheard * 2 >= outside().count(),
+            };
             let until = match was.map(|u| u.until) {
-                _ if reported.as_ref().is_some_and(quiet) => None,
+                _ if is_quiet => None,
                 // Vantages that were cut off keep reporting their old observations for this long.
                 Some(None) => Some(now + fleet.rules.up_after),
                 Some(Some(until)) if until > now => Some(until),
@@ -53,7 +65,7 @@ impl FleetVisibility {
             Some(LowVisibility { provider, until })
         });
         let low_visibility = low_visibility.collect();
-        Self { reported, low_visibility }
+        Self { reported: reported.filter(|_| is_large && any_doubt), low_visibility, is_large }
     }
 
     /// Whether any verdict must wait for reports from the wider fleet.
@@ -62,9 +74,28 @@ impl FleetVisibility {
     }
 
     /// Whether too few vantages outside the provider are, or recently were, reporting. Votes on it may date from that
-    /// period.
+    /// period. In a small fleet, only the time after the others are heard again counts.
     pub(super) fn is_low(&self, provider: ProviderIx) -> bool {
-        self.low_visibility.iter().any(|u| u.provider == provider)
+        self.low_visibility.iter().any(|u| u.provider == provider && (self.is_large || u.until.is_some()))
+    }
+
+    /// In a cell, lets no quorum make anything newly Down while its votes may date from a partition. Returns when that
+    /// ends.
+    pub(super) fn hold_after_partition(
+        &self,
+        fleet: &Fleet,
+        counts: &mut [EndpointVotes],
+        before: &PlannerState,
+    ) -> Option<Mono> {
+        let ends = self.low_visibility.iter().filter_map(|u| u.until).min().filter(|_| fleet.own_cell().is_some())?;
+        for (i, (e, count)) in fleet.endpoints.iter().zip(counts).enumerate() {
+            let was_down = before.endpoints.get(i).is_some_and(|was| was.health == Health::Down);
+            if !was_down && self.is_low(fleet.provider_of(e.region)) {
+                let outcomes = [&mut count.outside_region, &mut count.outside_provider];
+                outcomes.into_iter().filter(|o| o.is_down()).for_each(|o| *o = VoteOutcome::Unconfirmed);
+            }
+        }
+        Some(ends)
     }
 
     /// INVARIANT: in a large fleet, a quorum makes nothing newly Down or Degraded while fewer than half of all outside

@@ -2,7 +2,7 @@
 
 use super::{Lint, LintRule, pods, shed};
 use std::collections::BTreeMap;
-use tidegate_domain::{ClassSplit, Health, Region, RegionIx, Serving};
+use tidegate_domain::{ClassSplit, Health, RegionIx, Serving};
 
 /// Rounding that a shed split may leave unused, in basis points of its demand.
 const SLACK: u128 = 150;
@@ -27,8 +27,7 @@ pub(super) fn check(lint: &mut Lint) {
             slack[w.region.at()] += if shed(s) > 0 { site.usage(demand[i], 30_000) } else { 0 };
         }
     }
-    let safe_limit = |r: &Region| u128::from(r.capacity.0) * u128::from(r.safe_utilisation.get()) * 10_000;
-    let limit: Vec<u128> = fleet.regions.iter().map(safe_limit).collect();
+    let limit: Vec<u128> = (0..n).map(|r| lint.input.view.limit(fleet, r.into()) * 10_000).collect();
     let usable = |backend: usize, r: usize| {
         let site = lint.sites[backend * n + r];
         limit[r] * u128::from(site.total - site.down) / u128::from(site.total.max(1))

@@ -123,7 +123,7 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
 /// is shed. A split also has a cause if it shares a region with one that moved for a cause, since one frees headroom
 /// for the other. The same applies next to a class that is all-down or recovering, whose held weights distort limits
 /// and headroom. Down is no cause during a mass-failure hold, and only residency is a cause while safety moves are
-/// paused.
+/// paused. A cell may still end shedding then, because its quotas keep changing.
 fn safety_causes(lint: &Lint) -> Vec<bool> {
     let over = over_before(lint);
     let n = lint.fleet.regions.len();
@@ -160,7 +160,7 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
     let forbidden = !lint.fleet.permits_group(s.class, s.group)
         || old.weights.iter().any(|w| w.region.at() >= n || !lint.is_candidate(s.class, w.region));
     if forbidden || lint.paused {
-        return forbidden;
+        return forbidden || (lint.input.view.cell.is_some() && shed(s) < shed(old));
     }
     let down = |r: RegionIx| {
         let site = lint.site(s.class, r);
@@ -187,8 +187,7 @@ fn over_before(lint: &Lint) -> Vec<bool> {
         }
     }
     let is_over = |at: usize| {
-        let (site, region) = (lint.sites[at], &lint.fleet.regions[at % n]);
-        let limit = u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000;
+        let (site, limit) = (lint.sites[at], lint.input.view.limit(lint.fleet, (at % n).into()) * 10_000);
         let alive = u128::from(site.total - site.down);
         load[at % n] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
     };

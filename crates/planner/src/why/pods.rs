@@ -1,6 +1,6 @@
 //! Formats the status of a pool as a message.
 
-use tidegate_domain::{Placement, PoolStatus};
+use tidegate_domain::{Placement, PoolStatus, Scaler};
 
 /// Explains what a pool is doing or waiting for, without a full stop.
 #[must_use]
@@ -14,6 +14,9 @@ pub fn pool_message(status: PoolStatus, placement: &Placement) -> String {
         PoolStatus::Stalled => format!(
             "pods did not become ready, so the scale-up was abandoned; it is tried again after twice readyTimeout ({ready_timeout})"
         ),
+        PoolStatus::Observed if placement.scaled_by != Scaler::Nobody => {
+            "this cell does not hold the lock `workloads`, so it only observes the worker".to_owned()
+        }
         PoolStatus::Observed => {
             "scaledBy is nobody, so Tidegate does not scale it and sends only what its ready pods can take".to_owned()
         }

@@ -148,6 +148,7 @@ impl Event {
             }
             EventKind::ProberJoined { vantage } => format!("vantage {vantage} joined with its join token"),
             EventKind::DatabaseCommand { database: _, command } => format!("{who} requested {command}"),
+            EventKind::CellChanged { message } => message.clone(),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),

@@ -2,8 +2,9 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
 use tidegate_domain::{
-    Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
-    Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
+    Area, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
+    HealthCheck, Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath,
+    Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -13,7 +14,8 @@ record! {
 
 mirror! {
     Fleet => w::Fleet { revision, providers, areas, regions, services, classes, endpoints, vantages, references, groups,
-        apis, economics, kubernetes, sidecars, control_plane; rules }
+        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell; rules }
+    Cell => w::Cell { name, groups, regions, servers }
     ControlPlane => w::ControlPlane { servers, store }
     ProviderApi => w::ProviderApi { provider, host, port; check }
     Area => w::Area { name, rings }

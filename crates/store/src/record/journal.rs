@@ -232,6 +232,10 @@ pub enum EventKind {
         /// Human-readable evidence.
         evidence: String,
     },
+    /// Something changed between the cells, such as a deny or an eviction.
+    CellChanged {
+        message: String,
+    },
     /// An operator requested a new primary. Written before the command runs, so a rejection may still follow.
     DatabaseCommand {
         database: String,
@@ -507,6 +511,7 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         EventKind::DatabaseCommand { database, command } => {
             Kind::DatabaseCommand(w::DatabaseCommand { database: database.clone(), command: command.clone() })
         }
+        EventKind::CellChanged { message } => Kind::CellChanged(message.clone()),
         EventKind::RampsPaused => Kind::RampsPaused(w::Nothing {}),
         EventKind::RampsResumed => Kind::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => Kind::RampsAborted(w::Nothing {}),
@@ -573,6 +578,7 @@ fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
         Kind::DatabaseCommand(w::DatabaseCommand { database, command }) => {
             EventKind::DatabaseCommand { database, command }
         }
+        Kind::CellChanged(message) => EventKind::CellChanged { message },
         Kind::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
         Kind::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
         Kind::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,

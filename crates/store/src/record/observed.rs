@@ -3,9 +3,9 @@
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, required, values};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember, MilliRps,
-    Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope, SiteSignal,
-    TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
+    ApiOverride, Automation, AutomationSwitch, CellView, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember,
+    MilliRps, Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope,
+    SiteSignal, TargetState, TrafficStats, VantageHealth, VantageReport, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -22,6 +22,7 @@ mirror! {
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
     SiteSignal => w::SiteSignal { region, service, group, failing }
+    CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, reason, by, at; scope }
     Restore => w::Restore { service, at; scope }
@@ -71,6 +72,7 @@ impl Wire<w::View> for Observations {
             held_receivers,
             cost,
             pods,
+            cell,
             intents,
             wall,
         } = self;
@@ -89,6 +91,7 @@ impl Wire<w::View> for Observations {
             held_receivers: held_receivers.to_wire(),
             cost: cost.to_wire(),
             pods: pods.to_wire(),
+            cell: cell.to_wire(),
             intents: Some(intents.to_wire()),
             wall: wall.0,
         }
@@ -105,6 +108,7 @@ impl Wire<w::View> for Observations {
             held_receivers,
             cost,
             pods,
+            cell,
             intents,
             wall,
         } = msg;
@@ -127,6 +131,7 @@ impl Wire<w::View> for Observations {
             held_receivers: parse("Observations.held_receivers", held_receivers)?,
             cost: parse("Observations.cost", cost)?,
             pods: parse("Observations.pods", pods)?,
+            cell: parse("Observations.cell", cell)?,
             intents: required("Observations.intents", intents)?,
             wall: Wall(wall),
         })

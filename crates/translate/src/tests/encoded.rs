@@ -6,7 +6,9 @@ use crate::{EncodedGroup, Encoder, GroupResources, ResolvedHosts, translate_reso
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidegate_domain::{Class, ClassIx, Endpoint, EndpointIx, Fleet, GroupIx, Plan, RegionIx, Service, ServiceIx};
+use tidegate_domain::{
+    Cell, Class, ClassIx, Deny, Endpoint, EndpointIx, Fleet, GroupIx, Name, Plan, RegionIx, Service, ServiceIx,
+};
 use tidegate_xds::server::Resource;
 
 /// The type, name and version of every resource, per group.
@@ -96,6 +98,30 @@ fn new_fleet_revision_resets_the_cache() {
     let plan = plan(&new);
     let got = encoder.encode(&new, &plan, &none).expect("encodes");
     assert_eq!(resource_keys(&got), uncached_keys(&new, &plan, &none));
+}
+
+#[test]
+fn deny_resets_the_cache_within_a_revision() {
+    let (mut whole, none, mut encoder) = (fleet(), ResolvedHosts::new(), Encoder::default());
+    let (name, groups) = (Name::new("a").expect("a name"), whole.groups.iter().map(|g| g.name.clone()).collect());
+    whole.cells.push(Cell { name: name.clone(), groups, regions: Vec::new(), servers: Vec::new() });
+    let deny = [Deny { country: whole.regions[AZURE_NL.at()].jurisdiction, scope: None }];
+    let plan = plan(&whole);
+    let [before, denied, lifted] = [&[][..], &deny, &[]].map(|denies| {
+        let fleet = whole.for_cell(&name, denies);
+        let got = resource_keys(&encoder.encode(&fleet, &plan, &none).expect("encodes"));
+        assert_eq!(got, uncached_keys(&fleet, &plan, &none));
+        got
+    });
+    assert!(before != denied && before == lifted);
+}
+
+#[test]
+fn cell_without_client_groups_has_no_resources() {
+    let fleet = fleet().for_cell(&Name::new("a").expect("a name"), &[]);
+    let (plan, none) = (Plan { fleet: fleet.revision, ..Plan::default() }, ResolvedHosts::new());
+    assert!(Encoder::default().encode(&fleet, &plan, &none).expect("encodes").is_empty());
+    assert!(uncached(&fleet, &plan, &none).is_empty());
 }
 
 /// `count` services of one class each, across the fixture's regions, routed for both groups.

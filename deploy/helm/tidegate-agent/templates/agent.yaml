@@ -24,6 +24,11 @@ spec:
           args:
             - --cluster={{ required "set cluster to the name of this cluster's Cluster document" .Values.cluster }}
             {{- include "tidegate.serverArgs" . | trim | nindent 12 }}
+            {{- range .Values.otherCellServers }}
+            {{- if not (has . $.Values.servers) }}
+            - {{ printf "--server=%s" . | quote }}
+            {{- end }}
+            {{- end }}
             - --metrics=0.0.0.0:9090
             {{- include "tidegate.commonArgs" . | nindent 12 }}
             {{- range .Values.extraArgs }}

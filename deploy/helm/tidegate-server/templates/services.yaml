@@ -6,8 +6,9 @@ metadata:
   annotations: {{ toJson .Values.service.annotations }}
 spec:
   {{- omit .Values.service "annotations" | toYaml | nindent 2 }}
-  # A new server waits for its agents before it makes the first plan and becomes ready.
-  publishNotReadyAddresses: {{ le (int .Values.replicas) 1 }}
+  # A new server waits for its agents before it makes the first plan and becomes ready. A joining cell is
+  # not ready either, and other cells must reach it.
+  publishNotReadyAddresses: {{ or (le (int .Values.replicas) 1) (not (empty .Values.cell)) }}
   selector:
     {{- include "tidegate.componentSelector" (list . "server") | nindent 4 }}
   ports:

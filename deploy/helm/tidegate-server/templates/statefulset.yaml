@@ -8,6 +8,9 @@
 {{- if and (gt (int .Values.replicas) 1) .Values.externalIP }}
 {{- fail "replicas cannot share externalIP, because each needs its own gossip address: install one release for each server" }}
 {{- end }}
+{{- if and .Values.cell (not $global.url) }}
+{{- fail "cells share a global store: set globalStore.url" }}
+{{- end }}
 {{- $host := .Values.externalIP | default (printf "$(POD_NAME).%s-pods.%s.svc" $name .Release.Namespace) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -45,6 +48,9 @@ spec:
             - --store-ca=/etc/tidegate/etcd/ca.crt
             {{- else }}
             - --store=/var/lib/tidegate/store
+            {{- end }}
+            {{- with .Values.cell }}
+            - --cell={{ . }}
             {{- end }}
             {{- if $global.url }}
             - --global-store={{ $global.url }}

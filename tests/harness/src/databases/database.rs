@@ -5,6 +5,7 @@ use super::load::{SCHEMA, WriteLoad, app};
 use super::postgres::{bin, chown_to_postgres, init, newest_bin, run_single_user};
 use super::proxy::Routes;
 use super::{DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, output, until};
+use crate::consul::Consul;
 use crate::etcd::Etcd;
 use crate::network::on_path;
 use crate::programs::{self, Secrets};
@@ -160,11 +161,34 @@ impl TestDatabase {
         Ok(db)
     }
 
+    /// Like [`Self::start`], but each of the two servers is a cell. The global store is `consul`, or else the etcd.
+    pub(crate) async fn start_in_cells(
+        testbed: Arc<DatabaseTestbed>,
+        spec: &TestDatabaseSpec,
+        consul: Option<&Consul>,
+    ) -> Result<Self> {
+        let mut db = Self::start_members(testbed, spec, "payroll/eu", consul).await?;
+        db.fleet = Fleet::start(&db.testbed, &db.servers, &db.secrets)?;
+        fleet::split_into_cells(&db.testbed, &mut db.servers, &db.members[0].store)?;
+        db.servers.iter_mut().try_for_each(Server::start)?;
+        db.steady().await.with_context(|| db.logs())?;
+        Ok(db)
+    }
+
     /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
     pub(crate) async fn start_unmanaged(
         testbed: Arc<DatabaseTestbed>,
         spec: &TestDatabaseSpec,
         class: &str,
+    ) -> Result<Self> {
+        Self::start_members(testbed, spec, class, None).await
+    }
+
+    async fn start_members(
+        testbed: Arc<DatabaseTestbed>,
+        spec: &TestDatabaseSpec,
+        class: &str,
+        consul: Option<&Consul>,
     ) -> Result<Self> {
         let bin = if spec.newest { newest_bin(testbed.folder()).await? } else { bin().context("no PostgreSQL")? };
         let lag = spec.lag_max.map(|lag| format!("lagMax: {lag}"));
@@ -172,7 +196,8 @@ impl TestDatabase {
             [format!("writesWaitFor: {}", spec.writes_wait_for), format!("class: {class}")].into_iter().chain(lag);
         let mut db = Self::without_members(testbed, spec, head.collect()).await?;
         for (i, region) in spec.regions.iter().enumerate() {
-            db.members.push(Member::new(&db.testbed, i, *region, db.store_url(i), bin.clone()).await?);
+            let store = consul.map_or_else(|| db.store_url(i), |consul| consul.store_url_preferring(i, PREFIX));
+            db.members.push(Member::new(&db.testbed, i, *region, store, bin.clone()).await?);
         }
         db.write_file()?;
         let first = db.members.first().context("a database needs a member")?;

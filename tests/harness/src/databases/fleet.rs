@@ -91,6 +91,19 @@ impl Fleet {
     }
 }
 
+/// Makes the two servers the cells `cell-0` and `cell-1`, each with a store of its own.
+pub(super) fn split_into_cells(testbed: &DatabaseTestbed, servers: &mut [Server], global_store: &str) -> Result<()> {
+    let owned = ["providers: [aws, gcp], clientGroups: [edge-de]", "providers: [azure]"];
+    let mut documents = String::new();
+    for (i, (server, owned)) in servers.iter_mut().zip(owned).enumerate() {
+        let cell = format!("cell-{i}");
+        documents += &document("Cell", &cell, &format!("{{ {owned}, servers: [\"http://{}\"] }}", server.xds));
+        server.store = testbed.paths.file(&cell).display().to_string();
+        server.flags.extend([format!("--cell={cell}"), format!("--global-store={global_store}")]);
+    }
+    Ok(std::fs::write(testbed.paths.file("fleet/cells.yaml"), documents)?)
+}
+
 /// The configuration file shared by all members. Servers read all YAML files in its directory.
 pub(super) fn database_file(testbed: &DatabaseTestbed) -> PathBuf {
     testbed.paths.file(&format!("{DATABASE}.yaml"))

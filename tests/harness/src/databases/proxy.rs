@@ -39,7 +39,7 @@ pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<C
     let mut bootstrap = Command::new(testbed.program("tidegate")?);
     bootstrap.args(["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--insecure-plaintext"]);
     std::fs::write(&file, output(bootstrap.args(flags(&[("--admin", &admin), ("--xds", &server.xds)]))).await?)?;
-    testbed.start("envoy-1", Host::Control, &find_envoy(testbed).context("no Envoy")?, envoy::arguments(&file, 0))
+    testbed.start("envoy-1", Host::Control, &find_envoy(testbed).context("no Envoy")?, envoy::arguments(&file, 0, 1))
 }
 
 /// Starts the edge `edge-1`, subscribed to `server` and listening on `routes`. It reuses any state left on disk by an

@@ -2,11 +2,13 @@
 //! runs processes as the PostgreSQL user.
 
 use super::postgres::{chown_to_postgres, processes, signal_all, unprivileged};
+use crate::consul::{Consul, ConsulHost};
 use crate::etcd::Etcd;
 use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, Site};
 use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::Paths;
+use crate::relay::Delays;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -37,6 +39,11 @@ pub enum Host {
 }
 
 impl Host {
+    fn all() -> impl Iterator<Item = Self> {
+        let numbered = (0..HOSTS).flat_map(|i| [Self::Member(i), Self::Store(i), Self::Patroni(i)]);
+        numbered.chain([Self::Control, Self::Reference, Self::Service])
+    }
+
     /// The host's namespace and the last octet of its address.
     pub(super) fn site(self) -> (String, u8) {
         match self {
@@ -71,12 +78,20 @@ impl DatabaseTestbed {
         Self::open(Interconnect::Bridge)
     }
 
+    /// Creates a testbed with one network namespace per host, and this round trip between providers. Hosts with the
+    /// same index share a provider, and all the others are in one more.
+    pub(crate) fn with_round_trip(round_trip: Duration) -> Result<Arc<Self>> {
+        let provider = |host| if let Host::Member(i) | Host::Store(i) | Host::Patroni(i) = host { i } else { HOSTS };
+        let sites = || Host::all().map(provider).enumerate();
+        let apart = sites().flat_map(|(a, own)| sites().filter(move |site| site.1 != own).map(move |(b, _)| (a, b)));
+        let delays = Delays { one_way: apart.map(|pair| (pair, round_trip / 2)).collect(), jitter_percent: 0 };
+        Self::open(Interconnect::Relay { delays, loss_bps: 0, seed: 0 })
+    }
+
     fn open(interconnect: Interconnect) -> Result<Arc<Self>> {
         crate::install_crypto();
         let slot = Arc::new(Slot::take(&home())?);
-        let numbered = (0..HOSTS).flat_map(|i| [Host::Member(i), Host::Store(i), Host::Patroni(i)]);
-        let hosts = numbered.chain([Host::Control, Host::Reference, Host::Service]);
-        let sites: Vec<Site> = hosts.map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
+        let sites: Vec<Site> = Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
         let (network, _) = Network::open(&slot, &sites, interconnect)?;
         network.assign_addresses(&sites)?;
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
@@ -182,6 +197,13 @@ impl DatabaseTestbed {
         }
         etcd.leader().await?;
         Ok(etcd)
+    }
+
+    /// Starts a Consul server on each store host, and waits for their leader.
+    pub(crate) async fn consul(&self) -> Result<Consul> {
+        let on = |host: Host| ConsulHost { ip: self.ip(host), prefix: self.network.prefix(&host.site().0) };
+        let hosts: Vec<ConsulHost> = (0..HOSTS).map(Host::Store).map(on).collect();
+        Consul::on_hosts(self.folder(), &hosts, &serde_json::json!({})).await
     }
 
     /// Whether hosts are in namespaces, so that their packets can be dropped.

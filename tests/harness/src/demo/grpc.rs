@@ -61,7 +61,7 @@ pub(crate) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topol
     let (address, admin) = (reserve()?, reserve()?);
     let sidecar =
         json!({"identity": fleet_dir::key_pair(&identity), "outbound": [{"service": SERVICE, "port": address.port()}]});
-    topology.proxies.push(Proxy { name: SIDECAR.to_owned(), group, jurisdiction, address, admin });
+    topology.proxies.push(Proxy { name: SIDECAR.to_owned(), provider: None, group, jurisdiction, address, admin });
     Ok(fleet_dir::file(
         "payslips.yaml",
         &[document("Service", SERVICE, &service), document("Sidecar", SIDECAR, &sidecar)],

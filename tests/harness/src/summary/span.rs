@@ -65,6 +65,8 @@ impl ScenarioSpan {
             MarkKind::Degraded { region } => self.degraded = Some(region.clone()),
             // Informational only: these times are taken from the server's records.
             MarkKind::Verdict | MarkKind::ProxyAcked { .. } | MarkKind::AllAcked { .. } => {}
+            // `cells` reads these.
+            MarkKind::Outage { .. } | MarkKind::Forbidden { .. } | MarkKind::Permitted { .. } => {}
             MarkKind::Repaired => _ = self.repaired.get_or_insert(t),
             MarkKind::ServerKilled => _ = self.server_killed.get_or_insert(t),
             MarkKind::ServerBack => _ = self.server_back.get_or_insert(t),

@@ -496,3 +496,33 @@ fn bad_rollout_is_measured_by_reach_and_failed_requests() {
     assert_eq!(row.measures.rollout.as_ref(), Some(&leaked));
     assert_eq!(reports(&row), 2, "{:?}", row.violations);
 }
+
+#[test]
+fn cell_scenario_counts_only_what_its_marks_do_not_allow() {
+    let dir = tempfile::tempdir().expect("dir");
+    write_metadata(dir.path(), &["envoy"], 1, "cell-isolated");
+    let forbidden = |group: Option<&str>| MarkKind::Forbidden { country: "NL".into(), group: group.map(Into::into) };
+    let marks = [
+        (0, MarkKind::Begin),
+        (1_000, MarkKind::Outage { lasts: true }),
+        (2_000, MarkKind::Outage { lasts: false }),
+        (3_000, forbidden(Some("edge-us"))),
+        (4_000, forbidden(None)),
+        (5_000, MarkKind::Permitted { country: "NL".into() }),
+        (6_000, MarkKind::End),
+    ];
+    for (ms, what) in marks {
+        lines(dir.path(), "marks.jsonl").write(&Mark { t_ns: ms * MS, scenario: "cell-isolated".into(), what });
+    }
+    let (load, backend) = (lines(dir.path(), "load.jsonl"), lines(dir.path(), "backend-azure.jsonl"));
+    for (ms, outcome) in [(500, Failed), (950, Failed), (1_500, Shed), (2_500, Shed)] {
+        load.write(&sent("envoy", ms, 100, "eu", "GET", &ms.to_string(), outcome));
+    }
+    for ms in [3_500, 3_950, 4_500, 5_500] {
+        load.write(&sent("envoy", ms, 100, "eu", "POST", &ms.to_string(), RequestOutcome::Ok));
+        backend.write(&served(ms + 90, "payroll-azure-westeurope-0", &ms.to_string(), false));
+    }
+    let row = summarise(dir.path()).scenarios.remove(0);
+    assert_eq!((row.measures.lost_outside_outages, row.measures.forbidden_requests), (Some(2), 1));
+    assert_eq!(row.violations.len(), 2, "{:?}", row.violations);
+}

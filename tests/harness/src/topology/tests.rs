@@ -126,6 +126,8 @@ pub(crate) fn fleet() -> Fleet {
         kubernetes: Default::default(),
         sidecars: Vec::new(),
         control_plane: None,
+        cells: Vec::new(),
+        local_cell: None,
     }
 }
 
@@ -172,7 +174,7 @@ pub(crate) fn several() -> Topology {
 }
 
 fn laid_out(fleet: &Fleet, control: ControlPlane) -> Topology {
-    let layout = Layout { groups: Groups::of(fleet).expect("groups"), site_per: Sites::Provider, control };
+    let layout = Layout { groups: Groups::of(fleet).ok(), site_per: Sites::Provider, control };
     lay_out(fleet, &Network::Loopback { slot: 0 }, &layout).expect("laid out")
 }
 

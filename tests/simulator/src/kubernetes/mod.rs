@@ -2,6 +2,8 @@
 //!
 //! Every run checks I6 and I17 against the modelled clusters' actual state, not the planner's view of it.
 
+#[cfg(test)]
+mod cells;
 mod check;
 mod cluster;
 mod scenarios;

@@ -198,7 +198,9 @@ impl World {
             Effect::Detected(detected) => self.detected.push(detected),
             Effect::Acked { decision, after } => self.acked.push((decision, after)),
             Effect::Stop { .. } => self.stopped = true,
-            Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => panic!("this server is standalone"),
+            Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow | Effect::CommitHead(_) => {
+                panic!("this server is standalone")
+            }
         }
     }
 

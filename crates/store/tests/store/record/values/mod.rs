@@ -220,7 +220,25 @@ impl Draw {
             kubernetes: Default::default(),
             sidecars: Vec::new(),
             control_plane: None,
+            cells: Vec::new(),
+            local_cell: None,
         }
+    }
+    pub(crate) fn cell_input(&mut self) -> CycleInput {
+        let cells = self.list(|d| Cell {
+            name: d.name(),
+            groups: d.list(Draw::name),
+            regions: d.list(Draw::region),
+            servers: d.list(Draw::text),
+        });
+        let fleet = Fleet { cells, local_cell: self.some(Draw::name), ..Fleet::default() }.into();
+        let cell = self.some(|d| CellView { quotas: d.list(|d| MilliRps(d.u64())), places_workers: d.bit() });
+        CycleInput { fleet, view: Observations { cell, ..Observations::default() }, ..self.input() }
+    }
+    pub(crate) fn cell_entry(&mut self) -> Entry {
+        let kind = EventKind::CellChanged { message: self.text() };
+        let event = Event { subject: Principal(self.text()), reason: self.text(), decision: None, kind };
+        Entry::following(&ChainLink::default(), self.wall(), EntryBody::Event(event))
     }
     pub(crate) fn mask(&mut self) -> PolicyMask {
         let answer: Maker<_> =
@@ -297,6 +315,7 @@ impl Draw {
             endpoints: self.list(|d| EndpointTraffic { endpoint: d.endpoint(), traffic: d.traffic() }),
             cost: CostEvaluation::default(),
             signals: Vec::new(),
+            cell: None,
             held_receivers: self.list(Draw::region),
             intents: self.intents(),
             wall: self.wall(),

@@ -1,0 +1,37 @@
+//! The message that cells exchange, and the inbox in which messages wait to be stored.
+
+use crate::report::Report;
+use crate::shared::SharedSet;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Everything that one cell has stored. Messages may be lost, repeated or reordered.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Message {
+    /// The sender's report, and the newest that it has of every other cell.
+    pub reports: BTreeMap<String, Report>,
+    pub shared: SharedSet,
+}
+
+/// The union of the messages that one server has received. It may be lost at any time.
+#[derive(Debug, Clone, Default)]
+pub struct Inbox(pub(crate) Message);
+
+impl Inbox {
+    /// Returns whether the message had news.
+    pub fn receive(&mut self, message: Message) -> bool {
+        let mut has_news = self.0.shared.merge(&message.shared);
+        for (cell, report) in message.reports {
+            if self.report(&cell).is_none_or(|known| known.version < report.version) {
+                self.0.reports.insert(cell, report);
+                has_news = true;
+            }
+        }
+        has_news
+    }
+
+    #[must_use]
+    pub fn report(&self, cell: &str) -> Option<&Report> {
+        self.0.reports.get(cell)
+    }
+}

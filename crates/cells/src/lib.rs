@@ -1,0 +1,25 @@
+//! The state that cells replicate, and the rules that keep it safe under partition (`docs/concepts/cells.md`).
+//!
+//! A [`CellState`] changes only by pure functions that return its successor. The caller stores the successor before it
+//! acts on it or sends it to another cell. Only [`global`] blocks, on the store that it is given.
+
+pub mod codec;
+pub mod global;
+mod gossip;
+mod head;
+mod intents;
+mod quota;
+mod report;
+mod rules;
+mod shared;
+mod state;
+pub mod workers;
+
+pub use gossip::{Inbox, Message};
+pub use head::{Author, Configuration, Head, HeadChange, Lift, Member, Owner};
+pub use intents::{DRAINS_MAX, SharedSetFull};
+pub use quota::{Grant, Ledger, Quota, Resource, Want};
+pub use report::{Confirmed, Report, Version};
+pub use rules::{Rule, Rules};
+pub use shared::{Body, Record, SharedSet};
+pub use state::{Acknowledged, CellState, Enforcement, Facts, Phase};

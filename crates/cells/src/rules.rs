@@ -1,0 +1,76 @@
+//! Switches for the safety rules, so that the simulation can show what each one prevents.
+
+/// One safety rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rule {
+    /// A change of the head is a compare-and-set on its parent.
+    CompareParent,
+    /// A cell adopts only a head with a higher sequence.
+    AdoptOnlyNewer,
+    /// A cell confirms a narrowing only after its edges have acknowledged it.
+    ConfirmAfterAck,
+    /// A narrowing is enforced only when every cell has confirmed it.
+    ConfirmByAll,
+    /// A deny ends only when the head names it.
+    DenyWins,
+    /// Compaction remembers what it dropped, so that an ended entry never returns.
+    RememberEnded,
+    /// An owner grants only what is not reserved for another cell.
+    GrantOnlyFree,
+    /// A holder returns quota only after its edges have acknowledged the lower plan.
+    ReturnAfterAck,
+    /// A silent cell keeps its quota.
+    QuotaNeverExpires,
+    /// A loan ends at the region's capacity.
+    CapLoans,
+    /// A region's new owner waits until every cell has stopped obeying the old one.
+    AwaitHandover,
+    /// An owner keeps the pods that it has granted.
+    KeepGrantedPods,
+    /// A layout is written only under the lock's current token, and an older one is never obeyed.
+    FenceByToken,
+    /// A worker starts only after every cluster that may run it has confirmed that it stopped.
+    StopBeforeStart,
+    /// A new or restored cell hears every other cell before it acts.
+    HearAllBeforeJoining,
+    /// A restored global store accepts no change until every cell has been heard.
+    HearAllAfterRestore,
+}
+
+impl Rule {
+    pub const ALL: [Self; 16] = [
+        Self::CompareParent,
+        Self::AdoptOnlyNewer,
+        Self::ConfirmAfterAck,
+        Self::ConfirmByAll,
+        Self::DenyWins,
+        Self::RememberEnded,
+        Self::GrantOnlyFree,
+        Self::ReturnAfterAck,
+        Self::QuotaNeverExpires,
+        Self::CapLoans,
+        Self::AwaitHandover,
+        Self::KeepGrantedPods,
+        Self::FenceByToken,
+        Self::StopBeforeStart,
+        Self::HearAllBeforeJoining,
+        Self::HearAllAfterRestore,
+    ];
+}
+
+/// The rules in force. Servers use only the default, which is all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Rules {
+    removed: Option<Rule>,
+}
+
+impl Rules {
+    #[must_use]
+    pub fn without(rule: Rule) -> Self {
+        Self { removed: Some(rule) }
+    }
+
+    pub(crate) fn has(self, rule: Rule) -> bool {
+        self.removed != Some(rule)
+    }
+}

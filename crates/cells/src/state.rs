@@ -1,0 +1,397 @@
+//! One cell's stored state, and its transitions: joining, adopting a head, operators' changes, and merging gossip.
+
+mod quotas;
+
+use crate::gossip::{Inbox, Message};
+use crate::head::{Author, Head, HeadChange, Lift, Member};
+use crate::intents::{DENIES_MAX, SharedSetFull};
+use crate::quota::{Quota, Resource};
+use crate::report::{Confirmed, Report, Version};
+use crate::rules::{Rule, Rules};
+use crate::shared::{Body, Record, SharedSet};
+use crate::workers::Layout;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{Deny, Jurisdiction, Wall};
+use tidegate_store::record::NamedIntents;
+
+/// The shared set is compacted once this many entries have ended.
+const COMPACT_AFTER: usize = 32;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The fleet has no cells, so these servers own everything.
+    Standalone,
+    /// The cell is new, restored or evicted. It publishes nothing until it has heard every other cell.
+    Joining,
+    Active,
+    /// The head's configuration has no cell of this name. It publishes nothing.
+    Undeclared,
+}
+
+/// The edges have acknowledged the plan that was made under the stored state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Acknowledged {
+    /// The drains that are done.
+    pub drains: BTreeSet<u64>,
+    pub missing_edges: Vec<String>,
+}
+
+/// The leader's observations, under the stored state's configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Facts {
+    pub leader: String,
+    pub resources: BTreeMap<String, Resource>,
+    pub acknowledged: Option<Acknowledged>,
+    /// The cells against whose quota the margin may be lent.
+    pub silent: BTreeSet<String>,
+    /// By worker: the layout last read from the global store.
+    pub layouts: Option<BTreeMap<String, Layout>>,
+    pub wall: Wall,
+}
+
+/// Which cells have confirmed a change.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Enforcement {
+    pub enforced: bool,
+    pub confirmed: Vec<String>,
+    pub waiting_for: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CellState {
+    pub name: String,
+    pub phase: Phase,
+    /// The stored plan was made after the cell joined. An older one may ignore a deny or a quota.
+    pub has_planned: bool,
+    pub head: Head,
+    pub own: Report,
+    /// The newest report of each other cell that is neither evicted nor removed.
+    pub peers: BTreeMap<String, Report>,
+    pub shared: SharedSet,
+    /// By worker.
+    pub layouts: BTreeMap<String, Layout>,
+    /// The incarnation of the cell's own store, which a restore raises.
+    store_incarnation: u64,
+    /// The highest incarnation that this cell is known to have had before its current one.
+    former_incarnation: u64,
+    /// Its edges may still follow a plan that this state does not know of.
+    recovering: bool,
+    #[serde(skip)]
+    pub rules: Rules,
+}
+
+impl CellState {
+    /// The state to run with: the `stored` one, unless there is none or the store has been restored since.
+    #[must_use]
+    pub fn load(stored: Option<Self>, name: &str, has_cells: bool, store_incarnation: u64) -> Self {
+        let mut state = stored.unwrap_or_else(|| Self {
+            name: name.to_owned(),
+            phase: if has_cells { Phase::Joining } else { Phase::Standalone },
+            has_planned: false,
+            head: Head::default(),
+            own: Report::default(),
+            peers: BTreeMap::new(),
+            shared: SharedSet::default(),
+            layouts: BTreeMap::new(),
+            store_incarnation,
+            former_incarnation: 0,
+            recovering: false,
+            rules: Rules::default(),
+        });
+        if std::mem::replace(&mut state.store_incarnation, store_incarnation) != store_incarnation && has_cells {
+            state.rejoin(0);
+            state.recovering = true;
+        }
+        state
+    }
+
+    /// Whether the stored plan may be published.
+    #[must_use]
+    pub fn may_publish(&self) -> bool {
+        self.phase == Phase::Standalone || (self.phase == Phase::Active && self.has_planned)
+    }
+
+    /// The message for other cells, if there is anything to tell them.
+    #[must_use]
+    pub fn message(&self) -> Option<Message> {
+        let is_member = matches!(self.phase, Phase::Joining | Phase::Active) && self.own.version.incarnation > 0;
+        let reports = self.peers.clone().into_iter().chain([(self.name.clone(), self.own.clone())]);
+        is_member.then(|| Message { reports: reports.collect(), shared: self.shared.clone() })
+    }
+
+    /// The other cells that may have edges, each with its last report.
+    pub fn others(&self) -> impl Iterator<Item = (&str, Option<&Report>)> + Clone {
+        let members = self.head.members.iter().filter(|(_, member)| member.evicted.is_none()).map(|(name, _)| name);
+        let names: BTreeSet<&String> = members.chain(self.peers.keys()).filter(|name| **name != self.name).collect();
+        Vec::from_iter(names).into_iter().map(|name| (name.as_str(), self.peers.get(name)))
+    }
+
+    /// The report of this cell or of another.
+    #[must_use]
+    pub fn report_of(&self, cell: &str) -> Option<&Report> {
+        if cell == self.name { Some(&self.own) } else { self.peers.get(cell) }
+    }
+
+    /// The denies in force, with their ids.
+    pub fn denies(&self) -> impl Iterator<Item = (&str, &Record, Deny)> {
+        let is_lifted = |id: &str| {
+            self.head.lifted.contains_key(id) || (!self.rules.has(Rule::DenyWins) && !self.head.lifted.is_empty())
+        };
+        self.shared.live().filter(move |(id, _)| !is_lifted(id)).filter_map(|(id, record)| {
+            let Body::Deny { country, scope } = &record.body else { return None };
+            Some((id, record, Deny { country: Jurisdiction::new(country).ok()?, scope: scope.clone() }))
+        })
+    }
+
+    /// Which cells' edges have acknowledged a state for which `has_it` is true.
+    pub fn enforcement(&self, has_it: impl Fn(&Confirmed) -> bool) -> Enforcement {
+        let all: BTreeMap<&str, Option<&Report>> =
+            self.others().chain([(self.name.as_str(), Some(&self.own))]).collect();
+        let has_confirmed = |cell: &String| all[cell.as_str()].is_some_and(|report| has_it(&report.confirmed));
+        let (confirmed, waiting_for): (Vec<_>, Vec<_>) = all.keys().map(ToString::to_string).partition(has_confirmed);
+        let tolerated = if self.rules.has(Rule::ConfirmByAll) { 0 } else { (all.len() - 1) / 2 };
+        Enforcement { enforced: waiting_for.len() <= tolerated, confirmed, waiting_for }
+    }
+
+    /// Whether every other cell has adopted exactly this cell's head.
+    #[must_use]
+    pub fn heads_agree(&self) -> bool {
+        self.others().all(|(_, report)| report.is_some_and(|report| report.head == self.head.sequence))
+    }
+
+    /// Applies an operator's change of the intents.
+    pub fn with_intents(
+        &self,
+        change: (&NamedIntents, &NamedIntents),
+        author: &Author,
+        wall: Wall,
+    ) -> Result<Self, SharedSetFull> {
+        let mut next = self.clone();
+        next.shared.change_intents(change, &self.name, author, wall)?;
+        Ok(next.sealed(self))
+    }
+
+    /// Adds a deny. Returns its id too.
+    pub fn with_deny(&self, deny: &Deny, author: &Author, wall: Wall) -> Result<(Self, String), SharedSetFull> {
+        if self.denies().count() >= DENIES_MAX {
+            return Err(SharedSetFull::Denies);
+        }
+        let (mut next, body) =
+            (self.clone(), Body::Deny { country: deny.country.to_string(), scope: deny.scope.clone() });
+        let id = next.shared.add(&self.name, author, body, wall);
+        Ok((next.sealed(self), id))
+    }
+
+    /// Whether `head` should replace the adopted one.
+    #[must_use]
+    pub fn is_behind(&self, head: &Head) -> bool {
+        head.sequence > self.head.sequence || (!self.rules.has(Rule::AdoptOnlyNewer) && *head != self.head)
+    }
+
+    /// Whether adopting `head` means running its configuration.
+    #[must_use]
+    pub fn runs_configuration_of(&self, head: &Head) -> bool {
+        let is_last = !head.has_cells() && self.phase != Phase::Standalone && head.members.contains_key(&self.name);
+        head.declares(&self.name) || is_last
+    }
+
+    /// Adopts a newer head. `limits` are those of the resources under its configuration: servers that have run the whole
+    /// fleet so far start with all of each.
+    #[must_use]
+    pub fn with_head(&self, head: Head, limits: &BTreeMap<String, u64>) -> Self {
+        let mut next = Self { head, ..self.clone() };
+        let (head, member) = (&next.head, next.head.members.get(&self.name).cloned());
+        let is_founder = head.founder.as_ref() == Some(&self.name);
+        match (self.phase, member) {
+            (Phase::Standalone, _) if !head.has_cells() => {}
+            _ if !self.runs_configuration_of(head) => next.phase = Phase::Undeclared,
+            _ if !head.has_cells() => {
+                let standalone = Self::load(None, &self.name, false, self.store_incarnation);
+                return Self { head: next.head, rules: self.rules, ..standalone };
+            }
+            (Phase::Standalone, Some(Member { incarnation, evicted: None })) if is_founder => {
+                let all = |limit: u64| Quota { amount: limit, held: limit, ..Quota::default() };
+                next.own.quotas = limits.iter().map(|(name, limit)| (name.clone(), all(*limit))).collect();
+                (next.phase, next.has_planned, next.own.version.incarnation) = (Phase::Active, true, incarnation);
+            }
+            (Phase::Standalone | Phase::Undeclared, member) => next.rejoin(member.map_or(0, |m| m.incarnation)),
+            (Phase::Joining | Phase::Active, Some(member)) => {
+                let own = self.own.version.incarnation;
+                if head.has_evicted(&self.name, own) || member.incarnation > own {
+                    next.own.quotas.values_mut().for_each(|quota| quota.amount = 0);
+                    next.rejoin(member.incarnation);
+                }
+                next.recovering |= member.incarnation != own;
+            }
+            // It was removed and declared again.
+            (Phase::Active, None) => next.rejoin(0),
+            (Phase::Joining, None) => {}
+        }
+        next.forget_departed();
+        next.sealed(self)
+    }
+
+    /// The head that would follow from `change`, with this sequence.
+    pub(crate) fn next_head(&self, change: HeadChange, sequence: u64, wall: Wall) -> Head {
+        let mut head = Head { sequence, ..self.head.clone() };
+        head.lifted.retain(|id, _| self.shared.live().any(|(live, _)| live == id));
+        let member = |incarnation, evicted| Member { incarnation, evicted };
+        match change {
+            HeadChange::Configure(configuration) => {
+                head.configure(configuration, &self.name);
+                if self.phase == Phase::Standalone {
+                    head.members.insert(self.name.clone(), member(self.new_incarnation(wall), None));
+                    head.founder = Some(self.name.clone());
+                }
+            }
+            HeadChange::Join => {
+                head.founder.take_if(|founder| *founder == self.name);
+                head.members.insert(self.name.clone(), member(self.own.version.incarnation, None));
+            }
+            HeadChange::Evict { cell, author } => {
+                let reported = self.peers.get(&cell).map(|report| report.version.incarnation);
+                let incarnation = reported.max(head.members.get(&cell).map(|m| m.incarnation)).unwrap_or(0);
+                head.members.insert(cell, member(incarnation, Some(author)));
+            }
+            HeadChange::Lift { deny, author } => {
+                head.lifted.insert(deny, Lift { sequence, author });
+            }
+        }
+        head
+    }
+
+    /// Whether the head names the current incarnation.
+    #[must_use]
+    pub fn is_registered(&self) -> bool {
+        let own = Member { incarnation: self.own.version.incarnation, evicted: None };
+        self.head.members.get(&self.name) == Some(&own) && self.head.founder.as_ref() != Some(&self.name)
+    }
+
+    /// The cells that a joining cell has yet to hear: they must know its incarnation, and have no newer head.
+    #[must_use]
+    pub fn awaited(&self) -> Vec<&str> {
+        let has_answered = |report: &Report| {
+            report.known.get(&self.name) == Some(&self.own.version.incarnation) && report.head <= self.head.sequence
+        };
+        self.others().filter(|(_, report)| !report.is_some_and(has_answered)).map(|(name, _)| name).collect()
+    }
+
+    /// Takes in what the edges and the other cells have reported, and answers it. The result equals `self` if there is
+    /// nothing to store.
+    #[must_use]
+    pub fn advance(&self, inbox: &Inbox, facts: &Facts) -> Self {
+        let mut next = self.clone();
+        if matches!(self.phase, Phase::Standalone | Phase::Undeclared) {
+            return next;
+        }
+        // An acknowledgement is about the stored state, so it must be counted before anything is merged.
+        if self.may_publish() {
+            next.confirm(facts.acknowledged.as_ref());
+        }
+        if self.phase == Phase::Active {
+            next.return_quotas(facts);
+        }
+        next.merge(inbox);
+        if next.own.version.incarnation == 0 {
+            next.own.version = Version { incarnation: next.new_incarnation(facts.wall), sequence: 0 };
+        }
+        next.own.leader.clone_from(&facts.leader);
+        let has_heard_all = next.awaited().is_empty() || !self.rules.has(Rule::HearAllBeforeJoining);
+        let activates = next.phase == Phase::Joining && next.is_registered() && has_heard_all;
+        if activates {
+            next.phase = Phase::Active;
+        }
+        if next.phase == Phase::Active {
+            next.share_resources(facts, activates);
+            next.take_layouts(facts.layouts.as_ref());
+            next.tidy_shared_set(facts.wall);
+        }
+        next.sealed(self)
+    }
+
+    fn confirm(&mut self, acknowledged: Option<&Acknowledged>) {
+        let assumed = Acknowledged::default();
+        let acknowledged = acknowledged.or((!self.rules.has(Rule::ConfirmAfterAck)).then_some(&assumed));
+        if let Some(Acknowledged { drains, missing_edges }) = acknowledged.cloned() {
+            let denies = self.denies().map(|(id, ..)| id.to_owned()).collect();
+            self.own.confirmed = Confirmed { revised: self.head.revised, denies, drains, missing_edges };
+        }
+    }
+
+    fn merge(&mut self, Inbox(received): &Inbox) {
+        self.shared.merge(&received.shared);
+        for (cell, report) in &received.reports {
+            if self.report_of(cell).is_some_and(|known| known.version >= report.version) {
+                continue;
+            }
+            if *cell == self.name {
+                // Another cell knows more about this one than its own store does.
+                self.rejoin(report.version.incarnation);
+            } else {
+                self.peers.insert(cell.clone(), report.clone());
+            }
+        }
+        self.forget_departed();
+    }
+
+    fn forget_departed(&mut self) {
+        let head = &self.head;
+        self.peers.retain(|cell, report| {
+            !head.has_evicted(cell, report.version.incarnation) && (head.declares(cell) || report.head > head.sequence)
+        });
+    }
+
+    /// Starts again under a new incarnation, which the next [`Self::advance`] chooses.
+    fn rejoin(&mut self, known_incarnation: u64) {
+        self.former_incarnation = self.former_incarnation.max(self.own.version.incarnation).max(known_incarnation);
+        self.own = Report { quotas: std::mem::take(&mut self.own.quotas), ..Report::default() };
+        (self.phase, self.has_planned) = (Phase::Joining, false);
+        self.recovering |= known_incarnation > 0;
+    }
+
+    /// The time makes it exceed incarnations that a restored or wiped store has forgotten.
+    fn new_incarnation(&self, wall: Wall) -> u64 {
+        u64::try_from(wall.0).unwrap_or(0).max(self.former_incarnation + 1)
+    }
+
+    fn take_layouts(&mut self, read: Option<&BTreeMap<String, Layout>>) {
+        for (worker, layout) in read.into_iter().flatten() {
+            let is_newer = self.layouts.get(worker).is_none_or(|known| known.version < layout.version);
+            if is_newer || !self.rules.has(Rule::FenceByToken) {
+                self.layouts.insert(worker.clone(), layout.clone());
+            }
+        }
+    }
+
+    /// Ends the denies whose lift every cell has adopted, and compacts the set once every cell has all of it.
+    fn tidy_shared_set(&mut self, wall: Wall) {
+        // A cell with an older head may lack the narrowing that has replaced the deny.
+        let oldest = self.others().map(|(_, report)| report.map_or(0, |r| r.head)).min().unwrap_or(u64::MAX);
+        for (id, lift) in self.head.lifted.iter().filter(|(_, lift)| lift.sequence <= oldest) {
+            if self.shared.live().any(|(live, _)| live == id) {
+                self.shared.end(std::slice::from_ref(id), &self.name, &lift.author, wall);
+            }
+        }
+        if self.shared.ended() >= COMPACT_AFTER {
+            let digest = self.shared.digest();
+            let agrees = |report: &Report| report.shared == digest;
+            if self.others().all(|(name, report)| self.name.as_str() < name && report.is_some_and(agrees)) {
+                self.shared.compact(self.rules.has(Rule::RememberEnded));
+            }
+        }
+    }
+
+    /// Completes the own report, and gives it a new version if it differs from that of `before`.
+    fn sealed(mut self, before: &Self) -> Self {
+        self.own.active = self.phase == Phase::Active;
+        (self.own.head, self.own.shared) = (self.head.sequence, self.shared.digest());
+        self.own.revision.clone_from(&self.head.configuration.revision);
+        self.own.known = self.peers.iter().map(|(cell, report)| (cell.clone(), report.version.incarnation)).collect();
+        self.own.layouts = self.layouts.iter().map(|(worker, layout)| (worker.clone(), layout.version)).collect();
+        if self.own != before.own {
+            self.own.version.sequence += 1;
+        }
+        self
+    }
+}

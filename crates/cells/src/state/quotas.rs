@@ -1,0 +1,123 @@
+//! A cell's two roles in the sharing of resources: holder of quotas, and owner of ledgers.
+
+use super::{CellState, Facts};
+use crate::head::Owner;
+use crate::quota::{Holder, Ledger, Resource, Want};
+use crate::report::{Report, Version};
+use crate::rules::Rule;
+use std::collections::BTreeMap;
+
+impl CellState {
+    /// The limit within which this cell may plan.
+    #[must_use]
+    pub fn quota(&self, resource: &str) -> u64 {
+        self.own.quotas.get(resource).map_or(0, |quota| quota.amount)
+    }
+
+    /// Whether the owners have met the wants for load that exists now, so that a first plan would shed nothing.
+    #[must_use]
+    pub fn has_enough_quota(&self) -> bool {
+        self.own.wants.iter().all(|(name, want)| {
+            let needed = want.tiers.range(..Want::FIRST_IDLE_RANK).map(|(_, amount)| *amount).max().unwrap_or(0);
+            self.quota(name) >= needed.max(want.total().min(1))
+        })
+    }
+
+    /// The newest known ledger of the present owner of `region`.
+    #[must_use]
+    pub fn ledger(&self, resource: &str, region: &str) -> Option<&Ledger> {
+        let owner = self.head.owners.get(region)?;
+        self.report_of(&owner.cell)?.ledgers.get(resource).filter(|ledger| ledger.since == owner.since)
+    }
+
+    /// The sum of what the other cells want of a resource. A silent cell's last want still counts.
+    #[must_use]
+    pub fn wanted_elsewhere(&self, resource: &str) -> u64 {
+        self.peers.values().filter_map(|report| report.wants.get(resource)).map(|want| want.total()).sum()
+    }
+
+    /// The pods that the owner of a pool must keep running: all that cells want, and all that they may be using. `None`
+    /// if this cell does not grant the pool.
+    #[must_use]
+    pub fn pods_to_run(&self, resource: &str) -> Option<u64> {
+        let reserved = self.own.ledgers.get(resource)?.reserved();
+        let wanted = self.wanted_elsewhere(resource) + self.own.wants.get(resource).map_or(0, |want| want.total());
+        Some(if self.rules.has(Rule::KeepGrantedPods) { wanted.max(reserved) } else { wanted })
+    }
+
+    /// Lowers `held` to what the acknowledged plan can use. A plan exceeds its quota only while it cannot move the load.
+    pub(super) fn return_quotas(&mut self, facts: &Facts) {
+        let is_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.recovering };
+        let may_return = is_known || !self.rules.has(Rule::ReturnAfterAck);
+        for (name, quota) in &mut self.own.quotas {
+            let used = facts.resources.get(name).and_then(|r| r.want.as_ref()).map_or(0, |want| want.used);
+            quota.held = used.max(if may_return { quota.amount } else { quota.held });
+        }
+    }
+
+    /// Publishes this cell's wants, updates its ledgers, and takes the quotas that the owners grant.
+    pub(super) fn share_resources(&mut self, facts: &Facts, has_just_joined: bool) {
+        let wants = facts.resources.iter().filter_map(|(name, resource)| {
+            Some((name.clone(), resource.want.as_ref()?.settled(self.own.wants.get(name), resource.step)))
+        });
+        self.own.wants = wants.collect();
+        self.own.quotas.retain(|name, _| facts.resources.contains_key(name));
+
+        let owned = facts.resources.iter().filter_map(|(name, resource)| {
+            let owner = self.head.owners.get(&resource.region).filter(|owner| owner.cell == self.name)?;
+            Some((name, self.next_ledger(name, resource, owner, facts)))
+        });
+        let owned: Vec<(&String, Option<Ledger>)> = owned.collect();
+        let has_all_ledgers = owned.iter().all(|(_, ledger)| ledger.is_some());
+        let ledgers = owned.into_iter().filter_map(|(name, ledger)| Some((name.clone(), ledger?)));
+        let previous = std::mem::replace(&mut self.own.ledgers, ledgers.collect::<BTreeMap<_, _>>());
+
+        for (name, resource) in &facts.resources {
+            let grant = self.ledger(name, &resource.region).and_then(|ledger| ledger.grants.get(&self.name));
+            let Some(grant) = grant.copied() else { continue };
+            // After a restore, only the owner knows how much the edges may be using.
+            let is_new_ledger = self.own.ledgers.contains_key(name) && !previous.contains_key(name);
+            let possible = if has_just_joined || is_new_ledger { grant.reserved } else { grant.amount };
+            let quota = self.own.quotas.entry(name.clone()).or_default();
+            (quota.amount, quota.held, quota.raised) = (grant.amount, quota.held.max(possible), grant.raised);
+        }
+        self.recovering &= !(has_all_ledgers && facts.acknowledged.is_some() && self.has_planned);
+    }
+
+    /// `None` while the grants of an earlier owner, or of this cell before a restore, are not all known.
+    fn next_ledger(&self, name: &str, resource: &Resource, owner: &Owner, facts: &Facts) -> Option<Ledger> {
+        let version = Version { sequence: self.own.version.sequence + 1, ..self.own.version };
+        let reports = self.peers.iter().chain([(&self.name, &self.own)]);
+        let holders = reports.map(|(cell, report)| Holder {
+            name: cell,
+            quota: report.quotas.get(name).copied().unwrap_or_default(),
+            want: report.wants.get(name),
+            is_active: report.active || *cell == self.name,
+            is_silent: facts.silent.contains(cell),
+        });
+        let mut holders: Vec<Holder> = holders.collect();
+        holders.sort_by_key(|holder| holder.name);
+        let mut ledger = match self.own.ledgers.get(name).filter(|ledger| ledger.since == owner.since) {
+            Some(ledger) => ledger.clone(),
+            None => self.first_ledger(resource, owner, &holders, version)?,
+        };
+        ledger.update(resource, &holders, version, self.rules);
+        Some(ledger)
+    }
+
+    fn first_ledger(&self, resource: &Resource, owner: &Owner, holders: &[Holder], version: Version) -> Option<Ledger> {
+        let obeys_only_us = |report: &Report| report.active && report.head >= owner.since;
+        let must_wait = (owner.inherited && self.rules.has(Rule::AwaitHandover))
+            || (self.recovering && self.rules.has(Rule::HearAllBeforeJoining));
+        if must_wait && !self.others().all(|(_, report)| report.is_some_and(obeys_only_us)) {
+            return None;
+        }
+        let mut ledger = Ledger::new(owner.since, holders, version);
+        if self.recovering {
+            // Its own edges may be using all the rest.
+            let rest = (resource.limit? + resource.margin).saturating_sub(ledger.reserved());
+            ledger.grants.entry(self.name.clone()).or_default().reserved += rest;
+        }
+        Some(ledger)
+    }
+}

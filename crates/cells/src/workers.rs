@@ -1,0 +1,97 @@
+//! The layout of a worker: how many replicas each cluster runs. The holder of [`LOCK`] records it in the global store,
+//! and each cluster's owner applies it.
+//!
+//! INVARIANT: the replicas that all clusters may be running never exceed the declared number, unless the worker is safe
+//! to run twice. Whatever the planner wants, a cluster's count rises only by what other clusters have provably stopped.
+
+use crate::rules::{Rule, Rules};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The lock under which layouts are written. There is one for all workers, because each lock needs heartbeats.
+pub const LOCK: &str = "workloads";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct LayoutVersion {
+    /// The lock's fencing token.
+    pub token: u64,
+    pub step: u64,
+}
+
+/// One cluster's part of a layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Site {
+    /// `None` leaves the cluster as it is.
+    pub count: Option<u32>,
+    /// The most replicas that it may be running.
+    pub possible: u32,
+    /// The layout that its owner must confirm before `possible` can fall.
+    pub lowered: LayoutVersion,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Layout {
+    pub version: LayoutVersion,
+    /// By cluster.
+    pub sites: BTreeMap<String, Site>,
+}
+
+/// The lock holder's knowledge of one cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SiteFacts {
+    /// The replicas that the planner wants there, if it can scale the cluster.
+    pub wanted: Option<u32>,
+    /// The replicas that are requested or running there, if its agent's report is current.
+    pub running: Option<u32>,
+    /// The layout that its owner applies.
+    pub applied: LayoutVersion,
+    pub is_forbidden: bool,
+}
+
+/// One worker as the lock holder sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Worker {
+    pub replicas: u32,
+    pub safe_to_run_twice: bool,
+    /// By cluster.
+    pub sites: BTreeMap<String, SiteFacts>,
+}
+
+impl Layout {
+    /// The next layout under `token`, or `None` if nothing changes. Without a `recorded` one, which includes one from
+    /// before a restore of the global store, every cluster may be running all replicas.
+    #[must_use]
+    pub fn next(recorded: Option<&Self>, worker: &Worker, token: u64, rules: Rules) -> Option<Self> {
+        let version = LayoutVersion { token, step: recorded.map_or(0, |layout| layout.version.step) + 1 };
+        let mut sites = BTreeMap::new();
+        for (cluster, facts) in &worker.sites {
+            let known = recorded.and_then(|layout| layout.sites.get(cluster)).copied();
+            let is_empty = known.map_or(facts.running.unwrap_or(0), |site| site.possible) == 0;
+            if facts.is_forbidden && is_empty {
+                continue;
+            }
+            let mut site = known.unwrap_or(Site { count: None, possible: worker.replicas, lowered: version });
+            if let Some(running) = facts.running.filter(|_| facts.applied >= site.lowered) {
+                site.possible = running.max(site.count.unwrap_or(0));
+            }
+            sites.insert(cluster.clone(), site);
+        }
+        let is_exclusive = !worker.safe_to_run_twice && rules.has(Rule::StopBeforeStart);
+        let possible = sites.values().fold(0_u32, |sum, site| sum.saturating_add(site.possible));
+        let mut free = if is_exclusive { worker.replicas.saturating_sub(possible) } else { u32::MAX };
+        for (cluster, site) in &mut sites {
+            let facts = worker.sites[cluster];
+            // Pods that somebody else started in a forbidden cluster are reported, not removed.
+            let wanted = if facts.is_forbidden { site.count.map(|_| 0) } else { facts.wanted };
+            let found = facts.running.filter(|_| facts.applied >= site.lowered);
+            let (Some(wanted), Some(current)) = (wanted, site.count.or(found).or((!is_exclusive).then_some(0))) else {
+                continue;
+            };
+            let count = wanted.min(current.saturating_add(free));
+            free -= count.saturating_sub(current);
+            let lowered = if count < current { version } else { site.lowered };
+            *site = Site { count: Some(count), possible: site.possible.max(count), lowered };
+        }
+        recorded.is_none_or(|layout| layout.sites != sites).then_some(Self { version, sites })
+    }
+}

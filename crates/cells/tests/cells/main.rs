@@ -1,0 +1,4 @@
+//! Tests of the state that cells replicate.
+
+mod sim;
+mod simulation;

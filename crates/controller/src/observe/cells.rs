@@ -1,0 +1,155 @@
+//! What this server has learned from other cells and the global store, and the part of the fleet's capacity that the
+//! planner of its cell may use.
+
+use crate::protocol::input::{Candidate, CellInput};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tidegate_cells::workers::Layout;
+use tidegate_cells::{Acknowledged, CellState, Head, Inbox};
+use tidegate_domain::{
+    CellView, Fleet, Health, MilliRps, Millis, Mono, Observations, Plan, PlannerState, PoolIx, PoolObservation,
+    RegionIx, Scaler,
+};
+
+/// A cell that was heard this recently counts as reachable.
+pub const CELL_REACHABLE_WITHIN: Millis = Millis(3_000);
+/// After this much silence, a cell's quota is lent to the others.
+const LEND_AFTER: Millis = Millis(10_000);
+
+/// The name under which a region's capacity is shared.
+#[must_use]
+pub fn region_resource(fleet: &Fleet, region: RegionIx) -> String {
+    fleet.regions[region.at()].name.to_string()
+}
+
+/// The name under which a pool's ready pods are shared.
+#[must_use]
+pub(crate) fn pool_resource(fleet: &Fleet, pool: PoolIx) -> String {
+    let (cluster, deployment) = fleet.pool_key(pool);
+    format!("{cluster}:{deployment}")
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CellObservations {
+    pub(crate) inbox: Inbox,
+    /// When each cell was last heard, directly or through another.
+    pub(crate) heard: BTreeMap<String, Mono>,
+    /// When this server began to listen.
+    pub(crate) since: Mono,
+    /// The newest head in the global store, and its configuration if this cell does not run that yet.
+    pub(crate) head: Option<(Head, Option<Candidate>)>,
+    pub(crate) global_store_answers: bool,
+    /// The newest generation that all edges have acknowledged.
+    pub(crate) acknowledged: Option<(u64, Acknowledged)>,
+    pub(crate) layouts: Option<BTreeMap<String, Layout>>,
+    holds_workers_lock: bool,
+}
+
+impl CellObservations {
+    /// Returns whether a cycle is needed at once.
+    pub(crate) fn record(&mut self, input: CellInput, now: Mono) -> bool {
+        match input {
+            CellInput::Gossip { message, ages } => {
+                for (cell, age) in ages {
+                    let at = Mono(now.0.saturating_sub(age.0.saturating_mul(1_000_000)));
+                    self.heard.entry(cell).and_modify(|known| *known = at.max(*known)).or_insert(at);
+                }
+                return message.is_some_and(|message| self.inbox.receive(*message));
+            }
+            CellInput::Head(head, candidate) => self.head = Some((*head, candidate)),
+            CellInput::GlobalStore { answers } => self.global_store_answers = answers,
+            CellInput::Acknowledged(acknowledged) => self.acknowledged = acknowledged,
+            CellInput::Layouts { layouts, holds_lock } => {
+                (self.layouts, self.holds_workers_lock) = (layouts, holds_lock)
+            }
+        }
+        true
+    }
+
+    fn silence(&self, cell: &str, now: Mono) -> Millis {
+        now.since(self.heard.get(cell).copied().unwrap_or(self.since))
+    }
+
+    /// The cells that were heard just now and have no newer head than `state`.
+    pub(crate) fn agreeing(&self, state: &CellState, now: Mono) -> BTreeSet<String> {
+        let is_current = |cell: &str| self.inbox.report(cell).is_some_and(|report| report.head <= state.head.sequence);
+        let recent = self.heard.iter().filter(|(_, at)| now.since(**at) < CELL_REACHABLE_WITHIN);
+        recent.map(|(cell, _)| cell.clone()).filter(|cell| is_current(cell)).collect()
+    }
+
+    /// The cells against whose quota the margin may be lent: long silent, or unreachable and in a provider that is down.
+    pub(crate) fn silent(
+        &self,
+        state: &CellState,
+        fleet: &Fleet,
+        planner: &PlannerState,
+        now: Mono,
+    ) -> BTreeSet<String> {
+        let is_down =
+            |r: &RegionIx| planner.providers.get(fleet.provider_of(*r).at()).is_some_and(|p| p.0 == Health::Down);
+        let is_silent = |name: &&str| {
+            let has_verdict = fleet.cell(name).is_some_and(|c| !c.regions.is_empty() && c.regions.iter().all(is_down));
+            self.silence(name, now) >= if has_verdict { CELL_REACHABLE_WITHIN } else { LEND_AFTER }
+        };
+        state.others().map(|(name, _)| name).filter(is_silent).map(str::to_owned).collect()
+    }
+
+    /// Reduces a view of the whole fleet to this cell's share. Does nothing in a fleet without cells.
+    pub(crate) fn restrict(&self, view: &mut Observations, fleet: &Fleet, state: &CellState, plan: Option<&Plan>) {
+        if fleet.local_cell.is_none() {
+            return;
+        }
+        let quota = |region: usize| MilliRps(state.quota(&region_resource(fleet, region.into())));
+        let quotas = (0..fleet.regions.len()).map(quota).collect();
+        view.cell = Some(CellView { quotas, places_workers: self.holds_workers_lock });
+        if !self.global_store_answers {
+            view.cost.decisions = Arc::default();
+        }
+        share_pods(&mut view.pods.pools, fleet, state, plan);
+    }
+}
+
+pub(crate) fn pods(amount: u64) -> u32 {
+    u32::try_from(amount).unwrap_or(u32::MAX)
+}
+
+/// Shows the planner only this cell's part of each pool, so that the replicas it wants are that part. Workers are not
+/// shared: one cell places them all.
+fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState, plan: Option<&Plan>) {
+    let own = |pool: PoolIx| plan.and_then(|plan| plan.replicas_of(pool));
+    let elsewhere: Vec<u32> =
+        fleet.pools().map(|(p, _)| pods(state.wanted_elsewhere(&pool_resource(fleet, p)))).collect();
+    let mut claimed = vec![0_u32; fleet.kubernetes.clusters.len()];
+    for ((index, pool), real) in fleet.pools().zip(&*observed) {
+        let is_summed =
+            fleet.placement_of(index).per_pod().is_some() && fleet.placement_of(index).scaled_by != Scaler::Nobody;
+        let wanted =
+            if is_summed { elsewhere[index.at()].saturating_add(own(index).unwrap_or(0)) } else { real.replicas };
+        claimed[pool.cluster.at()] = claimed[pool.cluster.at()].saturating_add(wanted);
+    }
+    for ((index, pool), real) in fleet.pools().zip(observed) {
+        let (placement, cluster) = (fleet.placement_of(index), fleet.cluster_of(index));
+        let is_owner = fleet.own_cell().is_some_and(|cell| cell.regions.contains(&cluster.region));
+        let is_forbidden = !placement.classes.iter().all(|class| fleet.permits(*class, cluster.region));
+        if placement.per_pod().is_none() || is_forbidden {
+            continue;
+        }
+        let (name, others, own) = (pool_resource(fleet, index), elsewhere[index.at()], own(index));
+        // When pods die, every cell loses the same part of its grant without waiting for the owner.
+        let granted = state.ledger(&name, &region_resource(fleet, cluster.region)).map_or(0, |ledger| ledger.granted());
+        let (quota, ready) = (state.quota(&name), u64::from(real.ready));
+        let ready = pods(quota.min(ready).min((quota * ready).div_ceil(granted.max(1))));
+        real.ready = own.filter(|_| placement.scaled_by == Scaler::Tidegate).map_or(ready, |own| own.min(ready));
+        // Replicas that no cell has asked for belong to the owner, which removes them like any surplus.
+        let part = |total: u32| match own {
+            Some(own) => own.min(total),
+            None if is_owner => total.saturating_sub(others),
+            None => ready.min(total),
+        };
+        (real.replicas, real.autoscaler_min) = (part(real.replicas), real.autoscaler_min.map(part));
+        real.running = real.running.saturating_sub(others).min(real.replicas).max(real.ready);
+        let in_cluster = own.unwrap_or(0).saturating_add(cluster.pods_max.saturating_sub(claimed[pool.cluster.at()]));
+        real.replicas_max =
+            Some(real.replicas_max.map_or(in_cluster, |max| max.saturating_sub(others).min(in_cluster)));
+    }
+}

@@ -1,0 +1,134 @@
+//! Pods in a fleet with cells: what a cluster's owner tells its agent, and the layouts of workers.
+
+use crate::observe::cells::pool_resource;
+use crate::state::model::Model;
+use std::collections::BTreeMap;
+use tidegate_cells::global::{self, GlobalError};
+use tidegate_cells::workers::{Layout, LayoutVersion, SiteFacts, Worker};
+use tidegate_cells::{CellState, Phase};
+use tidegate_domain::{Placement, PlacementIx, PoolIx, RegionIx, Scaler, WorkloadRole};
+use tidegate_global::GlobalStore;
+use tidegate_global::lock::{Lock, LockState};
+
+fn state(model: &Model) -> Option<&CellState> {
+    model.cell.as_ref().map(|cell| &*cell.state)
+}
+
+/// The term under which this leader scales the clusters of `region`, or `None` if another cell owns them.
+///
+/// Agents obey the highest term, and each cell counts its own. The upper bits are therefore the sequence of the head that
+/// gave the region to its owner, or that ended the cells.
+#[must_use]
+pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
+    let Some(state) = state(model) else { return Some(model.term) };
+    let since = match state.phase {
+        Phase::Standalone if state.head.sequence == 0 => return Some(model.term),
+        Phase::Standalone => state.head.sequence,
+        Phase::Active | Phase::Joining | Phase::Undeclared => {
+            let owner = state.head.owners.get(&model.fleet.regions[region.at()].name.to_string())?;
+            (owner.cell == state.name).then_some(owner.since)?
+        }
+    };
+    Some((since << TERM_BITS).saturating_add(model.term))
+}
+
+/// A restore raises a term to the Unix time in tenths of a second, which fits.
+const TERM_BITS: u32 = 36;
+
+/// The replicas that a pool must run, given the `planned` ones of this cell.
+#[must_use]
+pub fn replicas_to_run(model: &Model, pool: PoolIx, planned: Option<u32>) -> Option<u32> {
+    let Some(state) = state(model).filter(|state| state.phase != Phase::Standalone) else { return planned };
+    let (placement, is_forbidden) =
+        (model.whole_fleet.placement_of(pool), tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool));
+    if placement.per_pod().is_none() {
+        let site = state.layouts.get(&layout_name(placement))?.sites.get(model.fleet.cluster_of(pool).name.as_str())?;
+        // The owner empties a forbidden cluster without waiting for the lock.
+        return site
+            .count
+            .filter(|_| placement.scaled_by != Scaler::Nobody)
+            .map(|count| if is_forbidden { 0 } else { count });
+    }
+    if is_forbidden {
+        return planned;
+    }
+    let name = pool_resource(&model.fleet, pool);
+    // An autoscaler's floor takes away no pod that is granted.
+    let needed = match placement.scaled_by {
+        Scaler::Tidegate => state.pods_to_run(&name)?.max(u64::from(planned?) + state.wanted_elsewhere(&name)),
+        Scaler::Hpa | Scaler::Keda | Scaler::Nobody => u64::from(planned?) + state.wanted_elsewhere(&name),
+    };
+    let most = model.fleet.cluster_of(pool).pods_max.max(planned?);
+    Some(u32::try_from(needed).unwrap_or(u32::MAX).min(most).max(placement.min_replicas))
+}
+
+/// Maximum layouts written between two heartbeats.
+const WRITES_MAX: usize = 8;
+
+/// The name of a worker's layout. It is that of the Deployment, so that renaming a placement forgets no replica.
+fn layout_name(placement: &Placement) -> String {
+    placement.deployment.to_string()
+}
+
+fn scaled_workers(model: &Model) -> impl Iterator<Item = (PlacementIx, &Placement)> {
+    let placements = model.fleet.kubernetes.placements.iter().enumerate().map(|(at, placement)| (at.into(), placement));
+    placements.filter(|(_, placement)| placement.per_pod().is_none() && placement.scaled_by != Scaler::Nobody)
+}
+
+/// Keeps or contends for the lock of the workers, and records the layouts that the plan calls for. Returns all layouts,
+/// and whether this server holds the lock. Blocks on the global store.
+pub fn sync_layouts(
+    store: &dyn GlobalStore,
+    model: &Model,
+    lock: &mut Lock,
+) -> Result<(Option<BTreeMap<String, Layout>>, bool), GlobalError> {
+    let state = model.cell.as_ref().map(|cell| &*cell.state).filter(|state| state.phase == Phase::Active);
+    let Some(state) = state.filter(|_| scaled_workers(model).next().is_some()) else {
+        lock.release()?;
+        return Ok((None, false));
+    };
+    if !model.is_leader || !state.may_publish() {
+        // The wait for a dead leader's lock overlaps the election.
+        lock.release()?;
+        lock.observe()?;
+        return Ok((None, false));
+    }
+    let held = lock.acquire()?;
+    let (mut layouts, incarnation) = global::layouts(store)?;
+    let LockState::Held(guard, _) = held else { return Ok((Some(layouts), false)) };
+    let changed = scaled_workers(model).filter_map(|(index, placement)| {
+        let name = layout_name(placement);
+        let next = Layout::next(layouts.get(&name), &worker(model, state, index, &name)?, guard.token(), state.rules)?;
+        Some((name, next))
+    });
+    for (name, layout) in changed.take(WRITES_MAX).collect::<Vec<_>>() {
+        if !global::record_layout(store, (state, &guard), (&name, &layout), incarnation)? {
+            return Ok((None, false));
+        }
+        layouts.insert(name, layout);
+    }
+    Ok((Some(layouts), true))
+}
+
+fn worker(model: &Model, state: &CellState, index: PlacementIx, name: &str) -> Option<Worker> {
+    let fleet = &model.fleet;
+    let WorkloadRole::Worker { replicas, safe_to_run_twice } = fleet.kubernetes.placements[index.at()].role else {
+        return None;
+    };
+    // The counts of the last cycle belong to another fleet for a moment after a change of the configuration.
+    let plan = model.plan.as_ref().filter(|_| model.pods.pools.len() == fleet.kubernetes.pools.len())?;
+    let site = |pool: PoolIx| {
+        let (cluster, observed) = (fleet.cluster_of(pool), &model.pods.pools[pool.at()]);
+        let owner = fleet.owner_of(cluster.region).map_or("", |owner| owner.name.as_str());
+        // An evicted owner applies nothing, so the agent's report is all there is.
+        let applied = match state.head.members.get(owner) {
+            Some(member) if member.evicted.is_some() => LayoutVersion { token: u64::MAX, step: 0 },
+            _ => state.report_of(owner).and_then(|report| report.layouts.get(name)).copied().unwrap_or_default(),
+        };
+        let (wanted, running) =
+            (plan.replicas_of(pool), observed.fresh.then_some(observed.replicas.max(observed.running)));
+        let is_forbidden = tidegate_planner::is_forbidden(fleet, &model.mask, pool);
+        (cluster.name.to_string(), SiteFacts { wanted, running, applied, is_forbidden })
+    };
+    Some(Worker { replicas, safe_to_run_twice, sites: fleet.pools_of(index).map(site).collect() })
+}

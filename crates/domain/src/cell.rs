@@ -1,0 +1,124 @@
+//! Cells: control planes that each own some client groups and regions, and decide for them alone.
+
+use crate::fleet::{Class, Demand, Fleet, Permitted};
+use crate::ids::{ClassIx, Jurisdiction, Name, RegionIx, VantageIx};
+use crate::kubernetes::Placement;
+use crate::observation::Observations;
+use crate::units::MilliRps;
+use std::collections::BTreeSet;
+
+/// One group of servers with its own store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cell {
+    pub name: Name,
+    /// The client groups whose edges it serves, sorted. By name, because a cell's own fleet omits the others' groups.
+    pub groups: Vec<Name>,
+    /// The regions whose capacity it grants and whose clusters it scales, sorted.
+    pub regions: Vec<RegionIx>,
+    /// The gRPC URLs of its servers.
+    pub servers: Vec<String>,
+}
+
+/// The limits that other cells set for one planning cycle.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CellView {
+    /// By region: the load that this cell's edges may send there.
+    pub quotas: Vec<MilliRps>,
+    /// Whether this cell holds the lock under which workers are placed.
+    pub places_workers: bool,
+}
+
+/// An emergency ban on a country, in addition to the configuration's rules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deny {
+    pub country: Jurisdiction,
+    /// A service (`payroll`) or a class (`payroll/eu`). `None` covers every class.
+    pub scope: Option<String>,
+}
+
+impl Deny {
+    #[must_use]
+    pub fn covers(&self, fleet: &Fleet, class: ClassIx) -> bool {
+        let service = &fleet.services[fleet.classes[class.at()].service.at()].name;
+        self.scope.as_ref().is_none_or(|scope| scope == service.as_str() || *scope == fleet.class_name(class))
+    }
+}
+
+/// Stands for a class whose every country is denied, because a permitted set is never empty. ISO 3166 leaves it unassigned.
+const NO_COUNTRY: &str = "ZZ";
+
+impl Fleet {
+    #[must_use]
+    pub fn cell(&self, name: &str) -> Option<&Cell> {
+        self.cells.iter().find(|cell| cell.name.as_str() == name)
+    }
+
+    /// The cell for which [`Self::for_cell`] made this fleet.
+    #[must_use]
+    pub fn own_cell(&self) -> Option<&Cell> {
+        self.cell(self.local_cell.as_ref()?.as_str())
+    }
+
+    #[must_use]
+    pub fn owner_of(&self, region: RegionIx) -> Option<&Cell> {
+        self.cells.iter().find(|cell| cell.regions.contains(&region))
+    }
+
+    /// The probers in the regions of `cell`, sorted.
+    pub fn probers_of<'a>(&'a self, cell: &'a Cell) -> impl Iterator<Item = VantageIx> + 'a {
+        self.vantages.iter().enumerate().filter(|(_, v)| cell.regions.contains(&v.region)).map(|(i, _)| i.into())
+    }
+
+    /// The fleet that one cell plans for: its own client groups, and no denied country. The revision and all indexes
+    /// except those of groups stay, so that every cell understands every prober.
+    #[must_use]
+    pub fn for_cell(&self, name: &Name, denies: &[Deny]) -> Self {
+        let is_own = |group: &Name| self.cell(name.as_str()).is_some_and(|cell| cell.groups.contains(group));
+        let own: Vec<usize> = (0..self.groups.len()).filter(|g| is_own(&self.groups[*g].name)).collect();
+        let demand = |d: &Demand| Some(Demand { group: own.binary_search(&d.group.at()).ok()?.into(), ..*d });
+        let class = |(index, class): (usize, &Class)| Class {
+            permitted: self.permitted_under(index.into(), denies),
+            demand: class.demand.iter().filter_map(demand).collect(),
+            ..class.clone()
+        };
+        let mut fleet = self.clone();
+        fleet.local_cell = Some(name.clone());
+        fleet.groups = own.iter().map(|g| self.groups[*g].clone()).collect();
+        fleet.classes = self.classes.iter().enumerate().map(class).collect();
+        // A cluster's owner applies the minimum once, to the sum of all cells' needs.
+        let servers = fleet.kubernetes.placements.iter_mut().filter(|p| Placement::per_pod(p).is_some());
+        servers.for_each(|placement| placement.min_replicas = 0);
+        fleet
+    }
+
+    fn permitted_under(&self, class: ClassIx, denies: &[Deny]) -> Permitted {
+        let permitted = &self.classes[class.at()].permitted;
+        let denied: Vec<Jurisdiction> = denies.iter().filter(|d| d.covers(self, class)).map(|d| d.country).collect();
+        if denied.is_empty() {
+            return permitted.clone();
+        }
+        let known = self.regions.iter().map(|r| r.jurisdiction).chain(self.groups.iter().map(|g| g.jurisdiction));
+        let mut left: BTreeSet<Jurisdiction> = match permitted {
+            Permitted::Anywhere => known.collect(),
+            Permitted::Only(countries) => countries.clone(),
+        };
+        left.retain(|country| !denied.contains(country));
+        if left.is_empty() {
+            left.extend(Jurisdiction::new(NO_COUNTRY));
+        }
+        Permitted::Only(left)
+    }
+}
+
+impl Observations {
+    /// The load that weights may put on a region, in ten-thousandths of a milli-rps: this cell's quota or, without
+    /// cells, the region's safe capacity.
+    #[must_use]
+    pub fn limit(&self, fleet: &Fleet, region: RegionIx) -> u128 {
+        let declared = &fleet.regions[region.at()];
+        match &self.cell {
+            Some(cell) => u128::from(cell.quotas.get(region.at()).map_or(0, |quota| quota.0)) * 10_000,
+            None => u128::from(declared.capacity.0) * u128::from(declared.safe_utilisation.get()),
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Runs the cell scenarios: three cells with their own etcd, real proxies, and Consul or a stretched etcd as the global
+//! store. Their checks must hold, and their raw files must reproduce the summary.
+
+use anyhow::{Result, ensure};
+use std::time::Duration;
+use tidegate_e2e::extras::exclusive_host;
+use tidegate_e2e::process::envoy;
+use tidegate_e2e::{NO_ENVOY, scenarios, skip};
+use tidegate_harness::consul::Consul;
+
+const LIMIT: Duration = Duration::from_secs(300);
+
+/// Runs `names` on one deployment.
+async fn hold(names: &[&str]) -> Result<()> {
+    let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--story", name])));
+    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    let again = scenarios::verify(dir.path()).await?;
+    ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");
+    for (i, name) in names.iter().enumerate() {
+        let row = &summary["stories"][i];
+        ensure!(row["name"] == *name && row["requests"].as_u64() > Some(0), "{row:#}");
+        ensure!(["forbidden_requests", "over_limit_ms", "lost_outside_outages"].iter().all(|k| row[k] == 0), "{row:#}");
+    }
+    Ok(())
+}
+
+/// The two deployments mostly wait, so they run side by side.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cells_survive_partitions_and_restores_and_a_migration_fails_no_request() -> Result<()> {
+    if envoy().is_none() {
+        return skip(NO_ENVOY);
+    }
+    if Consul::program().is_none() || !nix::unistd::geteuid().is_root() {
+        return skip("cells need root, and Consul from `cargo xtask setup`");
+    }
+    let _host_lock = exclusive_host().await;
+    let faults = hold(&["drain-conflict", "cell-isolated", "global-store-down", "cell-restored"]);
+    let (faults, migration) = tokio::join!(faults, hold(&["cell-migration"]));
+    faults.and(migration)
+}

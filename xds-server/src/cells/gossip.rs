@@ -1,0 +1,179 @@
+//! Exchanges the cell's stored state with the servers of the other cells.
+//!
+//! Followers take part too. They store nothing, but know which cells are silent, and so does the next leader.
+
+use super::send;
+use crate::app::App;
+use crate::cluster::status_message;
+use crate::{clock, lock};
+use anyhow::{Result, anyhow};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tidegate_cells::{CellState, Message, codec};
+use tidegate_controller::{CellInput, Model, StoreState};
+use tidegate_domain::Millis;
+use tidegate_identity::{ComponentRole, expect};
+use tidegate_proto::v1::CellExchange;
+use tidegate_proto::v1::cell_gossip_client::CellGossipClient;
+use tidegate_proto::v1::cell_gossip_server::{CellGossip, CellGossipServer};
+use tidegate_xds::server::PeerInfo;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Short, so that a connection that a partition has stalled is replaced soon after it heals.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// A stored state, encoded when it is first needed.
+#[derive(Debug)]
+struct Encoded {
+    state: Arc<CellState>,
+    bytes_and_digest: OnceLock<(Vec<u8>, String)>,
+}
+
+impl Encoded {
+    /// The bytes, unless their digest is `known`.
+    fn unless_known(&self, known: &str) -> Vec<u8> {
+        let (bytes, digest) = self.bytes_and_digest.get_or_init(|| {
+            let bytes = self.state.message().as_ref().map(codec::encode).unwrap_or_default();
+            let digest = codec::digest(&bytes);
+            (bytes, digest)
+        });
+        if digest == known { Vec::new() } else { bytes.clone() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outgoing(watch::Sender<Option<Arc<Encoded>>>);
+
+impl Outgoing {
+    pub(super) fn update(&self, model: &Model) {
+        let Some(cell) = &model.cell else { return };
+        self.0.send_if_modified(|sent| {
+            let is_new = sent.as_ref().is_none_or(|sent| !Arc::ptr_eq(&sent.state, &cell.state));
+            if is_new {
+                *sent = Some(Arc::new(Encoded { state: Arc::clone(&cell.state), bytes_and_digest: OnceLock::new() }));
+            }
+            is_new
+        });
+    }
+}
+
+/// This server's half of an exchange with one that has the state `known`.
+fn outgoing(app: &App, known: &str) -> CellExchange {
+    let encoded = app.cells.outgoing.0.borrow().clone();
+    let state = encoded.map(|encoded| encoded.unless_known(known)).unwrap_or_default();
+    CellExchange { state, known: String::new(), ages_ms: app.model.load().as_deref().map(ages).unwrap_or_default() }
+}
+
+/// A cell without a leader or a store returns no quota, so it must count as silent although its servers answer.
+fn ages(model: &Model) -> HashMap<String, u64> {
+    let Some(cell) = model.cell.as_ref() else { return HashMap::new() };
+    let can_decide = (model.is_leader || model.leader.is_some())
+        && matches!(model.store, StoreState::Healthy | StoreState::Full { .. })
+        && cell.state.own.version.incarnation > 0;
+    let others = cell.heard.iter().filter(|(name, _)| **name != cell.state.name);
+    let others = others.map(|(name, at)| (name.clone(), clock::mono().since(*at).0));
+    others.chain(can_decide.then(|| (cell.state.name.clone(), 0))).collect()
+}
+
+async fn receive(app: &App, CellExchange { state, ages_ms, .. }: CellExchange) -> Result<()> {
+    let decode = move || (!state.is_empty()).then(|| codec::decode::<Message>(&state).map(Box::new)).transpose();
+    let message =
+        tokio::task::spawn_blocking(decode).await?.map_err(|why| anyhow!("its state cannot be read: {why}"))?;
+    // Each relay adds a delay, or two cells would keep a third one young by telling each other about it.
+    let age = |(cell, age): (String, u64)| (cell, Millis(if age == 0 { 0 } else { age + INTERVAL.as_millis() as u64 }));
+    send(app, CellInput::Gossip { message, ages: ages_ms.into_iter().map(age).collect() }).await;
+    Ok(())
+}
+
+/// Keeps one link to every server of every other cell. Never returns.
+pub(super) async fn run(app: Arc<App>) {
+    let (mut links, mut tasks) = (BTreeMap::<String, AbortHandle>::new(), JoinSet::new());
+    loop {
+        let urls: BTreeSet<String> = app.model.load().as_deref().map_or_else(BTreeSet::new, |model| {
+            let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
+            others.flat_map(|cell| cell.servers.iter().cloned()).collect()
+        });
+        links.extract_if(.., |url, _| !urls.contains(url)).for_each(|(_, link)| link.abort());
+        for url in urls {
+            links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&app), url.clone())));
+        }
+        while tasks.try_join_next().is_some() {}
+        sleep(INTERVAL / 2).await;
+    }
+}
+
+/// An open connection, with the digests of the last states that crossed it.
+struct Connection {
+    client: CellGossipClient<Channel>,
+    sent: String,
+    received: String,
+}
+
+async fn link(app: Arc<App>, url: String) {
+    let (mut connection, mut changes) = (None, app.cells.outgoing.0.subscribe());
+    loop {
+        changes.mark_unchanged();
+        let result = timeout(TIMEOUT, exchange(&app, &url, connection.take())).await;
+        match result.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}"))) {
+            Ok(open) => {
+                connection = Some(open);
+                if lock(&app.cells.link_errors).remove(&url).is_some() {
+                    tracing::info!(url, "another cell's server is reachable");
+                }
+            }
+            Err(error) => {
+                if lock(&app.cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
+                    tracing::warn!(url, "another cell's server is unreachable: {error}");
+                }
+            }
+        }
+        let _ = timeout(INTERVAL, changes.changed()).await;
+    }
+}
+
+async fn exchange(app: &App, url: &str, open: Option<Connection>) -> Result<Connection> {
+    let mut connection = match open {
+        Some(connection) => connection,
+        None => {
+            let client = CellGossipClient::new(app.peers.connect(url).await?);
+            Connection { client, sent: String::new(), received: String::new() }
+        }
+    };
+    let request = CellExchange { known: connection.received.clone(), ..outgoing(app, &connection.sent) };
+    if !request.state.is_empty() {
+        connection.sent = codec::digest(&request.state);
+    }
+    let reply =
+        connection.client.exchange(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
+    if !reply.state.is_empty() {
+        connection.received = codec::digest(&reply.state);
+    }
+    receive(app, reply).await.map(|()| connection)
+}
+
+pub(crate) struct Service(Arc<App>);
+
+pub(crate) fn service(app: &Arc<App>) -> CellGossipServer<Service> {
+    CellGossipServer::new(Service(Arc::clone(app)))
+}
+
+#[tonic::async_trait]
+impl CellGossip for Service {
+    async fn exchange(&self, request: Request<CellExchange>) -> Result<Response<CellExchange>, Status> {
+        let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
+        expect(proven, ComponentRole::Server, None).map_err(|e| Status::permission_denied(e.to_string()))?;
+        if self.0.flags.cell.is_none() {
+            return Err(Status::failed_precondition("this server belongs to no cell: start it with --cell"));
+        }
+        let request = request.into_inner();
+        let reply = outgoing(&self.0, &request.known);
+        receive(&self.0, request).await.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(reply))
+    }
+}

@@ -1,0 +1,164 @@
+//! Converts a cell's state to API responses.
+
+use super::problems;
+use crate::app::App;
+use crate::{clock, lock};
+use tidegate_api as api;
+use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};
+use tidegate_controller::{CELL_REACHABLE_WITHIN, CellSnapshot, Model, region_resource, safe_limit};
+use tidegate_domain::{Cell, Millis, Mono, RegionIx};
+
+/// A server's view of a fleet that has cells.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Snapshot<'a> {
+    model: &'a Model,
+    cell: &'a CellSnapshot,
+    pub(super) state: &'a CellState,
+    now: Mono,
+}
+
+pub(super) fn rps(milli_rps: u64) -> String {
+    format!("{} requests per second", milli_rps.div_ceil(1_000))
+}
+
+impl<'a> Snapshot<'a> {
+    /// `None` for a fleet without cells.
+    pub(crate) fn of(model: &'a Model) -> Option<Self> {
+        let cell = model.cell.as_ref().filter(|cell| cell.state.phase != Phase::Standalone)?;
+        Some(Self { model, cell, state: &cell.state, now: clock::mono() })
+    }
+
+    /// The time since a cell was heard, or since this server started.
+    pub(super) fn silence(&self, name: &str) -> Millis {
+        let heard = self.cell.heard.get(name).copied().unwrap_or(self.cell.since);
+        if name == self.state.name { Millis(0) } else { self.now.since(heard) }
+    }
+
+    /// For example `aws silent for 40 s`.
+    fn waiting_for(&self, name: &str) -> String {
+        match self.silence(name) {
+            silence if silence >= CELL_REACHABLE_WITHIN => format!("{name} silent for {} s", silence.0 / 1_000),
+            _ => format!("waiting for {name}"),
+        }
+    }
+
+    fn enforcement(&self, has_it: impl Fn(&Confirmed) -> bool) -> api::Enforcement {
+        let Enforcement { enforced, confirmed, waiting_for } = self.state.enforcement(has_it);
+        let missing = confirmed.iter().filter_map(|cell| Some((cell, self.state.report_of(cell)?)));
+        let missing =
+            missing.flat_map(|(cell, r)| r.confirmed.missing_edges.iter().map(move |edge| format!("{cell}/{edge}")));
+        let (done, all) = (confirmed.len(), confirmed.len() + waiting_for.len());
+        let waits: Vec<String> = waiting_for.iter().map(|name| self.waiting_for(name)).collect();
+        let summary = match (enforced, all) {
+            (true, 1) => "enforced in the only running cell".to_owned(),
+            (true, _) => format!("enforced in all {all} cells"),
+            (false, _) => format!("committed; confirmed by {done} of {all} cells; {}", waits.join("; ")),
+        };
+        api::Enforcement { enforced, missing_edges: missing.collect(), confirmed, waiting_for, summary }
+    }
+
+    pub(super) fn revision(&self) -> api::Enforcement {
+        self.enforcement(|confirmed| confirmed.revised >= self.state.head.revised.max(1))
+    }
+
+    pub(crate) fn denies(&self) -> Vec<api::DenyLine> {
+        let lines = self.state.denies().map(|(id, record, deny)| api::DenyLine {
+            id: id.to_owned(),
+            country: deny.country.to_string(),
+            scope: deny.scope,
+            by: record.author.by.clone(),
+            reason: record.author.reason.clone(),
+            at_ms: record.at,
+            enforcement: self.enforcement(|confirmed| confirmed.denies.contains(id)),
+        });
+        lines.collect()
+    }
+
+    /// Describes each other cell in which a drain is not done.
+    pub(crate) fn drain_waits(&self, id: u64) -> Vec<String> {
+        let waiting = self.state.enforcement(|confirmed| confirmed.drains.contains(&id)).waiting_for;
+        let others = waiting.iter().filter(|name| **name != self.state.name);
+        others.map(|name| format!("not done in every cell: {}", self.waiting_for(name))).collect()
+    }
+
+    pub(super) fn quotas(&self) -> Vec<api::QuotaLine> {
+        let (fleet, mut lines) = (&self.model.fleet, Vec::new());
+        for region in (0..fleet.regions.len()).map(RegionIx::from) {
+            let (name, limit) = (region_resource(fleet, region), safe_limit(fleet, region));
+            let (Some(ledger), Some(owner)) = (self.state.ledger(&name, &name), fleet.owner_of(region)) else {
+                continue;
+            };
+            let used = |cell: &str| {
+                self.state.report_of(cell).and_then(|report| report.wants.get(&name)).map_or(0, |want| want.used)
+            };
+            lines.extend(ledger.grants.iter().filter(|(_, grant)| grant.reserved > 0).map(|(cell, grant)| {
+                api::QuotaLine {
+                    region: name.clone(),
+                    owner: owner.name.to_string(),
+                    cell: cell.clone(),
+                    quota_milli_rps: grant.amount,
+                    used_milli_rps: used(cell),
+                    limit_milli_rps: limit,
+                    lent_milli_rps: ledger.granted().saturating_sub(limit),
+                }
+            }));
+        }
+        lines
+    }
+
+    fn line(&self, cell: &Cell) -> api::CellLine {
+        let (name, state) = (cell.name.as_str(), self.state);
+        let (report, is_here) = (state.report_of(name), name == state.name);
+        let is_member = is_here || state.others().any(|(other, _)| other == name);
+        let status = match report {
+            _ if is_here && state.phase == Phase::Undeclared => "removed",
+            _ if !is_member && state.head.members.contains_key(name) => "evicted",
+            _ if !is_member => "not started",
+            _ if self.silence(name) >= CELL_REACHABLE_WITHIN => "silent",
+            Some(report) if report.active && (!is_here || state.may_publish()) => "active",
+            _ => "joining",
+        };
+        api::CellLine {
+            name: name.to_owned(),
+            state: status.to_owned(),
+            leader: report.map(|report| report.leader.clone()).unwrap_or_default(),
+            last_seen_ms: (is_here || self.cell.heard.contains_key(name)).then(|| self.silence(name).0),
+            revision: report.map(|report| report.revision.clone()).unwrap_or_default(),
+            in_sync: report.is_some_and(|report| report.shared == state.own.shared),
+            client_groups: cell.groups.iter().map(ToString::to_string).collect(),
+            regions: cell.regions.iter().map(|region| region_resource(&self.model.fleet, *region)).collect(),
+        }
+    }
+
+    fn limitations(&self, app: &App) -> Vec<String> {
+        let store = lock(&app.global_problem).is_some().then(|| {
+            "change the configuration, lift a deny, evict a cell, promote a database, move a worker or move traffic for cost: the global store is unreachable".to_owned()
+        });
+        let silent = self.state.others().filter(|(name, _)| self.silence(name) >= CELL_REACHABLE_WITHIN);
+        let silent = silent.map(|(name, _)| {
+            format!(
+                "get more quota in the regions of {name}, or report a narrowing enforced or a drain done: {}",
+                self.waiting_for(name)
+            )
+        });
+        store.into_iter().chain(silent).collect()
+    }
+}
+
+pub(crate) fn cells(app: &App, model: &Model) -> api::Cells {
+    let (api_version, revision) = (api::VERSION.to_owned(), model.fleet.revision.to_string());
+    let Some(snapshot) = Snapshot::of(model) else {
+        return api::Cells { api_version, revision, ..api::Cells::default() };
+    };
+    api::Cells {
+        api_version,
+        here: Some(snapshot.state.name.clone()),
+        cells: model.fleet.cells.iter().map(|cell| snapshot.line(cell)).collect(),
+        revision,
+        enforcement: snapshot.revision(),
+        quotas: snapshot.quotas(),
+        denies: snapshot.denies(),
+        limitations: snapshot.limitations(app),
+        problems: problems::all(app, model).into_iter().map(|(_, message)| message).collect(),
+    }
+}

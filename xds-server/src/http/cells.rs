@@ -1,0 +1,56 @@
+//! Endpoints for cells and emergency denies.
+
+use super::auth::Caller;
+use super::extract::{JsonBody, PathParams};
+use super::writes::{AuditedWrite, done};
+use super::{JsonResult, Shared};
+use crate::cells::render::{self, Snapshot};
+use axum::Json;
+use tidegate_api as api;
+use tidegate_api::tokens::Role;
+use tidegate_controller::{CommandReply, OperatorCommand};
+
+#[utoipa::path(get, path = "/v1/cells", responses((status = 200, body = api::Cells)))]
+pub(super) async fn cells(_: Caller, app: Shared) -> JsonResult<api::Cells> {
+    Ok(Json(render::cells(&app, &*app.model()?)))
+}
+
+#[utoipa::path(post, path = "/v1/denies", request_body = api::DenyRequest, responses((status = 200, body = api::DenyAnswer)))]
+pub(super) async fn deny(
+    caller: Caller,
+    app: Shared,
+    JsonBody(request): JsonBody<api::DenyRequest>,
+) -> JsonResult<api::DenyAnswer> {
+    let api::DenyRequest { country, scope, dry_run, reason } = request;
+    let command = OperatorCommand::Deny { country: country.clone(), scope: scope.clone(), dry_run };
+    let role = if dry_run { Role::Viewer } else { Role::Operator };
+    let write = AuditedWrite::new(&app, &caller, role, command.description(), &reason).await?;
+    let CommandReply { messages, changed, .. } = write.submit(command).await?;
+    let denies = Snapshot::of(&*app.model()?).map(|snapshot| snapshot.denies()).unwrap_or_default();
+    let deny = denies.into_iter().find(|deny| deny.country.eq_ignore_ascii_case(&country) && deny.scope == scope);
+    Ok(Json(api::DenyAnswer { api_version: api::VERSION.to_owned(), deny, changed, messages }))
+}
+
+#[utoipa::path(post, path = "/v1/denies/{id}/lift", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done)))]
+pub(super) async fn lift(
+    caller: Caller,
+    app: Shared,
+    PathParams(deny): PathParams<String>,
+    JsonBody(request): JsonBody<api::ReasonRequest>,
+) -> JsonResult<api::Done> {
+    let command = OperatorCommand::Lift { deny };
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &request.reason).await?;
+    done(write.submit(command).await?)
+}
+
+#[utoipa::path(post, path = "/v1/cells/{name}/evict", params(("name" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done)))]
+pub(super) async fn evict(
+    caller: Caller,
+    app: Shared,
+    PathParams(cell): PathParams<String>,
+    JsonBody(request): JsonBody<api::ReasonRequest>,
+) -> JsonResult<api::Done> {
+    let command = OperatorCommand::Evict { cell };
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &request.reason).await?;
+    done(write.submit(command).await?)
+}
