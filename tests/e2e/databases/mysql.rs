@@ -75,7 +75,15 @@ async fn group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage
         lag_refuses_a_switchover(&group).await?;
         group.steady().await?;
         let (mut session, _) = AppSession::connect(group.db.members[0].address).await?;
-        switch_over(&group, "my-b").await?;
+        // On a busy host my-b is still catching up, and its lag can exceed the limit again.
+        let is_lagging = |error: &anyhow::Error| error.to_string().contains("blocked-lag");
+        let attempt = || async {
+            match switch_over(&group, "my-b").await {
+                Err(error) if is_lagging(&error) => Err(error),
+                result => Ok(result),
+            }
+        };
+        until("my-b has caught up", TIMEOUT, attempt).await??;
         let ended = tokio::time::timeout(TIMEOUT, session.conn.query_drop("do sleep(80)")).await?;
         ensure!(ended.is_err(), "a session outlived its primary");
         ensure!(group.steady().await? == 1);
