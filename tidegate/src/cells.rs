@@ -116,6 +116,10 @@ pub(crate) async fn deny(client: &Client, out: Output, args: &Deny) -> Result<u8
     if let Some(id) = &args.lift {
         return post_reason(client, out, &format!("/v1/denies/{}/lift", path_segment(id)), &args.reason).await;
     }
+    if let Some(class) = args.class.as_ref().filter(|class| !class.contains('/')) {
+        let what = format!("--class {class} names no service");
+        return Err(Failure::new(what, "use --class SERVICE/CLASS, or --service to cover all classes of a service"));
+    }
     let progress = Progress::new(out);
     let request = DenyRequest {
         country: args.country.clone().unwrap_or_default(),

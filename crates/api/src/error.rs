@@ -85,6 +85,8 @@ catalogue! {
     PlaceForbidden = "2014", 409, 4, "residency forbids the database in that location";
     /// Most probers see a new or changed endpoint fail its health check.
     ProbesFailed = "2020", 409, 1, "new or changed endpoints fail their health check";
+    /// The change could break the guarantees between cells.
+    CellsRefused = "2021", 409, 6, "the change is not safe for the cells";
     /// The store accepts only writes needed for safety.
     StoreFull = "3001", 507, 1, "the store is full";
     /// The store did not answer.
@@ -95,6 +97,8 @@ catalogue! {
     ChainBroken = "3004", 409, 1, "the journal's hash chain is broken";
     /// The archive directory or one of its files cannot be opened.
     ArchiveUnreadable = "3005", 409, 1, "the archive cannot be read";
+    /// The global store did not answer, or accepts no change yet.
+    GlobalStoreUnavailable = "3006", 503, 1, "the global store cannot commit the change";
     /// An unexpected internal error.
     Internal = "9001", 500, 1, "the server failed";
 }

@@ -37,6 +37,8 @@ impl Configuration {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub incarnation: u64,
+    /// The sequence at which it joined or was evicted.
+    pub since: u64,
     /// Set if an admin has vouched that the edges of this incarnation, and of earlier ones, are off.
     pub evicted: Option<Author>,
 }
@@ -104,6 +106,14 @@ impl Head {
     #[must_use]
     pub fn has_evicted(&self, cell: &str, incarnation: u64) -> bool {
         self.members.get(cell).is_some_and(|member| member.evicted.is_some() && incarnation <= member.incarnation)
+    }
+
+    /// The sequence from which the present incarnation of its present owner has owned `region`. It orders everyone who
+    /// has ever scaled the region's clusters.
+    #[must_use]
+    pub fn tenure(&self, region: &str) -> u64 {
+        let joined = |owner: &Owner| self.members.get(&owner.cell).map_or(0, |member| member.since);
+        self.owners.get(region).map_or(0, |owner| owner.since.max(joined(owner)))
     }
 
     /// Replaces the configuration on behalf of `proposer`, as of this head's sequence.

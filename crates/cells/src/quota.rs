@@ -4,7 +4,8 @@
 //! reports that its edges no longer use it. It raises a grant only from what is not reserved.
 //!
 //! INVARIANT (I8): a holder's edges never use more than the owner has reserved for it, and no raise takes the sum of
-//! the reservations above the limit or, while a cell is silent, above the capacity.
+//! the reservations above the limit or, while a cell is silent, above the capacity. The exception is two holders whose use
+//! nobody remembers: each may be granted what the other's edges still use, because otherwise both would shed everything.
 
 use crate::report::Version;
 use crate::rules::{Rule, Rules};
@@ -79,6 +80,8 @@ pub struct Grant {
     pub amount: u64,
     /// The most that the holder may be using, or may yet start to use because of a report that is under way.
     pub reserved: u64,
+    /// Neither side remembers what the holder uses, so `reserved` is all that no other holder is known to use.
+    pub is_estimate: bool,
     /// The owner's report that created this grant or last raised it.
     pub raised: Version,
 }
@@ -98,6 +101,7 @@ pub(crate) struct Holder<'a> {
     pub(crate) quota: Quota,
     pub(crate) want: Option<&'a Want>,
     pub(crate) is_active: bool,
+    pub(crate) is_recovering: bool,
     pub(crate) is_silent: bool,
 }
 
@@ -110,8 +114,20 @@ impl Holder<'_> {
 impl Ledger {
     /// Takes over the quotas that the holders have now.
     pub(crate) fn new(since: u64, holders: &[Holder], raised: Version) -> Self {
-        let grant = |h: &Holder| (h.name.to_owned(), Grant { amount: h.quota.amount, reserved: h.quota.held, raised });
+        let grant = |Holder { name, quota, .. }: &Holder| {
+            ((*name).to_owned(), Grant { amount: quota.amount, reserved: quota.held, is_estimate: false, raised })
+        };
         Self { since, grants: holders.iter().filter(|holder| holder.is_active).map(grant).collect() }
+    }
+
+    /// Assumes that each recovering holder uses all of `capacity` that the others do not hold.
+    pub(crate) fn reserve_rest(&mut self, capacity: u64, holders: &[Holder]) {
+        let known: u64 = holders.iter().filter(|holder| !holder.is_recovering).map(|holder| holder.quota.held).sum();
+        for holder in holders.iter().filter(|holder| holder.is_recovering) {
+            if let Some(grant) = self.grants.get_mut(holder.name) {
+                (grant.reserved, grant.is_estimate) = (capacity.saturating_sub(known).max(grant.amount), true);
+            }
+        }
     }
 
     #[must_use]
@@ -119,9 +135,19 @@ impl Ledger {
         self.grants.values().map(|grant| grant.amount).sum()
     }
 
+    /// The most that all holders together may be using. Estimates cover the same capacity, so only one counts.
     #[must_use]
     pub fn reserved(&self) -> u64 {
-        self.grants.values().map(|grant| grant.reserved).sum()
+        let (estimates, known): (Vec<&Grant>, Vec<&Grant>) = self.grants.values().partition(|grant| grant.is_estimate);
+        let granted: u64 = estimates.iter().map(|grant| grant.amount).sum();
+        known.iter().map(|grant| grant.reserved).sum::<u64>() + estimates.iter().fold(granted, |m, g| m.max(g.reserved))
+    }
+
+    /// What must be kept free for the holders other than `name`.
+    fn reserved_besides(&self, name: &str) -> u64 {
+        let is_estimate = self.grants[name].is_estimate;
+        let others = self.grants.iter().filter(|(other, _)| *other != name).map(|(_, grant)| grant);
+        others.map(|grant| if is_estimate && grant.is_estimate { grant.amount } else { grant.reserved }).sum()
     }
 
     /// Frees what holders have returned, and moves each grant towards its share. `version` is that of the owner's next report.
@@ -133,8 +159,9 @@ impl Ledger {
             let grant =
                 self.grants.entry(holder.name.to_owned()).or_insert(Grant { raised: version, ..Grant::default() });
             // Every grant since the last raise is at most the one that the holder has seen, and `held` covers that.
-            let has_seen_raise = holder.is_active && holder.quota.raised == grant.raised;
-            grant.reserved = holder.quota.held.max(if has_seen_raise { grant.amount } else { grant.reserved });
+            let is_known = holder.is_active && !holder.is_recovering && holder.quota.raised == grant.raised;
+            grant.reserved = holder.quota.held.max(if is_known { grant.amount } else { grant.reserved });
+            grant.is_estimate &= !is_known;
         }
         let Some(limit) = resource.limit else { return };
         let reserved_for = |is_counted: fn(&Holder) -> bool| -> u64 {
@@ -147,13 +174,12 @@ impl Ledger {
         let shares = divide(&wants, limit.saturating_sub(frozen), (limit + loan).saturating_sub(frozen));
 
         let budget = limit.max(frozen + shares.iter().sum::<u64>());
-        let mut free = if rules.has(Rule::GrantOnlyFree) { budget.saturating_sub(self.reserved()) } else { u64::MAX };
         for (holder, share) in responding.iter().zip(shares) {
+            let taken = if rules.has(Rule::GrantOnlyFree) { self.reserved_besides(holder.name) } else { 0 };
             let Some(grant) = self.grants.get_mut(holder.name) else { continue };
-            let amount = share.min(grant.reserved.saturating_add(free));
-            free -= amount.saturating_sub(grant.reserved);
+            let amount = share.min(budget.saturating_sub(taken).max(grant.amount));
             let raised = if amount > grant.amount { version } else { grant.raised };
-            *grant = Grant { amount, reserved: grant.reserved.max(amount), raised };
+            *grant = Grant { amount, reserved: grant.reserved.max(amount), raised, ..*grant };
         }
     }
 }

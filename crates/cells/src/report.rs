@@ -30,6 +30,8 @@ pub struct Report {
     pub version: Version,
     /// Whether it has finished joining. Until then its quotas may be out of date.
     pub active: bool,
+    /// Its edges may still follow a plan that it has forgotten, so they may use more than its quotas say.
+    pub recovering: bool,
     pub leader: String,
     /// The sequence of the head that it has adopted.
     pub head: u64,

@@ -29,6 +29,8 @@ pub enum Rule {
     KeepGrantedPods,
     /// A layout is written only under the lock's current token, and an older one is never obeyed.
     FenceByToken,
+    /// A cluster's owner applies only layouts that were recorded for it.
+    LayoutNamesOwner,
     /// A worker starts only after every cluster that may run it has confirmed that it stopped.
     StopBeforeStart,
     /// A new or restored cell hears every other cell before it acts.
@@ -38,7 +40,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::CompareParent,
         Self::AdoptOnlyNewer,
         Self::ConfirmAfterAck,
@@ -52,6 +54,7 @@ impl Rule {
         Self::AwaitHandover,
         Self::KeepGrantedPods,
         Self::FenceByToken,
+        Self::LayoutNamesOwner,
         Self::StopBeforeStart,
         Self::HearAllBeforeJoining,
         Self::HearAllAfterRestore,

@@ -122,14 +122,14 @@ impl SharedSet {
 
     /// Takes in everything that `other` knows. Returns whether that changed anything.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
-        if other.saved.epoch > self.saved.epoch {
+        if other.epoch() > self.epoch() {
             let older = std::mem::replace(self, other.clone());
             self.merge(&older);
             return true;
         }
         let is_known = |key: &String, record: &Record| {
             let compacted = self.saved.watermarks.get(&record.cell).is_some_and(|mark| record.at <= *mark);
-            self.records.contains_key(key) || (compacted && other.saved.epoch < self.saved.epoch)
+            self.records.contains_key(key) || (compacted && other.epoch() < self.epoch())
         };
         let missing = other.records.iter().filter(|(key, record)| !is_known(key, record));
         let missing: Vec<(String, Record)> = missing.map(|(key, record)| (key.clone(), record.clone())).collect();
@@ -137,7 +137,7 @@ impl SharedSet {
             return false;
         }
         let mut document = self.document();
-        if other.saved.epoch == self.saved.epoch && document.merge(&mut other.document()).is_ok() {
+        if other.epoch() == self.epoch() && document.merge(&mut other.document()).is_ok() {
             self.save(document);
         } else {
             self.put(missing);
@@ -156,6 +156,11 @@ impl SharedSet {
         let saved = Saved { epoch: self.saved.epoch + 1, watermarks, document: Vec::new() };
         *self = Self { saved, records: BTreeMap::new() };
         self.put(live);
+    }
+
+    /// Orders compactions. A restored cell may compact into an epoch twice, and knows more the second time.
+    fn epoch(&self) -> (u64, &BTreeMap<String, i64>) {
+        (self.saved.epoch, &self.saved.watermarks)
     }
 
     fn next_time(&self, cell: &str, wall: Wall) -> i64 {

@@ -1,5 +1,6 @@
 //! One cell's stored state, and its transitions: joining, adopting a head, operators' changes, and merging gossip.
 
+mod clusters;
 mod quotas;
 
 use crate::gossip::{Inbox, Message};
@@ -75,8 +76,6 @@ pub struct CellState {
     store_incarnation: u64,
     /// The highest incarnation that this cell is known to have had before its current one.
     former_incarnation: u64,
-    /// Its edges may still follow a plan that this state does not know of.
-    recovering: bool,
     #[serde(skip)]
     pub rules: Rules,
 }
@@ -96,12 +95,11 @@ impl CellState {
             layouts: BTreeMap::new(),
             store_incarnation,
             former_incarnation: 0,
-            recovering: false,
             rules: Rules::default(),
         });
         if std::mem::replace(&mut state.store_incarnation, store_incarnation) != store_incarnation && has_cells {
             state.rejoin(0);
-            state.recovering = true;
+            state.own.recovering = true;
         }
         state
     }
@@ -110,6 +108,13 @@ impl CellState {
     #[must_use]
     pub fn may_publish(&self) -> bool {
         self.phase == Phase::Standalone || (self.phase == Phase::Active && self.has_planned)
+    }
+
+    /// The lowest generation for its next plan. A store that was wiped has forgotten which ones the edges hold, so they
+    /// resume at the time of joining, in tenths of a second as after a restore.
+    #[must_use]
+    pub fn generation_min(&self) -> u64 {
+        if self.own.recovering { self.own.version.incarnation / 100 } else { 0 }
     }
 
     /// The message for other cells, if there is anything to tell them.
@@ -210,7 +215,7 @@ impl CellState {
                 let standalone = Self::load(None, &self.name, false, self.store_incarnation);
                 return Self { head: next.head, rules: self.rules, ..standalone };
             }
-            (Phase::Standalone, Some(Member { incarnation, evicted: None })) if is_founder => {
+            (Phase::Standalone, Some(Member { incarnation, evicted: None, .. })) if is_founder => {
                 let all = |limit: u64| Quota { amount: limit, held: limit, ..Quota::default() };
                 next.own.quotas = limits.iter().map(|(name, limit)| (name.clone(), all(*limit))).collect();
                 (next.phase, next.has_planned, next.own.version.incarnation) = (Phase::Active, true, incarnation);
@@ -219,10 +224,10 @@ impl CellState {
             (Phase::Joining | Phase::Active, Some(member)) => {
                 let own = self.own.version.incarnation;
                 if head.has_evicted(&self.name, own) || member.incarnation > own {
-                    next.own.quotas.values_mut().for_each(|quota| quota.amount = 0);
                     next.rejoin(member.incarnation);
+                } else if member.incarnation < own {
+                    next.note_former(member.incarnation);
                 }
-                next.recovering |= member.incarnation != own;
             }
             // It was removed and declared again.
             (Phase::Active, None) => next.rejoin(0),
@@ -235,8 +240,14 @@ impl CellState {
     /// The head that would follow from `change`, with this sequence.
     pub(crate) fn next_head(&self, change: HeadChange, sequence: u64, wall: Wall) -> Head {
         let mut head = Head { sequence, ..self.head.clone() };
-        head.lifted.retain(|id, _| self.shared.live().any(|(live, _)| live == id));
-        let member = |incarnation, evicted| Member { incarnation, evicted };
+        // A deny that is missing here has ended only if the cell that lifted it lacks it too.
+        let has_ended_in =
+            |report: &Report, lift: &Lift| report.head >= lift.sequence && report.shared == self.own.shared;
+        head.lifted.retain(|id, lift| {
+            self.shared.live().any(|(live, _)| live == id)
+                || !self.others().all(|(_, report)| report.is_some_and(|report| has_ended_in(report, lift)))
+        });
+        let member = |incarnation, evicted| Member { incarnation, since: sequence, evicted };
         match change {
             HeadChange::Configure(configuration) => {
                 head.configure(configuration, &self.name);
@@ -264,8 +275,8 @@ impl CellState {
     /// Whether the head names the current incarnation.
     #[must_use]
     pub fn is_registered(&self) -> bool {
-        let own = Member { incarnation: self.own.version.incarnation, evicted: None };
-        self.head.members.get(&self.name) == Some(&own) && self.head.founder.as_ref() != Some(&self.name)
+        let is_own = |member: &Member| member.incarnation == self.own.version.incarnation && member.evicted.is_none();
+        self.head.members.get(&self.name).is_some_and(is_own) && self.head.founder.as_ref() != Some(&self.name)
     }
 
     /// The cells that a joining cell has yet to hear: they must know its incarnation, and have no newer head.
@@ -298,12 +309,11 @@ impl CellState {
         }
         next.own.leader.clone_from(&facts.leader);
         let has_heard_all = next.awaited().is_empty() || !self.rules.has(Rule::HearAllBeforeJoining);
-        let activates = next.phase == Phase::Joining && next.is_registered() && has_heard_all;
-        if activates {
+        if next.phase == Phase::Joining && next.is_registered() && has_heard_all {
             next.phase = Phase::Active;
         }
         if next.phase == Phase::Active {
-            next.share_resources(facts, activates);
+            next.share_resources(facts);
             next.take_layouts(facts.layouts.as_ref());
             next.tidy_shared_set(facts.wall);
         }
@@ -344,24 +354,22 @@ impl CellState {
 
     /// Starts again under a new incarnation, which the next [`Self::advance`] chooses.
     fn rejoin(&mut self, known_incarnation: u64) {
-        self.former_incarnation = self.former_incarnation.max(self.own.version.incarnation).max(known_incarnation);
-        self.own = Report { quotas: std::mem::take(&mut self.own.quotas), ..Report::default() };
+        self.note_former(known_incarnation.max(self.own.version.incarnation));
+        // Its quotas may have been granted to others since.
+        let Report { mut quotas, recovering, .. } = std::mem::take(&mut self.own);
+        quotas.values_mut().for_each(|quota| quota.amount = 0);
+        self.own = Report { quotas, recovering, ..Report::default() };
         (self.phase, self.has_planned) = (Phase::Joining, false);
-        self.recovering |= known_incarnation > 0;
+    }
+
+    fn note_former(&mut self, incarnation: u64) {
+        self.former_incarnation = self.former_incarnation.max(incarnation);
+        self.own.recovering |= incarnation > 0;
     }
 
     /// The time makes it exceed incarnations that a restored or wiped store has forgotten.
     fn new_incarnation(&self, wall: Wall) -> u64 {
         u64::try_from(wall.0).unwrap_or(0).max(self.former_incarnation + 1)
-    }
-
-    fn take_layouts(&mut self, read: Option<&BTreeMap<String, Layout>>) {
-        for (worker, layout) in read.into_iter().flatten() {
-            let is_newer = self.layouts.get(worker).is_none_or(|known| known.version < layout.version);
-            if is_newer || !self.rules.has(Rule::FenceByToken) {
-                self.layouts.insert(worker.clone(), layout.clone());
-            }
-        }
     }
 
     /// Ends the denies whose lift every cell has adopted, and compacts the set once every cell has all of it.

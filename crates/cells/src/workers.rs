@@ -27,6 +27,16 @@ pub struct Site {
     pub possible: u32,
     /// The layout that its owner must confirm before `possible` can fall.
     pub lowered: LayoutVersion,
+    /// [`crate::Head::tenure`] of the one owner that may apply it.
+    pub tenure: u64,
+}
+
+/// The cell that scales a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SiteOwner {
+    pub tenure: u64,
+    /// No cell applies an older layout than this.
+    pub applied: LayoutVersion,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -43,9 +53,15 @@ pub struct SiteFacts {
     pub wanted: Option<u32>,
     /// The replicas that are requested or running there, if its agent's report is current.
     pub running: Option<u32>,
-    /// The layout that its owner applies.
-    pub applied: LayoutVersion,
+    pub owner: SiteOwner,
     pub is_forbidden: bool,
+}
+
+impl SiteFacts {
+    /// The running replicas, once no order for more than `site` says can be under way.
+    fn settled(&self, site: &Site) -> Option<u32> {
+        self.running.filter(|_| self.owner.tenure >= site.tenure && self.owner.applied >= site.lowered)
+    }
 }
 
 /// One worker as the lock holder sees it.
@@ -70,8 +86,10 @@ impl Layout {
             if facts.is_forbidden && is_empty {
                 continue;
             }
-            let mut site = known.unwrap_or(Site { count: None, possible: worker.replicas, lowered: version });
-            if let Some(running) = facts.running.filter(|_| facts.applied >= site.lowered) {
+            let mut site =
+                known.unwrap_or(Site { count: None, possible: worker.replicas, lowered: version, tenure: 0 });
+            site.tenure = site.tenure.max(facts.owner.tenure);
+            if let Some(running) = facts.settled(&site) {
                 site.possible = running.max(site.count.unwrap_or(0));
             }
             sites.insert(cluster.clone(), site);
@@ -83,14 +101,14 @@ impl Layout {
             let facts = worker.sites[cluster];
             // Pods that somebody else started in a forbidden cluster are reported, not removed.
             let wanted = if facts.is_forbidden { site.count.map(|_| 0) } else { facts.wanted };
-            let found = facts.running.filter(|_| facts.applied >= site.lowered);
+            let found = facts.settled(site);
             let (Some(wanted), Some(current)) = (wanted, site.count.or(found).or((!is_exclusive).then_some(0))) else {
                 continue;
             };
             let count = wanted.min(current.saturating_add(free));
             free -= count.saturating_sub(current);
             let lowered = if count < current { version } else { site.lowered };
-            *site = Site { count: Some(count), possible: site.possible.max(count), lowered };
+            *site = Site { count: Some(count), possible: site.possible.max(count), lowered, ..*site };
         }
         recorded.is_none_or(|layout| layout.sites != sites).then_some(Self { version, sites })
     }

@@ -556,7 +556,14 @@ impl Controller {
             let remedy = "nothing was changed; try a smaller change, and report this as a bug: the planner and its checker disagree";
             return self.refuse(&requester, Denial::new(DenialKind::Checker, violation, remedy), now);
         }
-        let mut held_output = with_previous_weights(input, output);
+        let mut held_output = match self.current.live.clone().filter(|live| *live.fleet != *input.fleet) {
+            // Another cell's change was refused, and its output has the indexes of a fleet that is not in use.
+            Some(live) => {
+                let (input, _) = self.context().cycle_input(&live, &StateChange::default(), now);
+                with_previous_weights(&input, tidegate_planner::cycle(&input))
+            }
+            None => with_previous_weights(input, output),
+        };
         held_output.report.alarms.push(Alarm::PlanRefused { violation });
         held_output.report.alarms.sort();
         self.adopt(held_output, now);

@@ -37,10 +37,18 @@ pub struct Deny {
 }
 
 impl Deny {
+    /// Whether `class` is in its scope, or receives requests that a route forwards from a class in its scope.
     #[must_use]
     pub fn covers(&self, fleet: &Fleet, class: ClassIx) -> bool {
-        let service = &fleet.services[fleet.classes[class.at()].service.at()].name;
-        self.scope.as_ref().is_none_or(|scope| scope == service.as_str() || *scope == fleet.class_name(class))
+        let Some(scope) = &self.scope else { return true };
+        let (service, only) = scope.split_once('/').map_or((scope.as_str(), None), |(s, class)| (s, Some(class)));
+        let Some(at) = fleet.services.iter().position(|named| named.name.as_str() == service) else { return false };
+        let class = &fleet.classes[class.at()];
+        let own = &fleet.services[class.service.at()].name;
+        let forwards = || fleet.services[at].routes.iter().any(|route| route.options.backend.as_ref() == Some(own));
+        only.is_none_or(|only| only == class.name.as_str())
+            && fleet.class_of(at.into(), class.name.as_str()).is_some()
+            && (class.service.at() == at || forwards())
     }
 }
 

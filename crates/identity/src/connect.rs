@@ -2,9 +2,10 @@
 
 use crate::verify::with_rejection_reason;
 use crate::{ComponentRole, Identity, IdentityError};
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 /// The reply to plaintext on a TLS port. Clients see it in their error.
@@ -123,7 +124,11 @@ pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), Identi
     }
     let list = exposed.join(" and ");
     if allowed {
-        tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, allowed by --insecure-plaintext");
+        // Each reconnection checks its address again.
+        static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        if WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(list.clone()) {
+            tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, allowed by --insecure-plaintext");
+        }
         return Ok(());
     }
     Err(IdentityError(format!(

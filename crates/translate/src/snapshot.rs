@@ -103,6 +103,10 @@ impl Publisher {
             self.partial.extend((!group.suffix.is_empty()).then(|| format!("{name}{}", group.suffix)));
             self.add_variant(&mut builder, name, fleet, group)?;
         }
+        if fleet.groups.is_empty() && fleet.local_cell.is_some() {
+            // A cell may have no client group, and must still reach each generation to confirm it.
+            builder.variant(&Variant::new(""));
+        }
         for name in &self.partial {
             builder.variant(&Variant::new(name));
         }

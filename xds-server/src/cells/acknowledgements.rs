@@ -47,7 +47,9 @@ pub(super) async fn watch(app: Arc<App>) {
             (node.node.id.clone(), node.types.iter().map(|t| t.synced_tag.unwrap_or(0)).min().unwrap_or(0))
         });
         let (missing, connected) = (edges.missing(nodes.collect(), model.generation, now), app.peers.connected());
-        let is_complete = now.since(started) >= CONNECT_TIME
+        // If none has connected, they may all be backing off after an outage of this server.
+        let expects_edges = edges.0.is_empty() && !model.fleet.groups.is_empty();
+        let is_complete = now.since(started) >= if expects_edges { RECONNECT_TIME } else { CONNECT_TIME }
             && connected.unreachable_servers.is_empty()
             && app.engine.tag() == Some(model.generation)
             && app.peers.progress(model.generation).is_complete();

@@ -21,6 +21,8 @@ pub fn refusal(denial: Denial) -> ApiError {
         K::NoCanaryEdge => (Code::NoCanaryEdge, false),
         K::Full => (Code::StoreFull, true),
         K::Unavailable => (Code::StoreUnavailable, true),
+        K::GlobalStore => (Code::GlobalStoreUnavailable, true),
+        K::Cells => (Code::CellsRefused, false),
         K::NotReady => (Code::NotReady, true),
         K::NotLeader => (Code::NotLeader, true),
     };

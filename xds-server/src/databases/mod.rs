@@ -360,7 +360,7 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
         tasks.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    let (is_leader, mut statuses) = (move || newest().is_some_and(|model| model.is_leader), Vec::new());
+    let (is_leader, mut statuses) = (move || newest().is_some_and(|model| model.may_coordinate()), Vec::new());
     for managed in all.iter().filter(|_| deps.is_global_separate) {
         let (status, task) = locks::contend(managed.database.name.as_str(), &deps, is_leader.clone());
         statuses.push(status);
@@ -384,7 +384,7 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
             let locks: Vec<LockStatus> = statuses.iter().map(|status| status.borrow().clone()).collect();
             *lock(&databases.locks) =
                 all.iter().map(|managed| Arc::clone(&managed.database)).zip(locks.clone()).collect();
-            let Some(current) = model().filter(|model| model.is_leader) else {
+            let Some(current) = model().filter(|model| model.may_coordinate()) else {
                 if all.iter_mut().filter_map(|managed| managed.running.take()).count() > 0 {
                     tracing::warn!("no longer the leader: stopping database coordinators");
                     databases.set(Vec::new());

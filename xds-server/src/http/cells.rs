@@ -9,6 +9,7 @@ use axum::Json;
 use tidegate_api as api;
 use tidegate_api::tokens::Role;
 use tidegate_controller::{CommandReply, OperatorCommand};
+use tidegate_domain::{Deny, Jurisdiction};
 
 #[utoipa::path(get, path = "/v1/cells", responses((status = 200, body = api::Cells)))]
 pub(super) async fn cells(_: Caller, app: Shared) -> JsonResult<api::Cells> {
@@ -25,8 +26,13 @@ pub(super) async fn deny(
     let command = OperatorCommand::Deny { country: country.clone(), scope: scope.clone(), dry_run };
     let role = if dry_run { Role::Viewer } else { Role::Operator };
     let write = AuditedWrite::new(&app, &caller, role, command.description(), &reason).await?;
-    let CommandReply { messages, changed, .. } = write.submit(command).await?;
-    let denies = Snapshot::of(&*app.model()?).map(|snapshot| snapshot.denies()).unwrap_or_default();
+    let CommandReply { mut messages, changed, .. } = write.submit(command).await?;
+    let model = app.model()?;
+    if let (Some(cell), Ok(country)) = (&model.fleet.local_cell, Jurisdiction::new(&country.to_uppercase())) {
+        let denied = model.whole_fleet.for_cell(cell, &[Deny { country, scope: scope.clone() }]);
+        messages.extend(app.databases.residency_warnings(&denied));
+    }
+    let denies = Snapshot::of(&model).map(|snapshot| snapshot.denies()).unwrap_or_default();
     let deny = denies.into_iter().find(|deny| deny.country.eq_ignore_ascii_case(&country) && deny.scope == scope);
     Ok(Json(api::DenyAnswer { api_version: api::VERSION.to_owned(), deny, changed, messages }))
 }

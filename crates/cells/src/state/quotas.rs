@@ -5,7 +5,6 @@ use crate::head::Owner;
 use crate::quota::{Holder, Ledger, Resource, Want};
 use crate::report::{Report, Version};
 use crate::rules::Rule;
-use std::collections::BTreeMap;
 
 impl CellState {
     /// The limit within which this cell may plan.
@@ -47,7 +46,8 @@ impl CellState {
 
     /// Lowers `held` to what the acknowledged plan can use. A plan exceeds its quota only while it cannot move the load.
     pub(super) fn return_quotas(&mut self, facts: &Facts) {
-        let is_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.recovering };
+        let is_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.own.recovering };
+        self.own.recovering &= !is_known;
         let may_return = is_known || !self.rules.has(Rule::ReturnAfterAck);
         for (name, quota) in &mut self.own.quotas {
             let used = facts.resources.get(name).and_then(|r| r.want.as_ref()).map_or(0, |want| want.used);
@@ -56,7 +56,7 @@ impl CellState {
     }
 
     /// Publishes this cell's wants, updates its ledgers, and takes the quotas that the owners grant.
-    pub(super) fn share_resources(&mut self, facts: &Facts, has_just_joined: bool) {
+    pub(super) fn share_resources(&mut self, facts: &Facts) {
         let wants = facts.resources.iter().filter_map(|(name, resource)| {
             Some((name.clone(), resource.want.as_ref()?.settled(self.own.wants.get(name), resource.step)))
         });
@@ -65,23 +65,16 @@ impl CellState {
 
         let owned = facts.resources.iter().filter_map(|(name, resource)| {
             let owner = self.head.owners.get(&resource.region).filter(|owner| owner.cell == self.name)?;
-            Some((name, self.next_ledger(name, resource, owner, facts)))
+            Some((name.clone(), self.next_ledger(name, resource, owner, facts)?))
         });
-        let owned: Vec<(&String, Option<Ledger>)> = owned.collect();
-        let has_all_ledgers = owned.iter().all(|(_, ledger)| ledger.is_some());
-        let ledgers = owned.into_iter().filter_map(|(name, ledger)| Some((name.clone(), ledger?)));
-        let previous = std::mem::replace(&mut self.own.ledgers, ledgers.collect::<BTreeMap<_, _>>());
+        self.own.ledgers = owned.collect();
 
         for (name, resource) in &facts.resources {
             let grant = self.ledger(name, &resource.region).and_then(|ledger| ledger.grants.get(&self.name));
             let Some(grant) = grant.copied() else { continue };
-            // After a restore, only the owner knows how much the edges may be using.
-            let is_new_ledger = self.own.ledgers.contains_key(name) && !previous.contains_key(name);
-            let possible = if has_just_joined || is_new_ledger { grant.reserved } else { grant.amount };
             let quota = self.own.quotas.entry(name.clone()).or_default();
-            (quota.amount, quota.held, quota.raised) = (grant.amount, quota.held.max(possible), grant.raised);
+            (quota.amount, quota.held, quota.raised) = (grant.amount, quota.held.max(grant.amount), grant.raised);
         }
-        self.recovering &= !(has_all_ledgers && facts.acknowledged.is_some() && self.has_planned);
     }
 
     /// `None` while the grants of an earlier owner, or of this cell before a restore, are not all known.
@@ -93,6 +86,7 @@ impl CellState {
             quota: report.quotas.get(name).copied().unwrap_or_default(),
             want: report.wants.get(name),
             is_active: report.active || *cell == self.name,
+            is_recovering: report.recovering,
             is_silent: facts.silent.contains(cell),
         });
         let mut holders: Vec<Holder> = holders.collect();
@@ -106,17 +100,15 @@ impl CellState {
     }
 
     fn first_ledger(&self, resource: &Resource, owner: &Owner, holders: &[Holder], version: Version) -> Option<Ledger> {
-        let obeys_only_us = |report: &Report| report.active && report.head >= owner.since;
-        let must_wait = (owner.inherited && self.rules.has(Rule::AwaitHandover))
-            || (self.recovering && self.rules.has(Rule::HearAllBeforeJoining));
-        if must_wait && !self.others().all(|(_, report)| report.is_some_and(obeys_only_us)) {
+        let obeys_only_us = |report: &Report| report.active && (report.head >= owner.since || !owner.inherited);
+        let had_ledger = (owner.inherited && self.rules.has(Rule::AwaitHandover))
+            || (self.former_incarnation > 0 && self.rules.has(Rule::HearAllBeforeJoining));
+        if had_ledger && !self.others().all(|(_, report)| report.is_some_and(obeys_only_us)) {
             return None;
         }
         let mut ledger = Ledger::new(owner.since, holders, version);
-        if self.recovering {
-            // Its own edges may be using all the rest.
-            let rest = (resource.limit? + resource.margin).saturating_sub(ledger.reserved());
-            ledger.grants.entry(self.name.clone()).or_default().reserved += rest;
+        if had_ledger && holders.iter().any(|holder| holder.is_recovering) {
+            ledger.reserve_rest(resource.limit? + resource.margin, holders);
         }
         Some(ledger)
     }

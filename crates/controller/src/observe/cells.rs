@@ -5,7 +5,7 @@ use crate::protocol::input::{Candidate, CellInput};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::workers::Layout;
-use tidegate_cells::{Acknowledged, CellState, Head, Inbox};
+use tidegate_cells::{Acknowledged, CellState, Head, Inbox, Phase};
 use tidegate_domain::{
     CellView, Fleet, Health, MilliRps, Millis, Mono, Observations, Plan, PlannerState, PoolIx, PoolObservation,
     RegionIx, Scaler,
@@ -94,9 +94,9 @@ impl CellObservations {
         state.others().map(|(name, _)| name).filter(is_silent).map(str::to_owned).collect()
     }
 
-    /// Reduces a view of the whole fleet to this cell's share. Does nothing in a fleet without cells.
+    /// Reduces a view of the whole fleet to this cell's share. Does nothing while these servers run the whole fleet.
     pub(crate) fn restrict(&self, view: &mut Observations, fleet: &Fleet, state: &CellState, plan: Option<&Plan>) {
-        if fleet.local_cell.is_none() {
+        if fleet.local_cell.is_none() || state.phase == Phase::Standalone {
             return;
         }
         let quota = |region: usize| MilliRps(state.quota(&region_resource(fleet, region.into())));

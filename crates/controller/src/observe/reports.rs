@@ -86,7 +86,10 @@ impl Reports {
     /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
-        self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
+        // A deny changes the fleet within one revision.
+        if new.local_cell.is_none() || old.is_none_or(|old| old.revision != new.revision) {
+            self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
+        }
         self.onsets.reset(new, &self.newest);
         self.essential = match new.own_cell() {
             Some(cell) => new.probers_of(cell).collect(),

@@ -115,7 +115,7 @@ impl WantInputs<'_> {
         Resource {
             region: region_resource(fleet, region),
             limit: observed.fresh.then_some(limit),
-            margin: 0,
+            margin: u64::from(observed.ready) - limit,
             step: 0,
             want,
         }

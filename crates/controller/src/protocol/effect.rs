@@ -208,6 +208,10 @@ pub enum DenialKind {
     Full,
     /// The store did not answer.
     Unavailable,
+    /// The global store did not answer, or accepts no change yet.
+    GlobalStore,
+    /// The request could break the guarantees between cells.
+    Cells,
     /// The store is not loaded yet.
     NotReady,
     /// This server is a follower.

@@ -86,13 +86,13 @@ impl CellSync {
         let (kind, remedy) = match error {
             GlobalError::Raced => (DenialKind::Raced, "nothing was changed; check the configuration, then try again"),
             GlobalError::Restored(_) => {
-                (DenialKind::Unavailable, "nothing was changed; wait for that cell, or evict it")
+                (DenialKind::GlobalStore, "nothing was changed; wait for that cell, or evict it")
             }
             GlobalError::UnknownOutcome(_) => {
-                (DenialKind::Unavailable, "it may have been committed: check `tidegate cells`")
+                (DenialKind::GlobalStore, "it may have been committed: check `tidegate cells`")
             }
             GlobalError::Store(_) | GlobalError::Decode(_) => {
-                (DenialKind::Unavailable, "nothing was changed; try another cell")
+                (DenialKind::GlobalStore, "nothing was changed; try another cell")
             }
         };
         Some((self.proposal.take()?.requester, Denial::new(kind, error.to_string(), remedy)))
@@ -240,7 +240,7 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
         let author = change.reply.as_ref().map_or_else(expiry, |(requester, _)| requester.author());
         let next = cell.with_intents((&before, &after), &author, now.wall).map_err(|full| {
             Denial::new(
-                DenialKind::TooMany,
+                DenialKind::Cells,
                 full.to_string(),
                 "bring that cell back, or evict it; restores and denies still work",
             )

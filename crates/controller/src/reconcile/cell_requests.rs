@@ -38,7 +38,7 @@ fn check_global_store(cx: Context) -> Result<(), Denial> {
         .cells
         .global_store_answers
         .then_some(())
-        .ok_or_else(|| Denial::new(DenialKind::Unavailable, why, remedy))
+        .ok_or_else(|| Denial::new(DenialKind::GlobalStore, why, remedy))
 }
 
 /// For example `DE for payroll/eu`.
@@ -68,7 +68,7 @@ pub(crate) fn request_deny(
         return Ok(CommandAction::unchanged(format!("deny {id} of {} is already active", describe(&deny))));
     }
     let (next, id) = cell.with_deny(&deny, &requester.author(), now.wall).map_err(|full| {
-        Denial::new(DenialKind::TooMany, full.to_string(), "move them into the configuration, then lift them")
+        Denial::new(DenialKind::Cells, full.to_string(), "move them into the configuration, then lift them")
     })?;
     let messages = effects(whole, &live.fleet, &own_part(whole, Some(&next)), &deny);
     if dry_run {
@@ -124,7 +124,7 @@ pub(crate) fn request_evict(
     let cell = own_cell(cx)?;
     if name == cell.name || cx.observed.cells.agreeing(cell, now.mono).contains(&name) {
         let why = format!("cell {name} is running, so its edges may be too");
-        return Err(Denial::new(DenialKind::Unsafe, why, "stop its edges and servers first, then ask another cell"));
+        return Err(Denial::new(DenialKind::Cells, why, "stop its edges and servers first, then ask another cell"));
     }
     if cell.others().all(|(other, _)| other != name) {
         return match cell.head.declares(&name) {
@@ -151,7 +151,7 @@ pub(super) fn propose_configuration(
 
 /// Refuses a configuration under which two cells could serve one client group, or a cell's edges would be forgotten.
 pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run: bool) -> Result<(), Denial> {
-    let refuse = |why: String, remedy: &str| Err(Denial::new(DenialKind::Unsafe, why, remedy));
+    let refuse = |why: String, remedy: &str| Err(Denial::new(DenialKind::Cells, why, remedy));
     let Some(cell) = cx.current.cell.as_deref() else {
         let why = "the configuration declares cells, but this server belongs to none".to_owned();
         return refuse(why, "restart all its servers with --cell NAME and --global-store URL first");
@@ -187,6 +187,11 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
     if new.cells.is_empty() && cell.denies().next().is_some() {
         let remedy = "narrow the permitted countries in the configuration, then lift the denies";
         return refuse("removing the last cell would end the active denies".to_owned(), remedy);
+    }
+    let applies = |deny: &Deny, fleet: &Fleet| (0..fleet.classes.len()).any(|class| deny.covers(fleet, class.into()));
+    if let Some((id, _, deny)) = cell.denies().find(|(.., deny)| applies(deny, old) && !applies(deny, new)) {
+        let remedy = "keep its service and class, or lift it first; before a rename, deny the country for all services";
+        return refuse(format!("deny {id} of {} would cover nothing", describe(&deny)), remedy);
     }
     if dry_run { Ok(()) } else { check_global_store(cx) }
 }

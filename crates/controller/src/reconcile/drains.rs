@@ -71,7 +71,10 @@ pub(crate) fn request_drain(
 /// The journal sequence grows with every persisted drain, so ids are unique. With cells, the last two digits name the cell.
 fn next_id(cx: Context, fleet: &Fleet) -> u64 {
     let next = cx.journal.end.sequence + 1;
-    let newest = cx.current.intents.drains.iter().map(|drain| drain.id).max().unwrap_or(0);
+    // A silent cell's last report may still confirm a drain that has ended.
+    let reports = cx.current.cell.iter().flat_map(|cell| cell.peers.values().chain([&cell.own]));
+    let confirmed = reports.flat_map(|report| report.confirmed.drains.iter().copied());
+    let newest = cx.current.intents.drains.iter().map(|drain| drain.id).chain(confirmed).max().unwrap_or(0);
     match fleet.cells.iter().position(|cell| Some(&cell.name) == fleet.local_cell.as_ref()) {
         Some(cell) => next.max(newest / 100 + 1) * 100 + cell as u64,
         None => next.max(newest + 1),

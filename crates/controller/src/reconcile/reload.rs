@@ -87,6 +87,9 @@ pub(crate) fn request_reload(
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens.into_iter().chain(stranded));
+    answer.messages.extend(cx.current.cell.iter().flat_map(|cell| cell.denies()).map(|(id, _, deny)| {
+        format!("deny {id} of {} stays active; the previewed shares ignore it", cell_requests::describe(&deny))
+    }));
     if !validated.row.edge.is_empty() {
         answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
         answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));

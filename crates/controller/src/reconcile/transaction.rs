@@ -223,10 +223,11 @@ fn draft_decision(
         why: clip(&tidegate_planner::why::reason_message(&m.cause, &live.fleet), WHY_MAX),
     });
     let (input_root, fleet_blob) = blobs.add_input(input)?;
+    let next = (cx.decisions.generation + 1).max(cx.current.cell.as_ref().map_or(0, |cell| cell.generation_min()));
     let decision = Decision {
         id: cx.decisions.decision_id + 1,
         at: input.view.wall,
-        generation: cx.decisions.generation + u64::from(canary.is_none()),
+        generation: if canary.is_none() { next } else { cx.decisions.generation },
         term,
         parent_generation: cx.decisions.generation,
         input: input_root,

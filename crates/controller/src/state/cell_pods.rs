@@ -1,10 +1,10 @@
 //! Pods in a fleet with cells: what a cluster's owner tells its agent, and the layouts of workers.
 
-use crate::observe::cells::pool_resource;
+use crate::observe::cells::{pool_resource, region_resource};
 use crate::state::model::Model;
 use std::collections::BTreeMap;
 use tidegate_cells::global::{self, GlobalError};
-use tidegate_cells::workers::{Layout, LayoutVersion, SiteFacts, Worker};
+use tidegate_cells::workers::{Layout, SiteFacts, Worker};
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{Placement, PlacementIx, PoolIx, RegionIx, Scaler, WorkloadRole};
 use tidegate_global::GlobalStore;
@@ -16,8 +16,8 @@ fn state(model: &Model) -> Option<&CellState> {
 
 /// The term under which this leader scales the clusters of `region`, or `None` if another cell owns them.
 ///
-/// Agents obey the highest term, and each cell counts its own. The upper bits are therefore the sequence of the head that
-/// gave the region to its owner, or that ended the cells.
+/// Agents obey the highest term, and each cell's store counts its own. The upper bits are therefore the owner's tenure, or
+/// the sequence of the head that ended the cells.
 #[must_use]
 pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
     let Some(state) = state(model) else { return Some(model.term) };
@@ -25,8 +25,7 @@ pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
         Phase::Standalone if state.head.sequence == 0 => return Some(model.term),
         Phase::Standalone => state.head.sequence,
         Phase::Active | Phase::Joining | Phase::Undeclared => {
-            let owner = state.head.owners.get(&model.fleet.regions[region.at()].name.to_string())?;
-            (owner.cell == state.name).then_some(owner.since)?
+            state.own_tenure(&region_resource(&model.fleet, region))?
         }
     };
     Some((since << TERM_BITS).saturating_add(model.term))
@@ -42,12 +41,15 @@ pub fn replicas_to_run(model: &Model, pool: PoolIx, planned: Option<u32>) -> Opt
     let (placement, is_forbidden) =
         (model.whole_fleet.placement_of(pool), tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool));
     if placement.per_pod().is_none() {
-        let site = state.layouts.get(&layout_name(placement))?.sites.get(model.fleet.cluster_of(pool).name.as_str())?;
-        // The owner empties a forbidden cluster without waiting for the lock.
-        return site
-            .count
-            .filter(|_| placement.scaled_by != Scaler::Nobody)
-            .map(|count| if is_forbidden { 0 } else { count });
+        let (worker, cluster) = (layout_name(placement), model.fleet.cluster_of(pool));
+        let count = match is_forbidden {
+            // The owner empties a forbidden cluster without waiting for the lock.
+            true => state.layouts.get(&worker)?.sites.get(cluster.name.as_str())?.count.map(|_| 0),
+            false => {
+                state.worker_replicas(&worker, cluster.name.as_str(), &region_resource(&model.fleet, cluster.region))
+            }
+        };
+        return count.filter(|_| placement.scaled_by != Scaler::Nobody);
     }
     if is_forbidden {
         return planned;
@@ -119,16 +121,11 @@ fn worker(model: &Model, state: &CellState, index: PlacementIx, name: &str) -> O
     let plan = model.plan.as_ref().filter(|_| model.pods.pools.len() == fleet.kubernetes.pools.len())?;
     let site = |pool: PoolIx| {
         let (cluster, observed) = (fleet.cluster_of(pool), &model.pods.pools[pool.at()]);
-        let owner = fleet.owner_of(cluster.region).map_or("", |owner| owner.name.as_str());
-        // An evicted owner applies nothing, so the agent's report is all there is.
-        let applied = match state.head.members.get(owner) {
-            Some(member) if member.evicted.is_some() => LayoutVersion { token: u64::MAX, step: 0 },
-            _ => state.report_of(owner).and_then(|report| report.layouts.get(name)).copied().unwrap_or_default(),
-        };
+        let owner = state.site_owner(name, &region_resource(fleet, cluster.region));
         let (wanted, running) =
             (plan.replicas_of(pool), observed.fresh.then_some(observed.replicas.max(observed.running)));
         let is_forbidden = tidegate_planner::is_forbidden(fleet, &model.mask, pool);
-        (cluster.name.to_string(), SiteFacts { wanted, running, applied, is_forbidden })
+        (cluster.name.to_string(), SiteFacts { wanted, running, owner, is_forbidden })
     };
     Some(Worker { replicas, safe_to_run_twice, sites: fleet.pools_of(index).map(site).collect() })
 }

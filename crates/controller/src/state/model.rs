@@ -7,7 +7,7 @@ use crate::protocol::input::StoreState;
 use crate::state::decisions::LastDecision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_cells::CellState;
+use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{
     Alarm, CellView, ClassIx, CycleReport, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents,
     LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport, TrafficStats,
@@ -113,6 +113,13 @@ pub struct Model {
 }
 
 impl Model {
+    /// Whether this server may promote databases. A cell that is joining or removed may not know of a deny.
+    #[must_use]
+    pub fn may_coordinate(&self) -> bool {
+        let is_informed = |cell: &CellSnapshot| matches!(cell.state.phase, Phase::Standalone | Phase::Active);
+        self.is_leader && self.cell.as_ref().is_none_or(is_informed)
+    }
+
     /// Whether this server knows that there is no leader. It cannot know while the store is unreachable.
     #[must_use]
     pub fn is_leaderless(&self) -> bool {

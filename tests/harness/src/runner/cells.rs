@@ -250,7 +250,10 @@ impl ScenarioRunner<'_> {
         let dir = self.deployment.paths.file("next");
         let _ = std::fs::remove_dir_all(&dir);
         fleet_dir::write(&dir, &revision.documents(&self.deployment.topology)?)?;
-        self.operate(server, &["config", "apply", "next", "--at-once", "--yes", "--yes-remove", "--accept-gap"]).await
+        // The first revision with cells, and the narrowing, are tried on a canary.
+        let is_tried = revision == NARROWER || (revision == Revision::BOTH && server >= CELLS.end);
+        let args = ["config", "apply", "next", "--yes", "--yes-remove", "--accept-gap", "--at-once"];
+        self.operate(server, &args[..args.len() - usize::from(is_tried)]).await
     }
 
     /// Applies `revision` at `server`, and waits until all of `running` have it.

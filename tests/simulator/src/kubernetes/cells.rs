@@ -179,11 +179,9 @@ impl World {
         let now = self.ms();
         for declared in &fleet.kubernetes.clusters {
             let cluster = self.clusters.get_mut(&declared.name).unwrap();
-            fleet
-                .kubernetes
-                .placements
-                .iter()
-                .for_each(|p| drop(cluster.deployments.entry(p.deployment.clone()).or_default()));
+            for placement in &fleet.kubernetes.placements {
+                cluster.deployments.entry(placement.deployment.clone()).or_default();
+            }
             cluster.create_pods(now, STEP_MS, declared.start_rate, |_| 2_000);
             cluster.reported =
                 (now, cluster.deployments.iter_mut().map(|(name, d)| (name.clone(), d.observe(now))).collect());

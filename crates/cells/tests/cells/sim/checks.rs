@@ -64,6 +64,8 @@ pub(super) struct Truth {
     pub(super) token: Option<(u64, usize)>,
     /// By region: whether a loan or its recall is under way.
     lent: [bool; 3],
+    /// By resource: nobody remembers what two of the cells use, and one of them has yet to find out.
+    is_unknown: [bool; 4],
     recorded: Vec<Layout>,
     /// By cluster.
     obeyed: [LayoutVersion; 3],
@@ -126,7 +128,9 @@ impl World {
         for (resource, name) in RESOURCES.iter().enumerate() {
             let loads = self.loads(resource);
             let (load, what) = (loads.iter().sum::<u64>(), || format!("the cells send {loads:?} to {name}"));
-            if resource == POOL {
+            if self.truth.is_unknown[resource] {
+                // See the assumptions of the model.
+            } else if resource == POOL {
                 let what = || format!("{}, which has {} pods", what(), self.pods);
                 self.require(load <= self.pods, Invariant::GrantedPodsStay, what)?;
             } else {
@@ -145,6 +149,13 @@ impl World {
 
     /// A loan may begin when an owner finds a cell silent. Its recall ends when the region's owner says so.
     pub(super) fn note_loans(&mut self, cell: usize, finds_silence: bool) {
+        for (resource, name) in RESOURCES.iter().enumerate() {
+            let Some(ledger) = self.state(cell).own.ledgers.get(*name) else { continue };
+            let estimates = ledger.grants.values().filter(|grant| grant.is_estimate).count();
+            let is_recovering = |other: &Cell| other.stored.state.own.recovering;
+            let stays = self.truth.is_unknown[resource] && self.cells.iter().any(is_recovering);
+            self.truth.is_unknown[resource] = estimates > 1 || stays;
+        }
         for (region, name) in RESOURCES[..3].iter().enumerate() {
             let Some(ledger) = self.state(cell).own.ledgers.get(*name) else { continue };
             let is_newest =

@@ -31,6 +31,9 @@ pub(crate) enum Fault {
     RestoreGlobalStore,
 }
 
+/// Something that happens to a cell, with a second random cell or region.
+type Event = fn(&mut World, usize, usize) -> Outcome;
+
 /// A restore of the global store lasts longer than a cell counts as just heard.
 const RESTORE_TICKS: u64 = 8;
 
@@ -97,7 +100,7 @@ impl World {
             (cell.stored, cell.store_incarnation) = (Stored::empty(at), 0);
         } else {
             cell.stored = cell.backups[self.random.index(cell.backups.len())].clone();
-            cell.store_incarnation = self.tick;
+            (cell.store_incarnation, cell.stored.term) = (self.tick, self.tick);
         }
         self.note_losses();
     }
@@ -124,7 +127,7 @@ impl World {
         let intents = if self.random.percent(15) { 70 } else { intents };
         let outage = self.random.percent(2).then(|| self.random.below(150));
         for at in 0..160 {
-            let events: [(u64, fn(&mut Self, usize, usize) -> Outcome); 8] = [
+            let events: [(u64, Event); 8] = [
                 (partitions, Self::partition),
                 (failures, Self::failure),
                 (disasters, Self::disaster),

@@ -5,6 +5,7 @@
 //! - An edge that is cut off keeps its plan and is awaited. No edge vanishes while it still sends traffic.
 //! - An agent's orders and reports may be lost for any time, but those that arrive are current.
 //! - An evicted cell's edges and agents stay away from it until it has joined again.
+//! - While the owner of a resource has forgotten what two restored cells use, their load on it is not checked.
 //! - A change is lost if every store that had it is restored, wiped or evicted.
 
 mod checks;
@@ -94,6 +95,8 @@ struct Stored {
     state: Rc<CellState>,
     documents: Documents,
     plan: Plan,
+    /// Rises with each start of its server.
+    term: u64,
     /// The entries of the shared set that this store has seen end.
     ended: BTreeSet<String>,
 }
@@ -173,6 +176,7 @@ impl Stored {
             state: Rc::new(CellState::load(None, CELLS[cell], true, 0)),
             documents: Documents { number: 0, narrowings: BTreeSet::new(), owners: [0, 1, 2] },
             plan: Plan::default(),
+            term: 0,
             ended: BTreeSet::new(),
         }
     }
@@ -323,21 +327,18 @@ impl World {
 
     /// The agents take the orders of `cell` for the clusters that it believes it owns.
     fn update_clusters(&mut self, cell: usize) -> Outcome {
-        let Some(server) = self.cells[cell].server.as_ref().filter(|_| !self.cells[cell].is_shut_off) else {
+        if self.cells[cell].server.is_none() || self.cells[cell].is_shut_off {
             return Ok(());
-        };
-        let (term, state) = (server.started, Rc::clone(&self.cells[cell].stored.state));
+        }
+        let (term, state) = (self.cells[cell].stored.term, Rc::clone(&self.cells[cell].stored.state));
         for (at, name) in RESOURCES[..3].iter().enumerate() {
-            let Some(owner) = state.head.owners.get(*name).filter(|owner| owner.cell == state.name) else { continue };
-            let fence = (owner.since, term);
+            let Some(fence) = state.own_tenure(name).map(|tenure| (tenure, term)) else { continue };
             if !self.reaches_agent(cell, at) || fence < self.clusters[at].fence || !self.happens() {
                 continue;
             }
             self.clusters[at].fence = fence;
-            if let Some(layout) = state.layouts.get(WORKER)
-                && let Some(count) = layout.sites.get(*name).and_then(|site| site.count)
-            {
-                self.check_order(at, layout, count)?;
+            if let Some(count) = state.worker_replicas(WORKER, name, name) {
+                self.check_order(at, &state.layouts[WORKER], count)?;
                 self.clusters[at].workers_requested = count;
             }
             if let Some(pods) = state.pods_to_run(RESOURCES[POOL]).filter(|_| at == region_of(POOL)) {

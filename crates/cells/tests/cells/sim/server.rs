@@ -5,7 +5,7 @@ use super::{Documents, Mutation, Outcome, Packet, Plan, World, region_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tidegate_cells::global::{self, Proposer};
-use tidegate_cells::workers::{LOCK, Layout, LayoutVersion, SiteFacts, Worker};
+use tidegate_cells::workers::{LOCK, Layout, SiteFacts, Worker};
 use tidegate_cells::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
 use tidegate_cells::{Resource, Want, codec};
 use tidegate_domain::{Incarnation, Wall};
@@ -88,7 +88,7 @@ impl World {
         let (rules, cell) = (self.rules(), &mut self.cells[at]);
         let stored = codec::decode(&codec::encode(&*cell.stored.state)).unwrap();
         let mut state = CellState::load(Some(stored), CELLS[at], true, cell.store_incarnation);
-        state.rules = rules;
+        (state.rules, cell.stored.term) = (rules, cell.stored.term + 1);
         cell.server = Some(Server {
             started: self.tick,
             outgoing: state.message().map(Rc::new),
@@ -156,7 +156,7 @@ impl World {
         let tiers = [(0, used.min(demand)), (1, demand), (Want::FIRST_IDLE_RANK, idle)].into();
         let (limit, margin) = if resource == POOL {
             let wanted = state.wanted_elsewhere(RESOURCES[POOL]) + demand;
-            (self.reaches_agent(at, region).then_some(self.pods.min(wanted)), 0)
+            (self.reaches_agent(at, region).then_some(self.pods.min(wanted)), self.pods.saturating_sub(wanted))
         } else {
             (Some(LIMIT), CAPACITY - LIMIT)
         };
@@ -249,13 +249,9 @@ impl World {
     fn worker(&self, cell: usize) -> Worker {
         let state = self.state(cell);
         let site = |(at, cluster): (usize, &super::Cluster)| {
-            let owner = CELLS[self.cells[cell].stored.documents.owners[at]];
-            let applied = match state.head.members.get(owner) {
-                Some(member) if member.evicted.is_some() => LayoutVersion { token: u64::MAX, step: 0 },
-                _ => state.report_of(owner).and_then(|report| report.layouts.get(WORKER)).copied().unwrap_or_default(),
-            };
+            let owner = state.site_owner(WORKER, RESOURCES[at]);
             let running = self.reaches_agent(cell, at).then_some(cluster.workers.max(cluster.workers_requested));
-            let facts = SiteFacts { wanted: Some(self.placement[at]), running, applied, is_forbidden: false };
+            let facts = SiteFacts { wanted: Some(self.placement[at]), running, owner, is_forbidden: false };
             (RESOURCES[at].to_owned(), facts)
         };
         let sites = self.clusters.iter().enumerate().map(site).collect();

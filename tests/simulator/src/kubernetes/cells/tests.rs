@@ -142,6 +142,6 @@ fn client_group_never_moves_between_cells_and_a_serving_cell_is_not_evicted() {
     let refusal = world.request("aws", reload(world, "aws", &moved)).unwrap_err();
     assert_eq!(refusal.why, "client group edge would move from cell aws to cell gcp");
     let evict = || OperatorCommand::Evict { cell: "gcp".to_owned() };
-    assert_eq!(world.request("aws", evict()).unwrap_err().kind, DenialKind::Unsafe);
+    assert_eq!(world.request("aws", evict()).unwrap_err().kind, DenialKind::Cells);
     assert_eq!(world.model("aws").fleet.groups.len(), 1, "a cell plans, and admits edges, for its own groups only");
 }
