@@ -177,7 +177,9 @@ impl Ledger {
         for (holder, share) in responding.iter().zip(shares) {
             let taken = if rules.has(Rule::GrantOnlyFree) { self.reserved_besides(holder.name) } else { 0 };
             let Some(grant) = self.grants.get_mut(holder.name) else { continue };
-            let amount = share.min(budget.saturating_sub(taken).max(grant.amount));
+            // Another estimated holder would get the difference before it is returned.
+            let least = if grant.is_estimate { grant.amount } else { 0 };
+            let amount = share.clamp(least, budget.saturating_sub(taken).max(grant.amount));
             let raised = if amount > grant.amount { version } else { grant.raised };
             *grant = Grant { amount, reserved: grant.reserved.max(amount), raised, ..*grant };
         }

@@ -37,9 +37,11 @@ impl Edges {
 /// Never returns.
 pub(super) async fn watch(app: Arc<App>) {
     let (started, mut edges, mut sent) = (clock::mono(), Edges::default(), None);
+    let mut has_served = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL + crate::observations::progress_interval(&app)).await;
         let (Some(model), now) = (app.model.load_full(), clock::mono()) else { continue };
+        let has_served = *has_served.get_or_insert(model.generation > 0);
         if model.fleet.cells.is_empty() {
             continue;
         }
@@ -48,7 +50,7 @@ pub(super) async fn watch(app: Arc<App>) {
         });
         let (missing, connected) = (edges.missing(nodes.collect(), model.generation, now), app.peers.connected());
         // If none has connected, they may all be backing off after an outage of this server.
-        let expects_edges = edges.0.is_empty() && !model.fleet.groups.is_empty();
+        let expects_edges = has_served && edges.0.is_empty() && !model.fleet.groups.is_empty();
         let is_complete = now.since(started) >= if expects_edges { RECONNECT_TIME } else { CONNECT_TIME }
             && connected.unreachable_servers.is_empty()
             && app.engine.tag() == Some(model.generation)

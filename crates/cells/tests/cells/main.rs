@@ -1,4 +1,5 @@
 //! Tests of the state that cells replicate.
 
+mod format;
 mod sim;
 mod simulation;

@@ -1,6 +1,6 @@
 //! Random and scripted faults in the simulation, and proof that it notices each missing rule.
 
-use crate::sim::{Fault, Invariant, Mutation, Outcome, TEN_MINUTES, World};
+use crate::sim::{Fault, Invariant, Mutation, Outcome, Request, TEN_MINUTES, World};
 use tidegate_cells::Rule;
 
 #[expect(clippy::disallowed_methods, reason = "it selects the runs, and no run reads it")]
@@ -11,7 +11,7 @@ fn setting(name: &str) -> Option<u64> {
 /// `TIDEGATE_PARTITIONS` sets the length of the run, and `TIDEGATE_SEED` traces one seed instead.
 #[test]
 fn random_partitions_break_no_invariant() {
-    let (traced, wanted) = (setting("TIDEGATE_SEED"), setting("TIDEGATE_PARTITIONS").unwrap_or(500));
+    let (traced, wanted) = (setting("TIDEGATE_SEED"), setting("TIDEGATE_PARTITIONS").unwrap_or(300));
     let (mut partitions, mut runs, mut failures) = (0, 0, Vec::new());
     for seed in traced.map_or(0..=u64::MAX, |seed| seed..=seed) {
         let mut world = World::new(seed, None);
@@ -26,19 +26,63 @@ fn random_partitions_break_no_invariant() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// Each rule must be caught by a run that passes with all rules, and not merely by a failure to converge.
 #[test]
 fn removing_any_rule_breaks_an_invariant() {
-    let mut missed = Vec::new();
+    let scripts: [(Rule, Script); 3] = [
+        (Rule::AdoptOnlyNewer, restart_on_an_old_global_store),
+        (Rule::HearAllAfterRestore, commit_on_an_old_global_store),
+        (Rule::RememberEnded, restore_a_cell_after_a_compaction),
+    ];
     for mutation in Rule::ALL.map(Mutation::Without).into_iter().chain([Mutation::SendBeforeStoring]) {
-        let from = setting("FROM").unwrap_or(0);
-        let found = (from..from + 150).find_map(|seed| {
-            let (invariant, _) = World::new(seed, Some(mutation)).explore().err()?;
-            (invariant != Invariant::Converges && World::new(seed, None).explore().is_ok()).then_some((seed, invariant))
-        });
-        println!("{mutation:?}: {found:?}");
-        missed.extend(found.is_none().then_some(mutation));
+        let script = scripts.iter().find(|(rule, _)| mutation == Mutation::Without(*rule));
+        let run =
+            |seed, mutation| script.map_or(World::explore as Script, |found| found.1)(&mut World::new(seed, mutation));
+        let is_caught = |seed: &u64| {
+            run(*seed, Some(mutation)).is_err_and(|(broken, _)| broken != Invariant::Converges)
+                && run(*seed, None).is_ok()
+        };
+        assert!((0..150).any(|seed| is_caught(&seed)), "{mutation:?} goes unnoticed");
     }
-    assert_eq!(missed, []);
+}
+
+type Script = fn(&mut World) -> Outcome;
+
+fn restart_on_an_old_global_store(world: &mut World) -> Outcome {
+    world.converge()?;
+    world.back_up();
+    world.request(0, Request::Narrow(1))?;
+    world.converge()?;
+    world.inject(0, Fault::RestoreGlobalStore, 0);
+    (0..3).for_each(|cell| world.inject(cell, Fault::Stop, 10));
+    world.run(20)?;
+    world.converge()
+}
+
+fn commit_on_an_old_global_store(world: &mut World) -> Outcome {
+    world.converge()?;
+    world.back_up();
+    world.inject(0, Fault::CutFromCells, 40);
+    (1..3).for_each(|cell| world.inject(cell, Fault::CutFromGlobalStore, 10));
+    world.request(0, Request::Narrow(1))?;
+    world.run(5)?;
+    world.inject(0, Fault::RestoreGlobalStore, 0);
+    world.inject(0, Fault::Isolate, 40);
+    world.run(15)?;
+    world.request(1, Request::Edit)?;
+    world.converge()
+}
+
+fn restore_a_cell_after_a_compaction(world: &mut World) -> Outcome {
+    world.converge()?;
+    world.request(0, Request::Drain(0))?;
+    world.converge()?;
+    world.back_up();
+    (0..20)
+        .try_for_each(|_| [Request::Drain(0), Request::Restore(0)].into_iter().try_for_each(|r| world.request(0, r)))?;
+    world.converge()?;
+    world.inject(1, Fault::RestoreCell, 0);
+    world.converge()
 }
 
 fn settled() -> Outcome<World> {

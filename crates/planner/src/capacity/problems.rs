@@ -57,7 +57,9 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     }
     let index = fleet.kubernetes.pools[pool.at()].placement;
     let has_traffic = cx.pods.carrying[cx.pod_cell(index, cluster.region)] && !sizer.states[pool.at()].idle;
-    if has_traffic && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
+    // A cell without demand has weights, but no share of the pods.
+    let has_share = cx.q.view.cell.is_none() || observed.replicas > 0;
+    if has_traffic && has_share && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
         add(
             ProblemKind::NoneReady,
             format!(

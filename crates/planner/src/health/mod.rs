@@ -216,12 +216,14 @@ pub fn evaluate_with_rule(
     let endpoints = fleet.endpoints.iter().enumerate();
     let mut counts: Vec<EndpointVotes> =
         endpoints.map(|(i, e)| panels[e.region.at()].count(EndpointIx::from(i), rule)).collect();
+    let (own, own_wake) = own_probers::of(fleet, view, &voters, now);
+    own_probers::confirm_healthy(&own, &mut counts);
     let idle = idle::pools(fleet, view, before, &counts);
     idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
     let visibility = FleetVisibility::of(fleet, &voters, &counts, before, now);
     visibility.gate(fleet, &mut counts);
     let hold_wake = visibility.hold_after_partition(fleet, &mut counts, before);
-    let (own, own_wake) = own_probers::of(fleet, view, &voters, now);
+    // The gate and the hold may have withdrawn a quorum.
     own_probers::confirm_healthy(&own, &mut counts);
 
     let (mut sums, mut single) = traffic::measured(view, before);

@@ -84,6 +84,18 @@ fn deny_removes_its_country_from_the_classes_in_its_scope() {
 }
 
 #[test]
+fn deny_of_a_service_covers_the_services_that_it_forwards_to() {
+    let mut fleet = whole();
+    let options = RouteOptions { backend: Some(name("t")), ..RouteOptions::default() };
+    fleet.services[0].routes.push(Route { options, ..Route::default() });
+    let covered = |scope| [0, 1].map(|class| deny("NL", Some(scope)).covers(&fleet, ClassIx(class)));
+    assert_eq!(
+        [covered("s"), covered("s/c"), covered("t"), covered("s/other")],
+        [[true; 2], [true; 2], [false, true], [false; 2]]
+    );
+}
+
+#[test]
 fn limit_is_the_quota_or_else_the_safe_capacity() {
     let limit = |cell, region| Observations { cell, ..Observations::default() }.limit(&whole(), RegionIx(region));
     assert_eq!([limit(None, 0), limit(quotas([5, 7, 0]), 1)], [6_400_000_000, 70_000_000]);

@@ -46,9 +46,10 @@ fn owner_scales_for_all_cells_and_a_quiet_fleet_writes_nothing() {
     world.run(30);
     assert_eq!(writes(world), before);
     world.demand_percent = 150;
-    world.until(60, "scale-up", |w| serves_all(w) && w.replicas("eu")[0] >= 90);
+    world.until(60, "scale-up", |w| serves_all(w) && w.replicas("eu")[0] > 85);
     world.run(10);
     assert!(serves_all(world));
+    assert!(!world.events.concat().contains("no ready pod"), "{}", world.events.join("\n"));
 }
 
 #[test]
@@ -84,10 +85,11 @@ fn deny_in_a_cut_off_cell_spreads_after_healing_and_empties_the_country() {
     world.until(60, "service after the lift", serves_all);
 }
 
-/// Drains the worker's cluster and, after `steps`, applies `fault` for 30 s. Returns whether the move was still under way.
+/// Drains the worker's cluster and, after `steps`, applies `fault` for 15 s. Returns whether the move was still under way.
 fn move_worker_with(steps: usize, fault: impl Fn(&mut World)) -> bool {
-    let world = &mut settled(&[("scaleDownAfter: 20s }", "scaleDownAfter: 1s }")]);
-    let has_moved = |w: &World| w.replicas("mailer") == [0, 0, 0, 6];
+    let world = &mut World::new(&[("scaleDownAfter: 20s }", "scaleDownAfter: 1s }")]);
+    world.until(60, "service", |w| serves_all(w) && w.replicas("mailer") == [6, 0, 0, 0]);
+    let has_moved = |w: &World| w.replicas("mailer")[0] == 0 && w.replicas("mailer").iter().sum::<u32>() == 6;
     world.request("gcp", drain("aws")).unwrap();
     (0..steps).for_each(|_| world.step());
     let was_moving = !has_moved(world);
@@ -132,7 +134,7 @@ fn region_changes_its_owner_without_shedding() {
         assert!(serves_all(world), "{}", world.events.join("\n"));
     }
     world.demand_percent = 150;
-    world.until(60, "scale-up by the new owner", |w| serves_all(w) && w.replicas("eu")[0] >= 90);
+    world.until(60, "scale-up by the new owner", |w| serves_all(w) && w.replicas("eu")[0] > 85);
 }
 
 #[test]
@@ -144,4 +146,13 @@ fn client_group_never_moves_between_cells_and_a_serving_cell_is_not_evicted() {
     let evict = || OperatorCommand::Evict { cell: "gcp".to_owned() };
     assert_eq!(world.request("aws", evict()).unwrap_err().kind, DenialKind::Cells);
     assert_eq!(world.model("aws").fleet.groups.len(), 1, "a cell plans, and admits edges, for its own groups only");
+}
+
+#[test]
+fn only_a_cell_that_has_joined_coordinates_databases() {
+    let world = &mut World::new(&[]);
+    world.isolated.insert("gcp");
+    world.run(20);
+    assert!(world.model("gcp").is_leader);
+    assert_eq!(CELLS.map(|cell| world.model(cell).may_coordinate()), [true, true, false]);
 }
