@@ -3,7 +3,7 @@
 use crate::actions::print_done;
 use crate::args::{Deny, Output};
 use crate::client::Client;
-use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
+use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT, USAGE};
 use crate::output::shell_word;
 use crate::ui::progress::{Progress, StatusLine};
 use crate::ui::{age, lines, out, print_each, print_if_changed, print_marked, show, state, table, when};
@@ -118,7 +118,8 @@ pub(crate) async fn deny(client: &Client, out: Output, args: &Deny) -> Result<u8
     }
     if let Some(class) = args.class.as_ref().filter(|class| !class.contains('/')) {
         let what = format!("--class {class} names no service");
-        return Err(Failure::new(what, "use --class SERVICE/CLASS, or --service to cover all classes of a service"));
+        return Err(Failure::new(what, "use --class SERVICE/CLASS, or --service to cover all classes of a service")
+            .with_code(USAGE));
     }
     let progress = Progress::new(out);
     let request = DenyRequest {

@@ -47,7 +47,7 @@ impl Admission for Groups {
                 .ok_or(AdmissionError::Permission(if_missing));
         }
         Err(AdmissionError::Permission(format!(
-            "node `{}` has the locality region `{}`, which is not a client group of the fleet, or belongs to another cell; set node.locality.region to one of: {}",
+            "node `{}` has the locality region `{}`, which is not a client group of the fleet, or belongs to another cell, whose servers it must use; otherwise set node.locality.region to one of: {}",
             node.id,
             node.region,
             known.join(", ")

@@ -36,6 +36,9 @@ pub enum GlobalError {
     /// Nothing was changed.
     #[error("the global store was restored, and a silent cell ({}) may know a newer configuration", .0.join(", "))]
     Restored(Vec<String>),
+    /// Nothing was changed. Filling a store that was named by mistake would give the fleet two heads.
+    #[error("it has no record of this fleet: check --global-store, or restore a backup with --restore-global")]
+    Empty,
 }
 
 /// A value with the incarnation of the global store in which it was the newest. A backup's may not be.
@@ -51,6 +54,13 @@ struct Found {
     modified: Option<u64>,
     incarnation: Incarnation,
     is_restored: bool,
+}
+
+impl Found {
+    fn check_used(&self, state: &CellState) -> Result<(), GlobalError> {
+        let is_new = self.modified.is_none() && self.incarnation == Incarnation::default();
+        if is_new && state.head.has_cells() { Err(GlobalError::Empty) } else { Ok(()) }
+    }
 }
 
 fn read(store: &dyn GlobalStore) -> Result<Found, GlobalError> {
@@ -128,6 +138,7 @@ pub fn commit(
     documents: Option<&[u8]>,
 ) -> Result<Head, GlobalError> {
     let found = read(store)?;
+    found.check_used(state)?;
     let is_unused = state.phase == Phase::Standalone && !found.head.has_cells();
     let is_parent =
         (found.head == state.head || is_unused) && state.peers.values().all(|r| r.head <= state.head.sequence);
@@ -154,6 +165,7 @@ pub fn poll(
     running: impl FnOnce() -> Result<(Configuration, Vec<u8>), GlobalError>,
 ) -> Result<Head, GlobalError> {
     let (found, state) = (read(store)?, proposer.state);
+    found.check_used(state)?;
     if state.message().is_none() || found.head.sequence > state.head.sequence {
         return Ok(found.head);
     }

@@ -29,14 +29,15 @@ pub(super) async fn follow(app: Arc<App>) -> Result<()> {
         let Some(cell) = model.cell.clone() else { continue };
         let (shared, polling) = (Arc::clone(&app), cell.clone());
         let polled = tokio::task::spawn_blocking(move || poll(&shared, &model, &polling)).await?;
-        let answers = !matches!(polled, Err(GlobalError::Store(_) | GlobalError::UnknownOutcome(_)));
+        let answers =
+            !matches!(polled, Err(GlobalError::Store(_) | GlobalError::UnknownOutcome(_) | GlobalError::Empty));
         if answered.replace(answers) != Some(answers) {
             send(&app, CellInput::GlobalStore { answers }).await;
         }
         // Whether a head needs its configuration depends on the phase too.
         let head = match polled {
             Ok(head) if cell.state.is_behind(&head) && offered != Some((head.sequence, cell.state.phase)) => head,
-            Err(error @ GlobalError::Decode(_)) => {
+            Err(error @ (GlobalError::Decode(_) | GlobalError::Empty)) => {
                 set_unusable(&app, Some(error.to_string()));
                 continue;
             }

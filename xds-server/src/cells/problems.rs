@@ -46,6 +46,13 @@ pub(crate) fn all(app: &App, model: &Model) -> Vec<(ProblemKind, String)> {
         let cause = urls.filter_map(|url| Some(format!(" ({url}: {})", errors.get(url)?))).next().unwrap_or_default();
         problems.push((ProblemKind::Silent, format!("cell {name} is silent{cause}")));
     }
+    let ahead = state.others().filter(|(_, report)| report.is_some_and(|report| report.head > state.head.sequence));
+    problems.extend(ahead.map(|(name, _)| {
+        (
+            ProblemKind::NotEnforced,
+            format!("cell {name} has a newer change than this cell has read in the global store"),
+        )
+    }));
     if !state.may_publish() {
         return problems;
     }
@@ -80,6 +87,9 @@ fn not_active(Snapshot { state, .. }: &Snapshot) -> Option<String> {
     let why = match state.phase {
         _ if state.may_publish() => return None,
         Phase::Undeclared => "the committed configuration does not declare it".to_owned(),
+        Phase::Joining if state.own.version.incarnation == 0 => {
+            "other servers may be running under its name; check --cell and --store".to_owned()
+        }
         Phase::Joining if !awaited.is_empty() => {
             format!("it has yet to hear cell {awaited}; evict a cell that is gone")
         }

@@ -58,7 +58,7 @@ impl<'a> Snapshot<'a> {
     }
 
     pub(super) fn revision(&self) -> api::Enforcement {
-        self.enforcement(|confirmed| confirmed.revised >= self.state.head.revised.max(1))
+        self.enforcement(|confirmed| confirmed.revised == self.state.head.revised.max(1))
     }
 
     pub(crate) fn denies(&self) -> Vec<api::DenyLine> {

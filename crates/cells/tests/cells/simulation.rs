@@ -42,7 +42,10 @@ fn removing_any_rule_breaks_an_invariant() {
             run(*seed, Some(mutation)).is_err_and(|(broken, _)| broken != Invariant::Converges)
                 && run(*seed, None).is_ok()
         };
-        assert!((0..150).any(|seed| is_caught(&seed)), "{mutation:?} goes unnoticed");
+        assert!(
+            (0..if script.is_some() { 1 } else { 150 }).any(|seed| is_caught(&seed)),
+            "{mutation:?} goes unnoticed"
+        );
     }
 }
 
@@ -78,8 +81,10 @@ fn restore_a_cell_after_a_compaction(world: &mut World) -> Outcome {
     world.request(0, Request::Drain(0))?;
     world.converge()?;
     world.back_up();
-    (0..20)
-        .try_for_each(|_| [Request::Drain(0), Request::Restore(0)].into_iter().try_for_each(|r| world.request(0, r)))?;
+    for request in [Request::Drain(0), Request::Restore(0)].repeat(20) {
+        world.request(0, request)?;
+        world.run(1)?;
+    }
     world.converge()?;
     world.inject(1, Fault::RestoreCell, 0);
     world.converge()

@@ -13,6 +13,8 @@ use tidegate_domain::{
 
 /// A cell that was heard this recently counts as reachable.
 pub const CELL_REACHABLE_WITHIN: Millis = Millis(3_000);
+/// A server that has just started has heard the reachable cells by this time.
+const FIRST_EXCHANGE: Millis = Millis(1_500);
 /// After this much silence, a cell's quota is lent to the others.
 const LEND_AFTER: Millis = Millis(10_000);
 
@@ -68,6 +70,12 @@ impl CellObservations {
 
     fn silence(&self, cell: &str, now: Mono) -> Millis {
         now.since(self.heard.get(cell).copied().unwrap_or(self.since))
+    }
+
+    /// Whether other servers may be running as `cell`. Joining under its name would evict them.
+    pub(crate) fn may_be_running(&self, cell: &str, now: Mono) -> bool {
+        let is_heard = self.heard.get(cell).is_some_and(|at| now.since(*at) < CELL_REACHABLE_WITHIN);
+        is_heard || (self.heard.is_empty() && now.since(self.since) < FIRST_EXCHANGE)
     }
 
     /// The cells that were heard just now and have no newer head than `state`.

@@ -91,7 +91,7 @@ impl CellSync {
             GlobalError::UnknownOutcome(_) => {
                 (DenialKind::GlobalStore, "it may have been committed: check `tidegate cells`")
             }
-            GlobalError::Store(_) | GlobalError::Decode(_) => {
+            GlobalError::Store(_) | GlobalError::Decode(_) | GlobalError::Empty => {
                 (DenialKind::GlobalStore, "nothing was changed; try another cell")
             }
         };
@@ -122,6 +122,9 @@ impl CellSync {
         }
         cx.current.own_cell()?;
         let observed = &cx.observed.cells;
+        if cell.own.version.incarnation == 0 && observed.may_be_running(&cell.name, now.mono) {
+            return None;
+        }
         // A canary's edge follows a plan of its own.
         let acknowledged =
             observed.acknowledged.clone().filter(|(at, _)| *at == cx.decisions.generation && !has_canary);

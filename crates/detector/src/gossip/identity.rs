@@ -57,8 +57,9 @@ impl Identity for Id {
     }
 }
 
-/// Generations reserved for each process; every renewal uses one.
-const RENEWALS: u64 = 100_000;
+/// Generations reserved for each process; every renewal uses one. Each quick restart also moves the generation this many
+/// milliseconds ahead of the clock, and peers ignore a successor that has lost its state and starts below it.
+const RENEWALS: u64 = 2_000;
 
 /// Returns the generation for a new process: the wall clock in milliseconds since 1970, but above any generation the
 /// `last` start may have used, in case of a clock step or a quick restart. The caller persists it for the next start.

@@ -453,9 +453,7 @@ impl Node {
                     continue;
                 }
                 Timer::ProbeRandomMember(_) => {
-                    for stale in self.probing.abandon() {
-                        self.at(now, NodeTimer::Foca(stale));
-                    }
+                    self.probing.abandon();
                     if let Some((indirect, probed)) = indirect.take() {
                         let begun = self.probing.begin((probed, indirect, timer), PROBE_PERIOD, sends, now);
                         self.at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));

@@ -2,7 +2,7 @@
 //!
 //! Round trips are estimated from acks to our numbered pings (RFC 6298, section 2). foca only supports fixed timeouts,
 //! so its two probe timers are held here, never for longer than [`LONGEST`]. INVARIANT: foca gets both timers of every
-//! probe exactly once, the indirect-probe timer first. Tested by `tests::probing`.
+//! probe that is not abandoned exactly once, the indirect-probe timer first. Tested by `tests::probing`.
 
 use crate::gossip::identity::{Id, WireCodec};
 use foca::{Codec, Message, ProbeNumber, Timer};
@@ -141,9 +141,10 @@ impl Probing {
         self.newest.wrapping_add(ProbeNumber::MAX / 2 + 1)
     }
 
-    /// Abandons the current probe and returns the timers foca has not received yet.
-    pub(crate) fn abandon(&mut self) -> Vec<Timer<Id>> {
-        self.current.take().map_or_else(Vec::new, |probe| probe.indirect.into_iter().chain(probe.next).collect())
+    /// Drops the current probe and its timers, because foca has started another cycle. After 256 changes of identity it
+    /// would accept them again, and the two cycles would restart each other for ever.
+    pub(crate) fn abandon(&mut self) {
+        self.current = None;
     }
 
     /// Takes foca's indirect-probe timer, at most once.
@@ -172,7 +173,8 @@ impl Probing {
             return ProbeEnd::At(probe.ends);
         }
         let took = now.since(probe.began);
-        ProbeEnd::Fire(took, self.abandon())
+        let timers = self.current.take().into_iter().flat_map(|probe| probe.indirect.into_iter().chain(probe.next));
+        ProbeEnd::Fire(took, timers.collect())
     }
 
     /// Inspects a received message. Returns the probe's serial if this is its first answer.

@@ -4,7 +4,7 @@ use super::need::Needs;
 use super::scale::Sizer;
 use crate::context::PlanningContext;
 use crate::pods::Ceiling;
-use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
+use tidegate_domain::{Alarm, ClassIx, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.
 const UNREACHABLE_ALARM: Millis = Millis(15_000);
@@ -58,7 +58,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     let index = fleet.kubernetes.pools[pool.at()].placement;
     let has_traffic = cx.pods.carrying[cx.pod_cell(index, cluster.region)] && !sizer.states[pool.at()].idle;
     // A cell without demand has weights, but no share of the pods.
-    let has_share = cx.q.view.cell.is_none() || observed.replicas > 0;
+    let has_demand = |class: &ClassIx| cx.demand[class.at() * cx.groups..][..cx.groups].iter().any(|load| *load > 0);
+    let has_share = cx.q.view.cell.is_none() || placement.classes.iter().any(has_demand);
     if has_traffic && has_share && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
         add(
             ProblemKind::NoneReady,

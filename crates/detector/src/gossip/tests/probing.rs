@@ -2,8 +2,9 @@
 
 use super::world::{World, addr, encode_header, prober_id};
 use crate::gossip::identity::Id;
+use crate::gossip::node::FocaOutput;
 use crate::gossip::probing::{ProbeEnd, Probing};
-use foca::{Message, Timer};
+use foca::{Message, Runtime, Timer};
 use std::net::SocketAddr;
 use tidegate_domain::{Millis, Mono};
 
@@ -66,7 +67,7 @@ fn late_or_mismatched_acks_do_not_answer_the_probe() {
     assert_eq!(probing.on_message(&encode(2, 0, Message::Ack(1)), at(10)), None);
     assert_eq!(probing.on_message(&encode(1, 0, Message::Ack(2)), at(10)), None);
     assert_eq!(probing.known(), 0);
-    assert_eq!(probing.abandon().len(), 2);
+    probing.abandon();
     let (second, _) = probe(&mut probing, 2, 2, 500);
     // Too late for its own probe, and no answer to the second.
     assert_eq!(probing.on_message(&encode(1, 0, Message::Ack(1)), at(700)), None);
@@ -137,4 +138,16 @@ fn latency_adds_no_traffic_or_suspicions() {
         let far = sent(ms);
         assert!(far <= near * 11 / 10, "{far} bytes at {ms} ms one way, {near} at 1 ms");
     }
+}
+
+#[test]
+fn second_probe_cycle_replaces_the_first() {
+    let mut world = World::converged(3, 0, 7);
+    // One of these has foca's current token, as a timer from 256 identities ago does.
+    let mut output = FocaOutput::default();
+    (0..=u8::MAX).for_each(|token| output.submit_after(Timer::ProbeRandomMember(token), std::time::Duration::ZERO));
+    let (now, node) = (world.now, world.nodes[0].as_mut().unwrap());
+    node.process_output(output, now, &mut Vec::new());
+    world.run(1_000);
+    assert!(world.is_converged());
 }

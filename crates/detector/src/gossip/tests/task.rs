@@ -155,4 +155,6 @@ fn next_start_exceeds_all_previous_generations() {
     assert_eq!(next_start(Some(49 * day), 50 * day), 50 * day);
     let again = next_start(Some(50 * day), 40 * day);
     assert!(again > 50 * day + 1_000, "after a clock step back, it must exceed the last process's renewals");
+    let crash_loop = (0..10).fold(None, |last, restart| Some(next_start(last, day + restart * 1_000)));
+    assert!(Some(next_start(None, day + 20_000)) > crash_loop, "a successor without state must be heard");
 }

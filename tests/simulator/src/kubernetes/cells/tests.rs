@@ -156,3 +156,27 @@ fn only_a_cell_that_has_joined_coordinates_databases() {
     assert!(world.model("gcp").is_leader);
     assert_eq!(CELLS.map(|cell| world.model(cell).may_coordinate()), [true, true, false]);
 }
+
+#[test]
+fn empty_store_does_not_join_while_its_cell_is_heard() {
+    let world = &mut World::new(&[]);
+    let heard = || Input::Cell(CellInput::Gossip { message: None, ages: vec![("gcp".to_owned(), Millis(500))] });
+    for _ in 0..80 {
+        world.feed("gcp", vec![heard()]);
+        world.step();
+    }
+    assert!(global::head(&*world.global).unwrap().members.keys().eq(["aws", "azure"]));
+    world.until(10, "the join", |w| w.model("gcp").may_coordinate());
+}
+
+#[test]
+fn cell_does_not_fill_an_empty_global_store() {
+    let world = &mut World::new(&[]);
+    world.until(60, "service", serves_all);
+    let (state, empty) = (world.model("aws").cell.unwrap(), Memory::new(Arc::new(|| Mono(0)), 8));
+    let (empty, proposer) = (
+        tidegate_global::over(Arc::new(empty)),
+        Proposer { state: &state.state, agreeing: &state.agreeing, wall: Wall(0) },
+    );
+    assert!(matches!(global::poll(&*empty, proposer, || unreachable!()), Err(global::GlobalError::Empty)));
+}
