@@ -41,8 +41,9 @@ const DOUBLINGS_MAX: u32 = 6;
 /// The event loop's channels to the agent's other tasks.
 pub(super) struct Signals {
     pub(super) inputs: mpsc::Sender<AgentInput>,
-    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
-    pub(super) heartbeat_urgent: watch::Sender<bool>,
+    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat. The value is the time that
+    /// the store takes to renew the lease.
+    pub(super) heartbeat_urgent: watch::Sender<Option<Duration>>,
     /// Why the last attempt to start PostgreSQL failed.
     pub(super) start_error: watch::Sender<Option<String>>,
 }
@@ -70,6 +71,8 @@ pub(super) struct EventLoop {
     is_stopping: bool,
     /// The data directory is being prepared for a standby.
     is_preparing: bool,
+    /// How long the last renewal took.
+    renewal_time: Duration,
     /// Time of the next comparison with the primary. `None` while one is running.
     compare_at: Option<Instant>,
     /// The watchdog's deadline for running as primary.
@@ -111,6 +114,7 @@ impl EventLoop {
             record_is_stale: false,
             is_stopping: false,
             is_preparing: false,
+            renewal_time: Duration::ZERO,
             compare_at: Some(Instant::now()),
             watchdog_deadline: Mono(0),
             config_write_failed: false,
@@ -171,8 +175,9 @@ impl EventLoop {
             self.extend_watchdog(clock::now() + TIMES.lease);
         }
         let lacks_standbys = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
-        let urgent = is_starting || lacks_standbys;
-        self.signals.heartbeat_urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
+        let urgent = if is_starting { Some(Duration::ZERO) } else { lacks_standbys.then_some(self.renewal_time) };
+        let replace = |before: &mut Option<Duration>| std::mem::replace(before, urgent).is_some() != urgent.is_some();
+        self.signals.heartbeat_urgent.send_if_modified(replace);
         if self.config_write_failed && !self.is_preparing {
             self.write_config();
         }
@@ -244,6 +249,7 @@ impl EventLoop {
             }
             AgentInput::Read(read) => self.on_record_read(read).await,
             AgentInput::Claimed(sent, result) => {
+                self.renewal_time = Duration::from_millis(clock::now().since(sent).0);
                 self.on_claim_result(sent, result).await;
                 let due = self.claims.on_response(sent);
                 self.claim(due);

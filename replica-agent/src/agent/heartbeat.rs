@@ -27,6 +27,12 @@ const URGENT_INTERVAL: Duration = Duration::from_millis(25);
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Each heartbeat rewrites the database's record. The coordinator needs time between two of them to read and change it, or
+/// it could never add the standbys that the primary is waiting for.
+fn urgent_interval(renewal_time: Duration) -> Duration {
+    (renewal_time * 4).clamp(URGENT_INTERVAL, HEARTBEAT_INTERVAL)
+}
+
 /// Publishes whether the postmaster hangs.
 async fn watch_postmaster(socket: PathBuf, hangs: watch::Sender<bool>) {
     loop {
@@ -58,7 +64,7 @@ struct HeartbeatState {
 pub(super) async fn run_heartbeat(
     sql: Sql,
     me: Arc<MemberIdentity>,
-    mut urgent: watch::Receiver<bool>,
+    mut urgent: watch::Receiver<Option<Duration>>,
     inputs: mpsc::Sender<AgentInput>,
 ) {
     let (mut state, mut last_error) = (HeartbeatState::default(), None);
@@ -67,7 +73,7 @@ pub(super) async fn run_heartbeat(
     loop {
         let (begun, is_hung) = (Instant::now(), *hangs.borrow());
         let result = if is_hung { Err("the postmaster hangs".to_owned()) } else { state.tick(&sql, &me).await };
-        let pause = if *urgent.borrow_and_update() { URGENT_INTERVAL } else { HEARTBEAT_INTERVAL };
+        let pause = urgent.borrow_and_update().map_or(HEARTBEAT_INTERVAL, urgent_interval);
         match result {
             Ok(Some(status)) if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await.is_err() => {
                 return;

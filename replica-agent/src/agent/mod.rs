@@ -173,7 +173,7 @@ pub(crate) async fn start(deps: AgentDeps, tasks: &mut JoinSet<()>) -> io::Resul
     let ((inputs, input_rx), (audits, audit)) = (mpsc::channel(INPUTS_MAX), watch::channel(MemberAudit::default()));
     let signals = Signals {
         inputs: inputs.clone(),
-        heartbeat_urgent: watch::Sender::new(false),
+        heartbeat_urgent: watch::Sender::new(None),
         start_error: watch::Sender::new(None),
     };
     let (sql, start_error) = (deps.sql.clone(), signals.start_error.subscribe());
