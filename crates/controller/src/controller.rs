@@ -1,10 +1,12 @@
 //! The controller's state and its two entry points: `handle` applies inputs and `step` decides.
 
+mod commands;
+
 use crate::observe::economy::Economy;
 use crate::observe::observations::Observers;
 use crate::protocol::effect::{Denial, DenialKind, Effect, ServerIdentity};
 use crate::protocol::input::{
-    CampaignResult, CanaryEdgeState, Input, LoadEvent, LoadedState, Now, OperatorCommand, StoreState, WriteResult,
+    CampaignResult, CanaryEdgeState, Input, LoadEvent, LoadedState, Now, StoreState, WriteResult,
 };
 use crate::reconcile::cell::{self, CellSync};
 use crate::reconcile::committer::{CommitOutcome, Committer, NextStep};
@@ -13,8 +15,8 @@ use crate::reconcile::election::{Election, Takeover};
 use crate::reconcile::findings::Findings;
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
-use crate::reconcile::{admission, cell_requests, drains, overrides, recovery, reload, requests};
-use crate::state::change::{CommandAction, CommandQueue, ConfigSwitch, Requester, StateChange};
+use crate::reconcile::{overrides, recovery, reload};
+use crate::state::change::{CommandQueue, ConfigSwitch, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current, own_part};
 use crate::state::decisions::Decisions;
@@ -23,8 +25,9 @@ use crate::state::schedule::Schedule;
 use crate::state::stages::CanaryEvent;
 use crate::storage::outbox::Outbox;
 use std::sync::Arc;
-use tidegate_cells::{CellState, Inbox, Phase};
-use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Mono, RolloutStage};
+use tidegate_cells::global::GlobalError;
+use tidegate_cells::{CellState, Head, Inbox, Phase};
+use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono, RolloutStage};
 use tidegate_planner::cost::CostInput;
 use tidegate_store::record::{EventKind, LeaderRow};
 
@@ -101,10 +104,7 @@ impl Controller {
                 self.out.note(now, vantage.as_str(), "", EventKind::ProberJoined { vantage: vantage.clone() });
             }
             Input::EvictionNotice { by, reason, endpoint, duration } => {
-                let (about, active) = (format!("endpoint {endpoint}"), duration.0 > 0);
-                let finding = format!("under an eviction notice reported by {by}");
-                let kind = EventKind::FindingChanged { about, finding, active, evidence: format!("for {duration}") };
-                self.out.note(now, &by, &reason, kind);
+                self.out.note(now, &by, &reason, eviction_notice(&by, &endpoint, duration));
             }
             Input::Finding { about, finding, evidence } => {
                 self.out.note(now, "server", "", EventKind::FindingChanged { about, finding, active: true, evidence });
@@ -136,12 +136,7 @@ impl Controller {
             Input::StoreHealth(store) => self.on_store_health(store),
             Input::HeartbeatResult { number, answer } => self.on_heartbeat_result(number, &answer, now),
             Input::Cell(input) => self.schedule.dirty |= self.observed.cells.record(input, now.mono),
-            Input::HeadCommitted { number, result } => {
-                if let Some((requester, denial)) = self.cell.on_commit(number, result, now) {
-                    self.refuse(&requester, denial, now);
-                }
-                self.schedule.mark_dirty();
-            }
+            Input::HeadCommitted { number, result } => self.on_head_committed(number, result, now),
             Input::Tick => {}
         }
         self.out.take()
@@ -346,6 +341,13 @@ impl Controller {
         }
     }
 
+    fn on_head_committed(&mut self, number: u64, result: Result<Box<Head>, GlobalError>, now: Now) {
+        if let Some((requester, denial)) = self.cell.on_commit(number, result, now) {
+            self.refuse(&requester, denial, now);
+        }
+        self.schedule.mark_dirty();
+    }
+
     fn cell_change(&mut self, now: Now) -> Option<StateChange> {
         let Self { current, decisions, observed, out, .. } = self;
         let cx = Context { current, decisions, observed, journal: &out.journal };
@@ -359,106 +361,6 @@ impl Controller {
         let idle = self.current.state.plan.is_none() && self.commands.is_empty() && self.committer.pending.is_none();
         idle && self.current.own_cell().is_none()
             && self.current.fleet().is_some_and(|fleet| self.observed.clusters.are_awaited(fleet, now.mono))
-    }
-
-    /// Queues a request, or rejects it at once.
-    fn enqueue(&mut self, requester: Requester, command: OperatorCommand, now: Now) {
-        if let Some(denial) = self.election.follower_denial(&self.committer.store, now) {
-            return requester.deny(denial, &mut self.out);
-        }
-        let loaded = self.current.live.is_some();
-        match admission::rejection(&self.election, &self.committer, loaded, self.commands.len()) {
-            Some(denial) if !loaded || self.election.stopped => requester.deny(denial, &mut self.out),
-            Some(denial) => self.refuse(&requester, denial, now),
-            None => self.commands.push_back((requester, command)),
-        }
-    }
-
-    fn begin_command(&mut self, requester: Requester, command: OperatorCommand, now: Now) {
-        let Some(live) = self.current.live.clone() else { return };
-        let cx = self.context();
-        // An eviction may be what a joining cell waits for.
-        let is_evict = matches!(command, OperatorCommand::Evict { .. });
-        if let (false, Err(denial)) = (is_evict, cell_requests::check_active(cx)) {
-            return self.refuse(&requester, denial, now);
-        }
-        let action = match command {
-            OperatorCommand::Reload(_)
-            | OperatorCommand::Withdraw { .. }
-            | OperatorCommand::Lift { .. }
-            | OperatorCommand::Evict { .. }
-                if self.cell.is_proposing() =>
-            {
-                Err(Denial::new(DenialKind::Raced, "another change is being committed", "try again in a moment"))
-            }
-            OperatorCommand::Deny { country, scope, dry_run } => {
-                cell_requests::request_deny(cx, &live, &requester, (&country, scope), dry_run, now)
-            }
-            OperatorCommand::Lift { deny } => cell_requests::request_lift(cx, &requester, deny),
-            OperatorCommand::Evict { cell } => cell_requests::request_evict(cx, &requester, cell, now),
-            OperatorCommand::Drain(drain) => drains::request_drain(cx, &live, &requester, &drain, now),
-            OperatorCommand::Restore(restore) => drains::request_restore(cx, &live, &requester, &restore, now),
-            OperatorCommand::Automation { pause, safety, economic, duration } => {
-                overrides::request_automation(cx, &requester, pause, (safety, economic), (duration, now.wall))
-            }
-            OperatorCommand::Invite { vantage, ttl } => {
-                requests::request_invite(&live.fleet, &requester, &vantage, now.wall + ttl, &mut self.out, now)
-            }
-            OperatorCommand::ProviderApi { provider, impaired, duration } => {
-                overrides::request_provider_api(cx, &live, &requester, &provider, impaired, (duration, now.wall))
-            }
-            OperatorCommand::Database { database, command } => {
-                Ok(requests::request_database(cx, &requester, database, command))
-            }
-            OperatorCommand::Ramp(ramp) => Ok(overrides::request_ramp(cx, &requester, ramp, now)),
-            OperatorCommand::Reload(reload) => {
-                reload::request_reload(cx, &self.rollouts, &live, &requester, *reload, now)
-            }
-            OperatorCommand::Withdraw { id } => self.rollouts.request_withdraw(&requester, id, &mut self.out, now),
-        };
-        self.act(&live, requester, action, now);
-    }
-
-    fn act(&mut self, live: &ActiveConfig, requester: Requester, action: Result<CommandAction, Denial>, now: Now) {
-        match action {
-            Ok(CommandAction::Propose(proposal, answer)) => {
-                let Some(state) = self.current.cell.clone() else { return };
-                let agreeing = self.observed.cells.agreeing(&state, now.mono);
-                self.cell.propose(state, agreeing, *proposal, (requester, answer), &mut self.out);
-            }
-            Ok(CommandAction::Reply(answer)) => requester.grant(answer, &mut self.out),
-            Ok(CommandAction::Persist(change, answer)) => {
-                self.decide(StateChange { reply: Some((requester, answer)), ..*change }, now)
-            }
-            Ok(CommandAction::Canary(proposal, answer)) => {
-                let (validated, change) = *proposal;
-                let (cx, term) = (self.context(), self.election.term);
-                match transaction::propose_canary(cx, term, live, validated, &change, &requester, now) {
-                    Ok(mut transaction) => {
-                        transaction.pending.reply = Some((requester, answer));
-                        self.send(transaction, now);
-                    }
-                    Err(denial) => self.refuse(&requester, denial, now),
-                }
-            }
-            Err(denial) => self.refuse(&requester, denial, now),
-        }
-    }
-
-    /// Rejects a request. A canary's promotion has no caller to answer, so the canary is rolled back instead.
-    fn refuse(&mut self, requester: &Requester, denial: Denial, now: Now) {
-        if requester.ticket.is_none() {
-            return self.on_canary_event(CanaryEvent::Declined, &denial.describe(), now);
-        }
-        requester.refuse(denial, &mut self.out, now);
-    }
-
-    /// Rejects the request of an abandoned write and all queued requests.
-    fn deny_all(&mut self, pending: Option<PendingWrite>, denial: &Denial) {
-        let writing = pending.and_then(|p| p.reply).map(|(requester, _)| requester);
-        for requester in writing.into_iter().chain(self.commands.drain(..).map(|(requester, _)| requester)) {
-            requester.deny(denial.clone(), &mut self.out);
-        }
     }
 
     fn on_canary_edge_state(&mut self, id: u64, edge_state: CanaryEdgeState, now: Now) {
@@ -862,4 +764,9 @@ impl Controller {
             self.findings.reindex(&old.fleet, &new.fleet);
         }
     }
+}
+
+fn eviction_notice(by: &str, endpoint: &impl std::fmt::Display, duration: Millis) -> EventKind {
+    let (about, finding) = (format!("endpoint {endpoint}"), format!("under an eviction notice reported by {by}"));
+    EventKind::FindingChanged { about, finding, active: duration.0 > 0, evidence: format!("for {duration}") }
 }

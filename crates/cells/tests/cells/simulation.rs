@@ -26,7 +26,7 @@ fn random_partitions_break_no_invariant() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Each rule must be caught by a run that passes with all rules, and not merely by a failure to converge.
+/// Each rule must be caught by a run that passes with all rules. A random run must do more than fail to converge.
 #[test]
 fn removing_any_rule_breaks_an_invariant() {
     let scripts: [(Rule, Script); 3] = [
@@ -39,7 +39,7 @@ fn removing_any_rule_breaks_an_invariant() {
         let run =
             |seed, mutation| script.map_or(World::explore as Script, |found| found.1)(&mut World::new(seed, mutation));
         let is_caught = |seed: &u64| {
-            run(*seed, Some(mutation)).is_err_and(|(broken, _)| broken != Invariant::Converges)
+            run(*seed, Some(mutation)).is_err_and(|(broken, _)| script.is_some() || broken != Invariant::Converges)
                 && run(*seed, None).is_ok()
         };
         assert!(

@@ -16,7 +16,7 @@ use tidegate_store::record::EventKind;
 const EFFECTS_MAX: usize = 20;
 
 fn own_cell<'a>(cx: Context<'a>) -> Result<&'a CellState, Denial> {
-    let remedy = "without cells, narrow a class's permitted countries with `tidegate config apply`";
+    let remedy = "without cells, narrow a class's permitted countries in the configuration";
     let no_cells = || Denial::new(DenialKind::BadRequest, "the fleet has no cells", remedy);
     cx.current.own_cell().map(|cell| &**cell).ok_or_else(no_cells)
 }
@@ -33,7 +33,7 @@ pub(crate) fn check_active(cx: Context) -> Result<(), Denial> {
 
 fn check_global_store(cx: Context) -> Result<(), Denial> {
     let why = "this cell cannot reach the global store, which must commit the change";
-    let remedy = "nothing was changed; try another cell. `tidegate deny` and `tidegate drain` work without it";
+    let remedy = "nothing was changed; try another cell. Denies and drains work without it";
     cx.observed
         .cells
         .global_store_answers

@@ -140,9 +140,7 @@ impl Event {
             EventKind::FindingChanged { about, finding, active: true, evidence } => {
                 format!("{about} is {finding} ({evidence})")
             }
-            EventKind::FindingChanged { about, finding, active: false, .. } => {
-                format!("{about} is no longer {finding}")
-            }
+            EventKind::FindingChanged { about, finding, .. } => format!("{about} is no longer {finding}"),
             EventKind::ProberInvited { vantage, until: end } => {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }

@@ -1,3 +1,5 @@
+//! Pods, workers and denies in a fleet with cells.
+
 use super::*;
 
 fn serves_all(world: &World) -> bool {
