@@ -139,8 +139,13 @@ async fn take_overs(
         let begun = until("the switchover begins", TIMEOUT, || async {
             db.coordinator().await.ok().filter(|(_, line)| line.phase != "steady")
         });
+        // The previous run's primary may still be catching up.
+        let ended = until("the target has caught up", TIMEOUT, || async {
+            let result = db.tidegate(&switchover).await;
+            (!result.as_ref().is_err_and(|error| error.to_string().contains("has not replayed"))).then_some(result)
+        });
         let (_, interrupted) = tokio::select! {
-            ended = db.tidegate(&switchover) => bail!("the switchover ended before it was interrupted: {ended:?}"),
+            ended = ended => bail!("the switchover ended before it was interrupted: {ended:?}"),
             begun = begun => begun?,
         };
         let killed = now_ns();
