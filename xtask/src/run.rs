@@ -79,6 +79,10 @@ pub(crate) fn demo(args: &[String]) -> Result<()> {
     if args.iter().any(|arg| arg == "--all" || arg.ends_with("mysql-failover")) {
         setup::mysql(false)?;
     }
+    let with_cells = ["--all", "cell-isolated", "cell-restored", "global-store-down", "drain-conflict"];
+    if args.iter().any(|arg| with_cells.iter().any(|name| arg.ends_with(name))) {
+        setup::consul()?;
+    }
     let args = absolute_paths(args, DEMO_PATHS, |_| true)?;
     let mut all = vec!["demo"];
     all.extend(args.iter().map(String::as_str));

@@ -223,6 +223,10 @@ pub(crate) fn mysql(dry_run: bool) -> Result<()> {
     conda::MYSQL.ensure(dry_run)
 }
 
+pub(crate) fn consul() -> Result<()> {
+    conda::CONSUL.ensure(false)
+}
+
 pub(crate) fn cargo_deny() -> Result<()> {
     conda::DENY.ensure(false)
 }
