@@ -139,10 +139,10 @@ async fn take_overs(
         let begun = until("the switchover begins", TIMEOUT, || async {
             db.coordinator().await.ok().filter(|(_, line)| line.phase != "steady")
         });
-        // The previous run's primary may still be catching up.
+        // The previous run's primary may still be catching up, or bound by a promise.
         let ended = until("the target has caught up", TIMEOUT, || async {
             let result = db.tidegate(&switchover).await;
-            (!result.as_ref().is_err_and(|error| error.to_string().contains("has not replayed"))).then_some(result)
+            (!result.as_ref().is_err_and(|error| error.to_string().contains("TG-2013"))).then_some(result)
         });
         let (_, interrupted) = tokio::select! {
             ended = ended => bail!("the switchover ended before it was interrupted: {ended:?}"),
