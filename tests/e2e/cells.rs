@@ -10,8 +10,15 @@ use tidegate_harness::consul::Consul;
 
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Runs `names` on one deployment.
+/// Runs `names` on one deployment. Two at once would overload two cores.
 async fn hold(names: &[&str]) -> Result<()> {
+    if envoy().is_none() {
+        return skip(NO_ENVOY);
+    }
+    if Consul::program().is_none() || !nix::unistd::geteuid().is_root() {
+        return skip("cells need root, and Consul from `cargo xtask setup`");
+    }
+    let _host_lock = exclusive_host().await;
     let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--story", name])));
     let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
     let again = scenarios::verify(dir.path()).await?;
@@ -24,17 +31,17 @@ async fn hold(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The two deployments mostly wait, so they run side by side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cells_survive_partitions_and_restores_and_a_migration_fails_no_request() -> Result<()> {
-    if envoy().is_none() {
-        return skip(NO_ENVOY);
-    }
-    if Consul::program().is_none() || !nix::unistd::geteuid().is_root() {
-        return skip("cells need root, and Consul from `cargo xtask setup`");
-    }
-    let _host_lock = exclusive_host().await;
-    let faults = hold(&["drain-conflict", "cell-isolated", "global-store-down", "cell-restored"]);
-    let (faults, migration) = tokio::join!(faults, hold(&["cell-migration"]));
-    faults.and(migration)
+async fn cells_survive_partitions_and_the_loss_of_the_global_store() -> Result<()> {
+    hold(&["drain-conflict", "cell-isolated", "global-store-down"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_and_evicted_cells_join_again() -> Result<()> {
+    hold(&["cell-restored"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn migration_to_cells_and_back_fails_no_request() -> Result<()> {
+    hold(&["cell-migration"]).await
 }
