@@ -6,6 +6,7 @@ use crate::cluster::ServerContext;
 use crate::{clock, lock};
 use anyhow::{Context, Result};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_cells::global::{self, GlobalError, Proposer};
 use tidegate_cells::{Author, Configuration, Head, Phase};
@@ -33,6 +34,7 @@ pub(super) async fn follow(app: Arc<App>) -> Result<()> {
             !matches!(polled, Err(GlobalError::Store(_) | GlobalError::UnknownOutcome(_) | GlobalError::Empty));
         if answered.replace(answers) != Some(answers) {
             send(&app, CellInput::GlobalStore { answers }).await;
+            app.cells.head_unreadable.store(!answers, Ordering::Relaxed);
         }
         // Whether a head needs its configuration depends on the phase too.
         let head = match polled {

@@ -15,6 +15,7 @@ use crate::app::App;
 use crate::flags::Serve;
 use anyhow::{Result, bail};
 use futures::FutureExt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use tidegate_controller::{CellInput, Input, LoadedState, Model};
 use tokio::task::JoinSet;
@@ -25,6 +26,8 @@ pub(crate) struct Cells {
     outgoing: gossip::Outgoing,
     /// Why the committed configuration cannot be used here.
     unusable: Mutex<Option<String>>,
+    /// Whether the controller refuses changes of the head, because the last read of it failed.
+    head_unreadable: AtomicBool,
     /// By URL: why the last exchange with that server failed.
     link_errors: Mutex<std::collections::BTreeMap<String, String>>,
 }

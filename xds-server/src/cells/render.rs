@@ -3,6 +3,7 @@
 use super::problems;
 use crate::app::App;
 use crate::{clock, lock};
+use std::sync::atomic::Ordering;
 use tidegate_api as api;
 use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, CellSnapshot, Model, region_resource, safe_limit};
@@ -131,7 +132,8 @@ impl<'a> Snapshot<'a> {
     }
 
     fn limitations(&self, app: &App) -> Vec<String> {
-        let store = lock(&app.global_problem).is_some().then(|| {
+        let is_unreachable = app.cells.head_unreadable.load(Ordering::Relaxed) || lock(&app.global_problem).is_some();
+        let store = is_unreachable.then(|| {
             "change the configuration, lift a deny, evict a cell, promote a database, move a worker or move traffic for cost: the global store is unreachable".to_owned()
         });
         let silent = self.state.others().filter(|(name, _)| self.silence(name) >= CELL_REACHABLE_WITHIN);
