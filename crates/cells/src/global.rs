@@ -146,10 +146,10 @@ pub fn commit(
         return Err(GlobalError::Raced);
     }
     let is_evicted = |name: &str| matches!(&change, HeadChange::Evict { cell, .. } if cell == name);
-    let unheard = state.others().map(|(name, _)| name).filter(|name| !agreeing.contains(*name) && !is_evicted(name));
-    let unheard: Vec<String> = unheard.map(str::to_owned).collect();
-    if found.is_restored && !is_unused && !unheard.is_empty() && state.rules.has(Rule::HearAllAfterRestore) {
-        return Err(GlobalError::Restored(unheard));
+    let silent = state.others().map(|(name, _)| name).filter(|name| !agreeing.contains(*name) && !is_evicted(name));
+    let silent: Vec<String> = silent.map(str::to_owned).collect();
+    if found.is_restored && !is_unused && !silent.is_empty() && state.rules.has(Rule::HearAllAfterRestore) {
+        return Err(GlobalError::Restored(silent));
     }
     let sequence = found.head.sequence.max(state.head.sequence) + if found.is_restored { RESTORE_GAP } else { 1 };
     let head = state.next_head(change, sequence, wall);

@@ -52,7 +52,7 @@ impl Deny {
     }
 }
 
-/// Stands for a class whose every country is denied, because a permitted set is never empty. ISO 3166 leaves it unassigned.
+/// Placeholder for a class whose every country is denied, because a permitted set is never empty. ISO 3166 leaves it unassigned.
 const NO_COUNTRY: &str = "ZZ";
 
 impl Fleet {

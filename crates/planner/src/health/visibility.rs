@@ -50,10 +50,10 @@ impl FleetVisibility {
             let quiet = |s: &MajorityReportTimes| s.providers[provider.at()].is_none_or(|at| at + SILENCE_MAX < now);
             let outside = || voters.iter().filter(|m| m.provider != provider);
             // A small fleet has as few as two voters per provider, so the cell's own may be half of them.
-            let unheard = outside().filter(|m| m.age.is_none_or(|age| age > SILENCE_MAX)).count();
+            let silent = outside().filter(|m| m.age.is_none_or(|age| age > SILENCE_MAX)).count();
             let is_quiet = match is_large {
                 true => reported.as_ref().is_some_and(quiet),
-                false => unheard > 0 && unheard * 2 >= outside().count(),
+                false => silent > 0 && silent * 2 >= outside().count(),
             };
             let until = match was.map(|u| u.until) {
                 _ if is_quiet => None,

@@ -66,7 +66,7 @@ impl Revision {
         let clients: Vec<String> = groups.iter().map(|name| document("ClientGroup", name, &in_germany)).collect();
         let files = [
             file("places.yaml", &places()),
-            file("senses.yaml", &senses()),
+            file("senses.yaml", &probers()),
             file("clients.yaml", &clients),
             file("service.yaml", &[document("Service", "payroll", &self.service(&groups))]),
         ];
@@ -135,7 +135,7 @@ fn places() -> Vec<String> {
     providers.into_iter().chain([area]).chain(REGIONS.map(region)).collect()
 }
 
-fn senses() -> Vec<String> {
+fn probers() -> Vec<String> {
     let mut out = Vec::new();
     for (i, provider) in PROVIDERS.into_iter().enumerate() {
         for (n, (region, _)) in (1..=2).zip(REGIONS.iter().filter(|(name, _)| name.starts_with(provider))) {

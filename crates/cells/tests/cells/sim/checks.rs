@@ -207,7 +207,7 @@ impl World {
             self.require(may_end, invariant, || format!("{} drops {id}", CELLS[cell]))?;
         }
         let state = &stored.state;
-        // Operators are not told to believe a cell that publishes nothing, or that they have shut off.
+        // Operators do not rely on a cell that publishes nothing, or that they have shut off.
         let reports = state.may_publish() && !self.cells[cell].is_shut_off;
         let is_enforced = reports && state.enforcement(|confirmed| confirmed.revised >= state.head.revised).enforced;
         for id in stored.narrowings() {
@@ -236,7 +236,7 @@ impl World {
         let (mut drains, mut strictest) = (BTreeSet::new(), None);
         for id in &live {
             let entry = self.truth.entries.get(id);
-            let what = || format!("{name} has {id}, which no operator was told is stored");
+            let what = || format!("{name} has {id}, which was never confirmed to an operator");
             self.require(entry.is_some(), Invariant::EndedStaysEnded, what)?;
             let Entry { request, drain, is_in_doubt, .. } = *entry.unwrap();
             let holds = !before.ended.contains(id) || is_in_doubt;

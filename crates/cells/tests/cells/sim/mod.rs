@@ -1,6 +1,6 @@
 //! Three cells with their edges, clusters and network, in virtual time. A seed determines the whole run.
 //!
-//! The cells run the shipped state machines, driven as the controller drives them. The rest is a model, which assumes:
+//! The cells run the shipped state machines, called as the controller calls them. The rest is a model, which assumes:
 //!
 //! - An edge that is cut off keeps its plan and is awaited. No edge vanishes while it still sends traffic.
 //! - An agent's orders and reports may be lost for any time, but those that arrive are current.

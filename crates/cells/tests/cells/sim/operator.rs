@@ -63,7 +63,7 @@ impl World {
         self.commit(cell, HeadChange::Configure(documents.configuration().0), &documents).map(drop)
     }
 
-    /// Returns whether the store has the change, whatever the cell was told.
+    /// Returns whether the store has the change, whatever answer the cell received.
     fn commit(&mut self, cell: usize, change: HeadChange, documents: &Documents) -> Outcome<bool> {
         self.connect(cell);
         let (state, agreeing) = (Rc::clone(&self.cells[cell].stored.state), self.agreeing(cell));
