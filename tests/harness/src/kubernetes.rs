@@ -26,6 +26,15 @@ pub use fake_nodes::{FakeNodes, NodeOptions};
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 
+/// Stand-ins for the CRDs of Velero and of VolumeSnapshots, with only the fields that Tidegate uses.
+pub const VOLUME_CRDS: &str = include_str!("kubernetes/volume_crds.yaml");
+
+/// The CRDs in the file that `TIDEGATE_VOLUME_CRDS` names, such as the upstream ones, or else [`VOLUME_CRDS`].
+pub fn volume_crds() -> Result<String> {
+    let Ok(path) = std::env::var("TIDEGATE_VOLUME_CRDS") else { return Ok(VOLUME_CRDS.to_owned()) };
+    std::fs::read_to_string(&path).with_context(|| format!("TIDEGATE_VOLUME_CRDS: {path}"))
+}
+
 /// The directory that `cargo xtask setup` installs into.
 pub(crate) fn tools() -> PathBuf {
     let harness = Path::new(env!("CARGO_MANIFEST_DIR"));
