@@ -6,7 +6,7 @@
 
 use crate::certificate::day;
 use crate::role::{Roles, domain_of};
-use crate::{Certificate, ComponentId, IdentityError, is_domain};
+use crate::{Certificate, ComponentId, ComponentRole, IdentityError, is_domain};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -250,7 +250,8 @@ impl CertificateAuthority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Only servers and agents accept connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if Roles::default().of(id).is_some_and(|component| component.role.accepts_connections()) {
+        let role = Roles::default().of(id).map(|component| component.role);
+        if role.is_some_and(|role| role.accepts_connections() || role == ComponentRole::Cluster) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // A certificate never outlives its CA.

@@ -1,6 +1,6 @@
 //! gRPC client connections, the rule for when plaintext is allowed, and explanations of TLS errors.
 
-use crate::verify::with_rejection_reason;
+use crate::verify::{ServerRoleVerifier, with_rejection_reason};
 use crate::{ComponentRole, Identity, IdentityError};
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -67,6 +67,24 @@ pub async fn connect_to(
     endpoint: Endpoint,
     identity: Option<&Identity>,
 ) -> Result<Channel, ConnectError> {
+    open(role, None, endpoint, identity).await
+}
+
+/// Like [`connect`], for the agent of the cluster `name`, and of no other.
+pub async fn connect_to_cluster(
+    name: &str,
+    endpoint: Endpoint,
+    identity: Option<&Identity>,
+) -> Result<Channel, ConnectError> {
+    open(ComponentRole::Cluster, Some(name), endpoint, identity).await
+}
+
+async fn open(
+    role: ComponentRole,
+    name: Option<&str>,
+    endpoint: Endpoint,
+    identity: Option<&Identity>,
+) -> Result<Channel, ConnectError> {
     if endpoint.uri().scheme_str() != Some("https") {
         return endpoint.connect().await.map_err(|error| ConnectError(error_chain(&error)));
     }
@@ -78,9 +96,10 @@ pub async fn connect_to(
     if let Some((certificate, key)) = &loaded.files.own {
         tls = tls.identity(tonic::transport::Identity::from_pem(certificate, key));
     }
-    let wanted = if role == ComponentRole::Agent { &loaded.agents } else { &loaded.servers };
+    let wanted =
+        ServerRoleVerifier { role, name: name.map(str::to_owned), ..ServerRoleVerifier::clone(&loaded.servers) };
     let endpoint =
-        endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| ConnectError(error_chain(&e)))?;
+        endpoint.tls_config_with_verifier(tls, Arc::new(wanted)).map_err(|e| ConnectError(error_chain(&e)))?;
     let (connected, why) = with_rejection_reason(endpoint.connect()).await;
     connected.map_err(|error| ConnectError(why.unwrap_or_else(|| explain_tls_error(&error_chain(&error)))))
 }

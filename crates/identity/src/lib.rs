@@ -23,7 +23,8 @@ mod verify;
 pub use access::TlsArgs;
 pub use certificate::{Certificate, day};
 pub use connect::{
-    ConnectError, check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text,
+    ConnectError, check_url, connect, connect_to, connect_to_cluster, error_chain, explain_tls_error, is_local_address,
+    refuse_plain_text,
 };
 pub use follow::follow;
 pub use identity::Identity;

@@ -52,7 +52,6 @@ pub(crate) struct LoadedTls {
     pub(crate) grpc: Option<Arc<ServerConfig>>,
     pub(crate) http: Option<Arc<ServerConfig>>,
     pub(crate) servers: Arc<ServerRoleVerifier>,
-    pub(crate) agents: Arc<ServerRoleVerifier>,
 }
 
 impl fmt::Debug for LoadedTls {
@@ -113,14 +112,14 @@ impl LoadedTls {
         let ca = ca.display().to_string();
         let servers = ServerRoleVerifier {
             role: ComponentRole::Server,
+            name: None,
             roots: Arc::clone(&roots),
             roles: Arc::clone(&roles),
             algorithms: provider().signature_verification_algorithms,
             ca: ca.clone(),
         };
-        let agents = Arc::new(ServerRoleVerifier { role: ComponentRole::Agent, ..servers.clone() });
         let servers = Arc::new(servers);
-        let mut loaded = Self { own: None, issuer: None, grpc: None, http: None, servers, agents, roles, files };
+        let mut loaded = Self { own: None, issuer: None, grpc: None, http: None, servers, roles, files };
         if let Some((certified, certificate)) = found {
             let last = certified.cert.last().and_then(|der| Certificate::read(der));
             let signed = |candidate: &Certificate| last.as_ref().is_some_and(|last| last.issuer == candidate.subject);

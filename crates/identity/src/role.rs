@@ -49,7 +49,8 @@ impl ComponentRole {
         }
     }
 
-    /// Whether this role accepts connections, so that its certificate needs host names.
+    /// Whether this role accepts connections, so that its certificate needs host names. A cluster's witness needs none,
+    /// because its callers check the cluster's name.
     #[must_use]
     pub fn accepts_connections(self) -> bool {
         matches!(self, Self::Server | Self::Agent)

@@ -45,6 +45,8 @@ fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 pub(crate) struct ServerRoleVerifier {
     /// The expected role. A server's certificate is not accepted for an agent, or the reverse.
     pub(crate) role: ComponentRole,
+    /// The expected name, where peers are not interchangeable.
+    pub(crate) name: Option<String>,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) roles: Arc<Roles>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
@@ -53,7 +55,7 @@ pub(crate) struct ServerRoleVerifier {
 }
 
 impl ServerRoleVerifier {
-    /// Checks the role but not the name, since servers are interchangeable.
+    /// Checks the role, and the name if one is expected.
     /// A certificate without host names is accepted, as is common
     /// in SPIFFE. One with host names must include the address.
     fn verify(
@@ -71,12 +73,21 @@ impl ServerRoleVerifier {
             .map_err(refused)?;
         let subject = certificate.display_name();
         let component = certificate.id().and_then(|id| self.roles.of(id));
-        if component.is_none_or(|component| component.role != self.role) {
-            let program = if self.role == ComponentRole::Agent { "a replica-agent" } else { "an xds-server" };
+        let Some(component) = component.filter(|component| component.role == self.role) else {
+            let program = match self.role {
+                ComponentRole::Agent => "a replica-agent",
+                ComponentRole::Cluster => "a cluster-agent",
+                _ => "an xds-server",
+            };
             let why = format!(
                 "the certificate of `{subject}` does not have the role {}: is this the address of {program}?",
                 self.role
             );
+            return Err((CertificateError::ApplicationVerificationFailure.into(), why));
+        };
+        if let Some(expected) = self.name.as_ref().filter(|expected| **expected != component.name) {
+            let why =
+                format!("the certificate is of `{component}`, not of `{}/{expected}`: correct the address", self.role);
             return Err((CertificateError::ApplicationVerificationFailure.into(), why));
         }
         if certificate.hosts.is_empty() {
