@@ -4,6 +4,7 @@ use crate::desired::Desired;
 use crate::link::Link;
 use crate::metrics::{self, Metrics, Status};
 use crate::reconcile::Reconciler;
+use crate::witness;
 use anyhow::{Context, anyhow};
 use clap::Parser;
 use std::net::SocketAddr;
@@ -11,8 +12,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use tidegate_domain::Name;
-use tidegate_identity::{ComponentRole, Identity, TlsArgs, check_url};
-use tidegate_kubernetes::Client;
+use tidegate_identity::{ComponentRole, Identity, Listener, PortProtocol, TlsArgs, check_url, refuse_plain_text};
+use tidegate_kubernetes::{Client, VolumeSettings};
 use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::TcpListener;
@@ -38,7 +39,13 @@ struct Cli {
     /// Address of /metrics, /healthz and /readyz.
     #[arg(long, value_name = "ADDR")]
     metrics: Option<SocketAddr>,
-    /// Allow plain text to servers on other machines.
+    /// Address at which the nodes of other clusters confirm their volume leases while they reach no server.
+    #[arg(long, value_name = "ADDR")]
+    witness: Option<SocketAddr>,
+    /// Namespace in which Velero runs.
+    #[arg(long, value_name = "NAME", default_value = "velero")]
+    velero_namespace: String,
+    /// Allow plain text to servers on other machines, and on a --witness address other than loopback.
     #[arg(long)]
     insecure_plaintext: bool,
     /// Format of the log. TIDEGATE_LOG or RUST_LOG sets its level.
@@ -89,6 +96,14 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         };
         tasks.spawn(metrics::serve(listener, status));
     }
+    if let Some(address) = cli.witness {
+        if identity.is_none() && !address.ip().is_loopback() {
+            refuse_plain_text(&[format!("--witness {address}")], cli.insecure_plaintext)?;
+        }
+        let listener =
+            Listener::bind(address, PortProtocol::Grpc, identity.as_ref(), false).await.context("--witness")?;
+        tasks.spawn(witness::serve(listener, client.clone()));
+    }
     for (index, uri) in servers.into_iter().enumerate() {
         let link = Link {
             index,
@@ -103,7 +118,8 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
     }
     tasks.spawn(Identity::watch(identity));
     tasks.spawn(client.clone().monitor());
-    tasks.spawn(Reconciler::new(client, metrics).run(desired.subscribe(), publish));
+    let settings = VolumeSettings { cluster: cli.cluster.to_string(), velero_namespace: cli.velero_namespace };
+    tasks.spawn(Reconciler::new(client, settings, metrics).run(desired.subscribe(), publish));
     let result = tokio::select! {
         () = shutdown => Ok(()),
         ended = tasks.join_next() => Err(anyhow!("a task ended unexpectedly: {ended:?}")),

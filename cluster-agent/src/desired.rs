@@ -21,7 +21,10 @@ impl Desired {
     pub(crate) fn receive(&mut self, server: usize, mut state: DesiredState) {
         self.streams.insert(server, fence(&state));
         if state.term == 0 {
-            state.workloads.iter_mut().for_each(|workload| workload.replicas = None);
+            for workload in &mut state.workloads {
+                workload.replicas = None;
+                workload.volumes.iter_mut().for_each(|order| order.replicas = None);
+            }
         }
         if fence(&state) >= self.fence() {
             self.state = Arc::new(state);

@@ -2,6 +2,7 @@
 //!
 //! It plans nothing. `link` talks to one server, `desired` picks the state to obey, `reconcile` joins that with the
 //! cluster's objects, `scaling` decides each write, and `reports` encodes what a server has not yet been sent.
+//! `witness` confirms the epochs of volumes to other clusters.
 
 mod cli;
 mod desired;
@@ -10,8 +11,9 @@ mod metrics;
 mod reconcile;
 mod reports;
 mod scaling;
+mod witness;
 
 pub use cli::main;
 
-/// A workload's namespace and Deployment.
+/// A workload's namespace and name.
 type Key = (String, String);

@@ -8,7 +8,7 @@ use crate::scaling::{Goal, Scaling};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidegate_kubernetes::{Client, Cluster, Observation, Tracker, Write, WriteError, problems};
+use tidegate_kubernetes::{Client, Cluster, Observation, Tracker, VolumeSettings, Write, WriteError, problems};
 use tidegate_proto::v1::DesiredWorkload;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -39,9 +39,9 @@ pub(crate) struct Reconciler {
 }
 
 impl Reconciler {
-    pub(crate) fn new(client: Client, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(client: Client, settings: VolumeSettings, metrics: Arc<Metrics>) -> Self {
         let changed = Arc::new(Notify::new());
-        let cluster = Cluster::start(client.clone(), Arc::clone(&changed));
+        let cluster = Cluster::start(client.clone(), settings, Arc::clone(&changed));
         let (workloads, writes, writing) = Default::default();
         Self { client, cluster, changed, metrics, workloads, writes, writing }
     }
@@ -92,10 +92,10 @@ impl Reconciler {
     }
 
     fn reconcile(&mut self, desired: &Desired, spec: &DesiredWorkload, key: &Key, workload: &mut Workload) {
-        let Some(mut observation) = workload.tracker.observe(&self.cluster) else { return };
+        let Some(mut observation) = workload.tracker.observe(&self.cluster, spec) else { return };
         let goal = Goal {
             scaler: spec.scaler(),
-            replicas: spec.replicas,
+            replicas: observation.replicas,
             forbidden: spec.forbidden,
             fence: desired.fence(),
             leader_connected: desired.leader_connected(),
@@ -107,7 +107,7 @@ impl Reconciler {
         }
         let found = &mut observation.report.problems;
         found.extend(decision.problems);
-        found.extend((desired.only_stale_leaders() && spec.replicas.is_some()).then(problems::stale_leader));
+        found.extend((desired.only_stale_leaders() && goal.replicas.is_some()).then(problems::stale_leader));
         problems::sort(found);
         let known = workload.last.as_ref().map_or(&[][..], |last| &last.report.problems);
         for problem in found.iter().filter(|problem| !known.contains(problem)) {

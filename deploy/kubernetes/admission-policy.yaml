@@ -8,7 +8,7 @@ spec:
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
-      - { apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments] }
+      - { apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments, statefulsets] }
       - { apiGroups: [autoscaling], apiVersions: [v2], operations: [UPDATE], resources: [horizontalpodautoscalers] }
       - { apiGroups: [keda.sh], apiVersions: [v1alpha1], operations: [UPDATE], resources: [scaledobjects] }
   matchConditions:
@@ -17,8 +17,8 @@ spec:
   variables:
     - name: field
       expression: >-
-        {'deployments': 'replicas', 'horizontalpodautoscalers': 'minReplicas', 'scaledobjects': 'minReplicaCount'}
-        [request.resource.resource]
+        {'horizontalpodautoscalers': 'minReplicas', 'scaledobjects': 'minReplicaCount'}
+        [?request.resource.resource].orValue('replicas')
     - name: ownAnnotations
       expression: >-
         ['tidegate/term', 'tidegate/generation'] +

@@ -6,7 +6,7 @@ metadata:
   name: tidegate-workloads
 rules:
   - apiGroups: [""]
-    resources: [pods, resourcequotas, services]
+    resources: [persistentvolumeclaims, pods, resourcequotas, services]
     verbs: [list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -15,7 +15,7 @@ rules:
     resources: [poddisruptionbudgets]
     verbs: [list, watch]
   - apiGroups: [apps]
-    resources: [deployments]
+    resources: [deployments, statefulsets]
     verbs: [get, list, watch, patch]
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]

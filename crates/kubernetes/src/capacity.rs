@@ -104,6 +104,12 @@ struct FreeNode {
     pods: u64,
 }
 
+impl FreeNode {
+    fn fits(&self, pod: &Scheduling) -> u64 {
+        self.resources.fits(&pod.requests).unwrap_or(u64::MAX).min(self.pods)
+    }
+}
+
 /// A snapshot of the ready and schedulable nodes.
 #[derive(Debug)]
 pub(crate) struct Capacity {
@@ -140,8 +146,16 @@ impl Capacity {
     /// Counts node by node: free resources that are scattered over many nodes hold no pod.
     pub(crate) fn headroom(&self, pod: &Scheduling) -> u32 {
         let eligible = self.nodes.iter().filter(|free| pod.admits(&free.node));
-        let fitting = eligible.map(|free| free.resources.fits(&pod.requests).unwrap_or(u64::MAX).min(free.pods));
-        saturate(fitting.fold(0, u64::saturating_add))
+        saturate(eligible.map(|free| free.fits(pod)).fold(0, u64::saturating_add))
+    }
+
+    /// The sorted names of the nodes on which the pod fits, and whose labels are `allowed`.
+    pub(crate) fn nodes_for(&self, pod: &Scheduling, allowed: impl Fn(&Labels) -> bool) -> Vec<String> {
+        let fitting = self.nodes.iter().filter(|free| pod.admits(&free.node) && free.fits(pod) > 0);
+        let mut names: Vec<_> =
+            fitting.filter(|free| allowed(&free.node.labels)).map(|free| free.node.name.clone()).collect();
+        names.sort();
+        names
     }
 }
 

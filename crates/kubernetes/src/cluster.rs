@@ -8,6 +8,7 @@ use crate::pods::Pod;
 use crate::resolver::Resolver;
 use crate::scalable::Scalable;
 use crate::store::ListState;
+use crate::volumes::VolumeSettings;
 use crate::watch::Watch;
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
@@ -24,8 +25,9 @@ const CAPACITY_EVERY: Duration = Duration::from_millis(250);
 /// A live view of a cluster. Dropping it and its trackers ends all watches.
 #[derive(Debug)]
 pub struct Cluster {
-    client: Client,
-    changed: Arc<Notify>,
+    pub(crate) client: Client,
+    pub(crate) settings: VolumeSettings,
+    pub(crate) changed: Arc<Notify>,
     /// Watches by namespace, resolvers by hostname and access reviews by object. Each runs while a tracker holds it.
     shared: DashMap<(TypeId, String), Weak<dyn Any + Send + Sync>>,
     pub(crate) nodes: Arc<Watch<Node>>,
@@ -37,13 +39,13 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the cluster-wide watches. `changed` is notified whenever an observation may have changed.
     #[must_use]
-    pub fn start(client: Client, changed: Arc<Notify>) -> Self {
+    pub fn start(client: Client, settings: VolumeSettings, changed: Arc<Notify>) -> Self {
         let nodes = Arc::new(Watch::start(client.kube.clone(), None, Arc::clone(&changed)));
         let pods = Arc::new(Watch::start(client.kube.clone(), None, Arc::clone(&changed)));
         let capacity = Arc::new(ArcSwapOption::empty());
         let task = update_capacity(Arc::clone(&nodes), Arc::clone(&pods), Arc::clone(&capacity), Arc::clone(&changed));
         let _capacity_task = AbortOnDropHandle::new(tokio::spawn(task));
-        Self { client, changed, shared: DashMap::new(), nodes, pods, capacity, _capacity_task }
+        Self { client, settings, changed, shared: DashMap::new(), nodes, pods, capacity, _capacity_task }
     }
 
     /// `None` until nodes and pods have been listed, and while that is denied.
@@ -54,6 +56,11 @@ impl Cluster {
 
     pub(crate) fn watch<T: Projection>(&self, namespace: &str) -> Arc<Watch<T>> {
         self.share(namespace, || Watch::start(self.client.kube.clone(), Some(namespace), Arc::clone(&self.changed)))
+    }
+
+    /// Watches a resource that has no namespace.
+    pub(crate) fn watch_all<T: Projection>(&self) -> Arc<Watch<T>> {
+        self.share("", || Watch::start(self.client.kube.clone(), None, Arc::clone(&self.changed)))
     }
 
     pub(crate) fn resolver(&self, hostname: &str) -> Arc<Resolver> {

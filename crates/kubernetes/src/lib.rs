@@ -1,11 +1,13 @@
 //! Access to the Kubernetes API. The only library that depends on kube-rs.
 //!
 //! A [`Client`] connects and patches. A [`Cluster`] shares watches between [`Tracker`]s, and each tracker turns the
-//! objects of one workload into an [`Observation`]. Nothing here decides what to write.
+//! objects of one workload into an [`Observation`]. A tracker also carries out its workload's volume
+//! order. Nothing here decides a replica count.
 
 mod access;
 mod addresses;
 mod capacity;
+mod claims;
 mod client;
 mod cluster;
 mod endpoints;
@@ -20,6 +22,8 @@ mod scalable;
 mod services;
 mod store;
 mod tracker;
+mod volume_index;
+mod volumes;
 mod watch;
 
 pub use addresses::AddressSet;
@@ -28,3 +32,5 @@ pub use cluster::Cluster;
 pub use patch::{Setting, Write, WriteError};
 pub use scalable::{Fence, Manager, Pause, Scalable, ScalableKind};
 pub use tracker::{Observation, Targets, Tracker};
+pub use volume_index::{VolumeIndex, VolumeMarks, VolumeReadError};
+pub use volumes::{SealError, VolumeSettings};

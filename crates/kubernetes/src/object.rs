@@ -6,6 +6,7 @@ use kube::Resource;
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -106,11 +107,24 @@ pub(crate) fn is_true(conditions: &[Condition], name: &str) -> bool {
     conditions.iter().any(|condition| condition.name == name && condition.status == "True")
 }
 
+pub(crate) fn parse<T: DeserializeOwned + Default>(value: &Value) -> T {
+    T::deserialize(value).unwrap_or_default()
+}
+
+/// Empty unless `value` is a string.
+pub(crate) fn text(value: &Value) -> String {
+    parse(value)
+}
+
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
 pub(crate) fn saturate(count: impl TryInto<u32>) -> u32 {
     count.try_into().unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
-pub(crate) fn project<T: Projection>(json: serde_json::Value) -> Entry<T> {
+pub(crate) fn project<T: Projection>(json: Value) -> Entry<T> {
     T::project(serde_json::from_value(json).unwrap())
 }

@@ -1,9 +1,7 @@
 //! Writes: one merge patch with the replica count, the fence and the expected `resourceVersion`.
 
 use crate::client::Client;
-use crate::scalable::{
-    FIELD_MANAGER, Fence, GENERATION, PAUSED_BY_AGENT, PAUSED_REPLICAS, Pause, Scalable, ScalableKind, TERM,
-};
+use crate::scalable::{FIELD_MANAGER, Fence, GENERATION, PAUSED_BY_AGENT, PAUSED_REPLICAS, Pause, Scalable, TERM};
 use kube::core::DynamicObject;
 use kube::core::params::{GetParams, Patch, PatchParams};
 use serde_json::{Value, json};
@@ -15,7 +13,7 @@ const STATUS_RACE_RETRIES: usize = 5;
 /// The change that a write makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setting {
-    /// Sets [`ScalableKind::field`], and removes a pause that the agent set.
+    /// Sets [`crate::ScalableKind::field`], and removes a pause that the agent set.
     Number(u32),
     /// Pauses a ScaledObject at 0 replicas.
     Pause,
@@ -87,9 +85,10 @@ impl Client {
     }
 
     async fn patch(&self, write: &Write) -> Result<u64, WriteError> {
-        let Scalable { kind, namespace, name, .. } = &write.object;
+        let Scalable { kind, namespace, name, uid, spec_generation, fence, .. } = &write.object;
         let requests = kind.resource().requests(Some(namespace));
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let params =
+            PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }.validation_strict();
         let send = async |request: Result<_, _>| {
             let object: DynamicObject = self.kube.request(request.map_err(kube::Error::BuildRequest)?).await?;
             Ok::<_, WriteError>(Scalable::of(*kind, &object))
@@ -97,13 +96,13 @@ impl Client {
         let mut version = write.object.version;
         for _ in 0..STATUS_RACE_RETRIES {
             match send(requests.patch(name, &params, &Patch::Merge(write.body(version)))).await {
-                Err(WriteError::Outdated) if *kind == ScalableKind::Deployment => {}
+                Err(WriteError::Outdated) if kind.is_workload() => {}
                 result => return result.map(|object| object.version),
             }
-            // While pods start, a Deployment's status changes faster than a watch delivers it. The decision still
-            // holds if `metadata.generation`, which covers the spec and the annotations, is the same.
+            // While pods start, a workload's status changes faster than a watch delivers it. The decision still
+            // holds if the fence and `metadata.generation`, which covers the spec, are the same.
             let live = send(requests.get(name, &GetParams::default())).await?;
-            if (&live.uid, live.spec_generation) != (&write.object.uid, write.object.spec_generation) {
+            if (&live.uid, live.spec_generation, live.fence) != (uid, *spec_generation, *fence) {
                 break;
             }
             version = live.version;

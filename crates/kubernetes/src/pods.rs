@@ -1,9 +1,11 @@
-//! Pods, grouped by Deployment, and their counts.
+//! Pods, grouped by workload, and their counts.
 
 use crate::object::{Condition, Entry, Kind, Meta, Object, Projection, is_true};
 use crate::resources::{PodSpec, Requirements, Resources};
+use crate::scalable::ScalableKind;
 use crate::store::Group;
 use serde::Deserialize;
+use std::collections::BTreeSet;
 
 /// A crashing container is in `CrashLoopBackOff` only between attempts; after this many restarts it always counts.
 const CRASH_RESTARTS: u32 = 3;
@@ -11,6 +13,7 @@ const CRASH_RESTARTS: u32 = 3;
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RawStatus {
+    phase: String,
     conditions: Vec<Condition>,
     container_statuses: Vec<RawContainer>,
     init_container_statuses: Vec<RawContainer>,
@@ -64,14 +67,22 @@ pub(crate) struct Pod {
     /// Empty until it is bound.
     pub(crate) node: String,
     pub(crate) requests: Resources,
+    /// In phase Running, and not terminating.
+    active: bool,
     ready: bool,
     terminating: bool,
     unschedulable: bool,
     failure: Option<StartFailure>,
 }
 
-pub(crate) fn group(namespace: &str, deployment: &str) -> String {
-    format!("{namespace}/{deployment}")
+pub(crate) fn group(kind: ScalableKind, namespace: &str, workload: &str) -> String {
+    format!("{kind:?}/{namespace}/{workload}")
+}
+
+/// The sorted nodes of the pods that are running and not terminating.
+pub(crate) fn active_nodes(pods: &Group<Pod>) -> Vec<String> {
+    let nodes: BTreeSet<_> = pods.items.values().filter(|pod| pod.active).map(|pod| &pod.node).collect();
+    nodes.into_iter().cloned().collect()
 }
 
 /// A Deployment names its ReplicaSets `NAME-HASH`. Unlike its selector, this still works once it has been deleted.
@@ -91,18 +102,22 @@ impl Projection for Pod {
         let unschedulable = status.conditions.iter().any(|c| c.name == "PodScheduled" && c.reason == "Unschedulable");
         let pod = Self {
             requests: spec.total(Requirements::requests),
+            active: !terminating && status.phase == "Running",
             ready: !terminating && is_true(&status.conditions, "Ready"),
             terminating,
             unschedulable: unschedulable && !terminating && spec.node_name.is_empty(),
             failure: containers.find_map(RawContainer::failure).filter(|_| !terminating),
             node: spec.node_name,
         };
-        let group = group(&metadata.namespace, deployment_of(&metadata).unwrap_or_default());
+        let group = match metadata.owner_references.iter().find(|owner| owner.kind == "StatefulSet") {
+            Some(owner) => group(ScalableKind::StatefulSet, &metadata.namespace, &owner.name),
+            None => group(ScalableKind::Deployment, &metadata.namespace, deployment_of(&metadata).unwrap_or_default()),
+        };
         metadata.entry(group, pod)
     }
 }
 
-/// The pods of one Deployment.
+/// The pods of one workload.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct PodCounts {
     revision: u64,
@@ -159,7 +174,7 @@ mod tests {
             store.insert(project(json!({"metadata": metadata, "spec": {"nodeName": node}, "status": status})));
         }
         let mut counts = PodCounts::default();
-        store.read("shop/api", |pods| counts.update(pods));
+        store.read("Deployment/shop/api", |pods| counts.update(pods));
         let PodCounts { total, ready, running, unschedulable, terminating, .. } = counts;
         assert_eq!([total, ready, running, unschedulable, terminating], [4, 1, 3, 1, 1]);
         assert_eq!(counts.failure, Some(StartFailure::Crash("app".into())));

@@ -12,9 +12,13 @@ use tidegate_proto::v1::workload_problem::Kind;
 const MESSAGE_BYTES_MAX: usize = 400;
 const RBAC: &str = "deploy/kubernetes";
 
-fn problem(kind: Kind, mut message: String) -> WorkloadProblem {
+pub(crate) fn shorten(mut message: String) -> String {
     message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-    WorkloadProblem { kind: kind.into(), message }
+    message
+}
+
+fn problem(kind: Kind, message: String) -> WorkloadProblem {
+    WorkloadProblem { kind: kind.into(), message: shorten(message) }
 }
 
 /// Puts the most serious first, which is the order of the kinds, and drops duplicates.
@@ -100,6 +104,11 @@ pub(crate) fn not_starting(deployment: &Scalable, failure: &StartFailure) -> Wor
 pub(crate) fn no_pre_stop(deployment: &Scalable) -> WorkloadProblem {
     let fix = "add `lifecycle.preStop.sleep` of a few seconds";
     problem(Kind::Warning, format!("{deployment} has no preStop hook, so a stopping pod may drop requests: {fix}"))
+}
+
+pub(crate) fn deletes_claims(stateful_set: &Scalable) -> WorkloadProblem {
+    let cause = format!("scaling {stateful_set} down would delete its claims, so the agent does not scale it");
+    problem(Kind::WriteRefused, format!("{cause}: set `persistentVolumeClaimRetentionPolicy.whenScaled` to Retain"))
 }
 
 /// RBAC denies the agent's patch.

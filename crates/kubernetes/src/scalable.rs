@@ -1,13 +1,15 @@
-//! The objects whose replica numbers the agent writes: Deployments, HorizontalPodAutoscalers and KEDA ScaledObjects.
+//! The objects whose replica numbers the agent writes: Deployments, StatefulSets, HorizontalPodAutoscalers and KEDA
+//! ScaledObjects.
 
 use crate::capacity::Scheduling;
-use crate::object::{Entry, Kind, Labels, Projection, saturate};
+use crate::claims::Mounts;
+use crate::object::{Entry, Kind, Labels, Projection, items, parse, saturate};
 use crate::resources::{PodSpec, Requirements, Resources};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt;
+use std::sync::Arc;
 
 pub(crate) const FIELD_MANAGER: &str = "tidegate";
 pub(crate) const TERM: &str = "tidegate/term";
@@ -25,6 +27,8 @@ pub enum ScalableKind {
     /// `apps/v1`.
     #[default]
     Deployment,
+    /// `apps/v1`.
+    StatefulSet,
     /// `autoscaling/v2`.
     HorizontalPodAutoscaler,
     /// `keda.sh/v1alpha1`.
@@ -35,16 +39,22 @@ impl ScalableKind {
     pub(crate) const fn resource(self) -> Kind {
         match self {
             Self::Deployment => Kind::new("apps", "v1", "deployments"),
+            Self::StatefulSet => Kind::new("apps", "v1", "statefulsets"),
             Self::HorizontalPodAutoscaler => Kind::new("autoscaling", "v2", "horizontalpodautoscalers"),
             Self::ScaledObject => Kind::new("keda.sh", "v1alpha1", "scaledobjects"),
         }
+    }
+
+    /// Whether it has pods of its own, unlike an autoscaler.
+    pub(crate) fn is_workload(self) -> bool {
+        matches!(self, Self::Deployment | Self::StatefulSet)
     }
 
     /// The field of `spec` that the agent writes.
     #[must_use]
     pub fn field(self) -> &'static str {
         match self {
-            Self::Deployment => "replicas",
+            Self::Deployment | Self::StatefulSet => "replicas",
             Self::HorizontalPodAutoscaler => "minReplicas",
             Self::ScaledObject => "minReplicaCount",
         }
@@ -80,7 +90,7 @@ pub enum Pause {
     Other,
 }
 
-/// A Deployment or autoscaler whose replica count the agent can write.
+/// A Deployment, StatefulSet or autoscaler whose replica count the agent can write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scalable {
     pub kind: ScalableKind,
@@ -118,7 +128,7 @@ impl Scalable {
         let number = |name: &str| annotation(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let spec = |field: &str| object.data["spec"][field].as_u64().map(saturate);
         let (default, max) = match kind {
-            ScalableKind::Deployment => (1, None),
+            ScalableKind::Deployment | ScalableKind::StatefulSet => (1, None),
             ScalableKind::HorizontalPodAutoscaler => (1, spec("maxReplicas")),
             ScalableKind::ScaledObject => (0, spec("maxReplicaCount").or(Some(KEDA_MAX_DEFAULT))),
         };
@@ -156,11 +166,11 @@ fn entry<T>(object: &DynamicObject, group: &str, value: T) -> Entry<T> {
     Entry { key: object.name_any(), group: group.to_owned(), resource_version, value }
 }
 
-/// The Deployment that an autoscaler targets; empty if it targets another kind.
-fn target(object: &DynamicObject) -> &str {
+/// The object that an autoscaler targets, as `KIND/NAME`.
+fn target(object: &DynamicObject) -> String {
     let target = &object.data["spec"]["scaleTargetRef"];
-    let is_deployment = target["kind"].as_str().is_none_or(|kind| kind == "Deployment" || kind.is_empty());
-    target["name"].as_str().filter(|_| is_deployment).unwrap_or_default()
+    let kind = target["kind"].as_str().filter(|kind| !kind.is_empty()).unwrap_or("Deployment");
+    format!("{kind}/{}", target["name"].as_str().unwrap_or_default())
 }
 
 #[derive(Debug, PartialEq)]
@@ -171,7 +181,7 @@ impl Projection for Hpa {
     const KIND: Kind = ScalableKind::HorizontalPodAutoscaler.resource();
 
     fn project(raw: DynamicObject) -> Entry<Self> {
-        entry(&raw, target(&raw), Self(Scalable::of(ScalableKind::HorizontalPodAutoscaler, &raw)))
+        entry(&raw, &target(&raw), Self(Scalable::of(ScalableKind::HorizontalPodAutoscaler, &raw)))
     }
 }
 
@@ -183,11 +193,11 @@ impl Projection for ScaledObject {
     const KIND: Kind = ScalableKind::ScaledObject.resource();
 
     fn project(raw: DynamicObject) -> Entry<Self> {
-        entry(&raw, target(&raw), Self(Scalable::of(ScalableKind::ScaledObject, &raw)))
+        entry(&raw, &target(&raw), Self(Scalable::of(ScalableKind::ScaledObject, &raw)))
     }
 }
 
-/// A Deployment's pod template.
+/// A workload's pod template.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Template {
     pub(crate) labels: Labels,
@@ -196,14 +206,6 @@ pub(crate) struct Template {
     pub(crate) priority_class: String,
     pub(crate) has_volume_claims: bool,
     pub(crate) has_pre_stop: bool,
-}
-
-fn parse<T: DeserializeOwned + Default>(value: &Value) -> T {
-    T::deserialize(value).unwrap_or_default()
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 impl Template {
@@ -228,26 +230,50 @@ impl Template {
     }
 }
 
+/// A Deployment or StatefulSet.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Deployment {
+pub(crate) struct Workload {
     pub(crate) scalable: Scalable,
     pub(crate) template: Template,
-    /// The message of the condition `ReplicaFailure`: the only sign that pods are refused.
+    pub(crate) mounts: Mounts,
+    /// The message of a Deployment's condition `ReplicaFailure`: the only sign that pods are refused.
     pub(crate) replica_failure: Option<String>,
 }
+
+impl Workload {
+    fn project<T>(kind: ScalableKind, raw: &DynamicObject, wrap: fn(Arc<Self>) -> T) -> Entry<T> {
+        let failure = items(&raw.data["status"]["conditions"])
+            .find(|c| c["type"] == "ReplicaFailure" && c["status"] == "True" && c["reason"] == "FailedCreate");
+        let workload = Self {
+            scalable: Scalable::of(kind, raw),
+            template: Template::of(&raw.data["spec"]["template"]),
+            mounts: Mounts::of(&raw.name_any(), &raw.data["spec"]),
+            replica_failure: failure.map(|condition| parse(&condition["message"])),
+        };
+        entry(raw, &raw.name_any(), wrap(Arc::new(workload)))
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Deployment(pub(crate) Arc<Workload>);
 
 impl Projection for Deployment {
     type Raw = DynamicObject;
     const KIND: Kind = ScalableKind::Deployment.resource();
 
     fn project(raw: DynamicObject) -> Entry<Self> {
-        let failure = items(&raw.data["status"]["conditions"])
-            .find(|c| c["type"] == "ReplicaFailure" && c["status"] == "True" && c["reason"] == "FailedCreate");
-        let deployment = Self {
-            scalable: Scalable::of(ScalableKind::Deployment, &raw),
-            template: Template::of(&raw.data["spec"]["template"]),
-            replica_failure: failure.map(|condition| parse(&condition["message"])),
-        };
-        entry(&raw, &raw.name_any(), deployment)
+        Workload::project(ScalableKind::Deployment, &raw, Self)
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct StatefulSet(pub(crate) Arc<Workload>);
+
+impl Projection for StatefulSet {
+    type Raw = DynamicObject;
+    const KIND: Kind = ScalableKind::StatefulSet.resource();
+
+    fn project(raw: DynamicObject) -> Entry<Self> {
+        Workload::project(ScalableKind::StatefulSet, &raw, Self)
     }
 }

@@ -3,6 +3,7 @@
 use crate::access::PatchAccess;
 use crate::addresses::AddressSet;
 use crate::capacity::{Capacity, Node, Scheduling};
+use crate::claims::Storage;
 use crate::cluster::{Cluster, has_view};
 use crate::endpoints::{ReadyPods, Slice};
 use crate::limits::{Budget, Quota};
@@ -10,18 +11,20 @@ use crate::object::{Kind, Projection};
 use crate::pods::{self, Pod, PodCounts};
 use crate::problems;
 use crate::resolver::Resolver;
-use crate::scalable::{Deployment, Hpa, Scalable, ScalableKind, ScaledObject};
+use crate::scalable::{Deployment, Hpa, Scalable, ScalableKind, ScaledObject, StatefulSet, Workload};
 use crate::services::{Port, Service};
 use crate::store::ListState;
+use crate::volumes::Volumes;
 use crate::watch::Watch;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tidegate_proto::v1::workload_problem::Kind as ProblemKind;
-use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort, WorkloadProblem, WorkloadReport};
+use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort, VolumeClaim, WorkloadProblem, WorkloadReport};
 
 /// The objects that scaling may write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Targets {
+    /// The Deployment or StatefulSet.
     pub deployment: Option<Scalable>,
     /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
     pub autoscaler: Option<Scalable>,
@@ -38,13 +41,45 @@ pub struct Observation {
     pub addresses: AddressSet,
     /// The input of scaling.
     pub targets: Targets,
+    /// The desired replica count, if it may be written now.
+    pub replicas: Option<u32>,
+}
+
+/// The watch of the workload's kind.
+#[derive(Debug)]
+enum Workloads {
+    Deployments(Arc<Watch<Deployment>>),
+    StatefulSets(Arc<Watch<StatefulSet>>),
+}
+
+impl Workloads {
+    fn kind(&self) -> ScalableKind {
+        match self {
+            Self::Deployments(_) => ScalableKind::Deployment,
+            Self::StatefulSets(_) => ScalableKind::StatefulSet,
+        }
+    }
+
+    fn state(&self) -> ListState {
+        match self {
+            Self::Deployments(watch) => watch.state(),
+            Self::StatefulSets(watch) => watch.state(),
+        }
+    }
+
+    fn get(&self, name: &str) -> Option<Arc<Workload>> {
+        match self {
+            Self::Deployments(watch) => Some(Arc::clone(&watch.first(name)?.0)),
+            Self::StatefulSets(watch) => Some(Arc::clone(&watch.first(name)?.0)),
+        }
+    }
 }
 
 /// Holds the watches that one workload needs.
 #[derive(Debug)]
 pub struct Tracker {
     spec: DesiredWorkload,
-    deployments: Arc<Watch<Deployment>>,
+    workloads: Workloads,
     /// The cluster-wide watch once that has a view; until then, or if it is denied, the namespace's.
     pods: Arc<Watch<Pod>>,
     quotas: Arc<Watch<Quota>>,
@@ -54,11 +89,20 @@ pub struct Tracker {
     services: Option<Arc<Watch<Service>>>,
     slices: Option<Arc<Watch<Slice>>>,
     gateways: Option<Arc<Watch<Service>>>,
+    /// Only while the workload mounts claims.
+    storage: Option<Storage>,
+    /// Only while it has a volume order.
+    volumes: Option<Volumes>,
     resolvers: Vec<Arc<Resolver>>,
     access: Vec<Arc<PatchAccess>>,
     ready: ReadyPods,
     counts: PodCounts,
     headroom: Option<(Arc<Capacity>, Scheduling, u32)>,
+}
+
+/// The part of `spec` that determines the watches.
+fn watched(spec: &DesiredWorkload) -> DesiredWorkload {
+    DesiredWorkload { replicas: None, volumes: None, ..spec.clone() }
 }
 
 fn pod_watch(cluster: &Cluster, namespace: &str) -> Arc<Watch<Pod>> {
@@ -87,8 +131,11 @@ impl Tracker {
         let namespace = spec.namespace.as_str();
         let serves = !spec.service.is_empty();
         Self {
-            spec: DesiredWorkload { replicas: None, ..spec.clone() },
-            deployments: cluster.watch(namespace),
+            spec: watched(spec),
+            workloads: match spec.stateful_set {
+                true => Workloads::StatefulSets(cluster.watch(namespace)),
+                false => Workloads::Deployments(cluster.watch(namespace)),
+            },
             pods: pod_watch(cluster, namespace),
             quotas: cluster.watch(namespace),
             budgets: cluster.watch(namespace),
@@ -97,6 +144,8 @@ impl Tracker {
             services: serves.then(|| cluster.watch(namespace)),
             slices: serves.then(|| cluster.watch(namespace)),
             gateways: spec.gateway.as_ref().map(|gateway| cluster.watch(&gateway.namespace)),
+            storage: None,
+            volumes: None,
             resolvers: Vec::new(),
             access: Vec::new(),
             ready: ReadyPods::default(),
@@ -105,44 +154,78 @@ impl Tracker {
         }
     }
 
-    /// Whether `spec` differs from this tracker's only in the replica count.
+    /// Whether `spec` differs from this tracker's only in the replica count and the volume order.
     #[must_use]
     pub fn tracks(&self, spec: &DesiredWorkload) -> bool {
-        self.spec == DesiredWorkload { replicas: None, ..spec.clone() }
+        self.spec == watched(spec)
     }
 
     /// `None` until every object has been listed completely, or has been found missing or denied.
-    pub fn observe(&mut self, cluster: &Cluster) -> Option<Observation> {
-        self.pods = pod_watch(cluster, &self.spec.namespace);
-        let mut found = self.list_problems(cluster)?;
+    /// Also passes on the volume order of `spec`, which this tracker must track.
+    pub fn observe(&mut self, cluster: &Cluster, spec: &DesiredWorkload) -> Option<Observation> {
         let DesiredWorkload { namespace, deployment: name, .. } = self.spec.clone();
-        self.pods.read(&pods::group(&namespace, &name), |pods| self.counts.update(pods));
+        self.pods = pod_watch(cluster, &namespace);
+        // States first: a list that completes during this call must not make an earlier, empty read count.
+        let current = self.workloads.state() == ListState::Current && self.pods.state() == ListState::Current;
+        let found = self.list_problems(cluster);
+        let (workload, group) = (self.workloads.get(&name), pods::group(self.workloads.kind(), &namespace, &name));
+        self.pods.read(&group, |pods| self.counts.update(pods));
+        self.volumes.take_if(|_| spec.volumes.is_none());
+        if let Some(order) = &spec.volumes {
+            let volumes = self.volumes.get_or_insert_with(|| Volumes::new(cluster, &namespace, &name));
+            volumes.update(order, workload.clone(), current.then_some(self.counts.total));
+        }
+        let (claims, mut found) = (self.claims(cluster, workload.as_deref())?, found?);
         self.update_ready(&mut found);
         let addresses = self.addresses(cluster, &mut found)?;
-        let deployment = self.deployments.first(&name);
-        let targets = self.targets(deployment.as_deref());
+        let targets = self.targets(workload.as_deref());
         self.check_access(cluster, &targets, &mut found)?;
         let mut report = WorkloadReport {
             ready: if self.services.is_some() { self.ready.count() } else { self.counts.ready },
             running: self.counts.running,
             unschedulable: self.counts.unschedulable,
             terminating: self.counts.terminating,
+            claims,
+            volumes: self.volumes.as_ref().and_then(|it| it.report(self.pods.read(&group, pods::active_nodes))),
             ..WorkloadReport::default()
         };
-        if let Some(deployment) = &deployment {
-            self.add_limits(cluster, deployment, &targets, &mut report);
-            self.deployment_problems(deployment, &targets, &mut found);
-        } else if has_view(&self.deployments.state()) {
-            found.push(problems::missing("Deployment", &namespace, &name));
+        if let Some(workload) = &workload {
+            self.add_limits(cluster, workload, &targets, &mut report);
+            self.workload_problems(workload, &targets, &mut found);
+        } else if has_view(&self.workloads.state()) {
+            found.push(problems::missing(&format!("{:?}", self.workloads.kind()), &namespace, &name));
         }
         if self.spec.forbidden {
             // A forbidden cluster usually lacks the namespace, and so the Role. That matters only if pods may be there.
             let empty = has_view(&self.pods.state()) && self.counts.total == 0;
             found.retain(|problem| problem.kind() == ProblemKind::Permission && !empty);
+            if let Some(volumes) = report.volumes.as_mut().filter(|_| empty) {
+                (volumes.problem, volumes.backup_problem) = Default::default();
+            }
+        }
+        let mut replicas = match (&spec.volumes, &self.volumes) {
+            (Some(order), Some(volumes)) => volumes.replicas(order),
+            _ => spec.replicas,
+        };
+        if let Some(workload) = workload.filter(|workload| workload.mounts.deleted_on_scale_down) {
+            let idle = self.spec.scaler() == Scaler::Nobody || (self.spec.forbidden && workload.scalable.value == 0);
+            found.extend((!idle).then(|| problems::deletes_claims(&workload.scalable)));
+            replicas = None;
         }
         problems::sort(&mut found);
         let report = WorkloadReport { namespace, deployment: name, problems: found, ..report };
-        Some(Observation { report, addresses, targets })
+        Some(Observation { report, addresses, targets, replicas })
+    }
+
+    /// `None` while a first list is outstanding. A denial is not reported: only a volume order needs the permissions.
+    fn claims(&mut self, cluster: &Cluster, workload: Option<&Workload>) -> Option<Vec<VolumeClaim>> {
+        let Some(mounts) = workload.map(|workload| &workload.mounts).filter(|mounts| !mounts.is_empty()) else {
+            self.storage = None;
+            return Some(Vec::new());
+        };
+        let storage = self.storage.get_or_insert_with(|| Storage::watch(cluster, &self.spec.namespace));
+        let listed = storage.states().iter().all(|(_, state)| *state != ListState::Pending);
+        listed.then(|| storage.claims(mounts).iter().map(|claim| storage.report(claim, mounts)).collect())
     }
 
     /// `None` while a first list is outstanding.
@@ -153,7 +236,8 @@ impl Tracker {
         if cluster.pods.state() == ListState::Pending && !has_view(&self.pods.state()) {
             return None;
         }
-        let always = [state(&self.deployments), state(&self.pods), state(&self.quotas), state(&self.budgets)];
+        let workloads = (self.workloads.kind().resource(), None, self.workloads.state());
+        let always = [workloads, state(&self.pods), state(&self.quotas), state(&self.budgets)];
         let optional = [
             self.hpas.as_ref().map(state),
             self.scaled_objects.as_ref().map(state),
@@ -223,8 +307,8 @@ impl Tracker {
         self.hpas.as_ref().map(|watch| watch.state()).or(self.scaled_objects.as_ref().map(|watch| watch.state()))
     }
 
-    fn targets(&self, deployment: Option<&Deployment>) -> Targets {
-        let name = &self.spec.deployment;
+    fn targets(&self, workload: Option<&Workload>) -> Targets {
+        let name = &format!("{:?}/{}", self.workloads.kind(), self.spec.deployment);
         let hpa = self.hpas.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
         let scaled_object = self.scaled_objects.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
         let autoscaler_known = match self.autoscaler_state() {
@@ -233,20 +317,14 @@ impl Tracker {
             state => matches!(state, None | Some(ListState::Current | ListState::NotServed)),
         };
         Targets {
-            deployment: deployment.map(|deployment| deployment.scalable.clone()),
+            deployment: workload.map(|workload| workload.scalable.clone()),
             autoscaler: hpa.or(scaled_object),
-            current: autoscaler_known && self.deployments.state() == ListState::Current,
+            current: autoscaler_known && self.workloads.state() == ListState::Current,
         }
     }
 
-    fn add_limits(
-        &mut self,
-        cluster: &Cluster,
-        deployment: &Deployment,
-        targets: &Targets,
-        report: &mut WorkloadReport,
-    ) {
-        let template = &deployment.template;
+    fn add_limits(&mut self, cluster: &Cluster, workload: &Workload, targets: &Targets, report: &mut WorkloadReport) {
+        let template = &workload.template;
         self.headroom = cluster.capacity.load_full().map(|capacity| match self.headroom.take() {
             Some(cached) if Arc::ptr_eq(&cached.0, &capacity) && cached.1 == template.scheduling => cached,
             _ => (Arc::clone(&capacity), template.scheduling.clone(), capacity.headroom(&template.scheduling)),
@@ -255,11 +333,11 @@ impl Tracker {
         let quota_max = self.quotas.read("", |all| {
             all.items.values().filter_map(|quota| quota.replicas_max(template, self.counts.total)).min()
         });
-        report.replicas = deployment.scalable.value;
+        report.replicas = workload.scalable.value;
         report.node_headroom = self.headroom.as_ref().map(|(_, _, headroom)| *headroom);
         report.replicas_max = quota_max.into_iter().chain(autoscaler.and_then(|autoscaler| autoscaler.max)).min();
         report.autoscaler_min = autoscaler.map(|autoscaler| autoscaler.value);
-        report.has_volume_claims = template.has_volume_claims;
+        report.has_volume_claims = template.has_volume_claims || !workload.mounts.is_empty();
         report.disruptions_allowed = match self.budgets.state() {
             // An unreadable or outdated budget may forbid every disruption.
             ListState::Denied(_) | ListState::Stale | ListState::Failing => Some(0),
@@ -267,13 +345,13 @@ impl Tracker {
         };
     }
 
-    fn deployment_problems(&self, deployment: &Deployment, targets: &Targets, found: &mut Vec<WorkloadProblem>) {
-        let object = &deployment.scalable;
-        found.extend(deployment.replica_failure.as_ref().map(|message| problems::pods_refused(object, message)));
+    fn workload_problems(&self, workload: &Workload, targets: &Targets, found: &mut Vec<WorkloadProblem>) {
+        let object = &workload.scalable;
+        found.extend(workload.replica_failure.as_ref().map(|message| problems::pods_refused(object, message)));
         found.extend((self.counts.unschedulable > 0).then(|| problems::unschedulable(object)));
         found.extend(self.counts.failure.as_ref().map(|failure| problems::not_starting(object, failure)));
         found.extend(
-            (self.services.is_some() && !deployment.template.has_pre_stop).then(|| problems::no_pre_stop(object)),
+            (self.services.is_some() && !workload.template.has_pre_stop).then(|| problems::no_pre_stop(object)),
         );
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,

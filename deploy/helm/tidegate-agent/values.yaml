@@ -28,7 +28,18 @@ namespaces:
   observed: []
   # It reads the Services of shared gateways in these.
   gateways: []
-# Limits the agent's writes to replica counts. Without it, the agent can change a pod template.
+volumes:
+  # Lets the agent back up and restore the claims in the scaled namespaces. Install Velero first.
+  enabled: false
+  veleroNamespace: velero
+  # Serves the Cluster's `witness`. The nodes of the other clusters must reach this Service.
+  witness:
+    enabled: false
+    port: 8403
+    # The same keys as a prober's service.
+    service:
+      type: LoadBalancer
+# Limits the agent's writes to replica counts and volume moves. Without it, the agent can change a pod template.
 admissionPolicy: true
 # Keeps the agent's writes moving while the API server is busy.
 flowSchema: true

@@ -51,6 +51,7 @@ impl Helm {
         let agent = json!({
             "cluster": "test", "servers": servers, "probers": probers,
             "namespaces": {"scaled": ["payroll", NAMESPACE], "observed": ["default"], "gateways": [NAMESPACE]},
+            "volumes": {"enabled": true, "veleroNamespace": NAMESPACE, "witness": {"enabled": true, "service": service}},
             // The harness's API server publishes no endpoints for the Service `kubernetes`.
             "env": {"KUBERNETES_SERVICE_HOST": ip, "KUBERNETES_SERVICE_PORT": "6443"},
         });
@@ -224,8 +225,9 @@ async fn life_cycle(helm: &mut Helm, plane: &ControlPlane, fleet: Option<&RealFl
 /// The other tests run the agent with the plain manifests, so the chart must grant exactly the same.
 async fn check_agent_permissions(plane: &ControlPlane) -> Result<()> {
     let files = ["rbac", "workload-role", "gateway-role", "admission-policy", "flow-schema"];
+    let files = files.into_iter().chain(["volumes-rbac", "volume-role", "volumes-policy"]);
     let documents = files.map(|file| fs::read_to_string(format!("{MANIFESTS}/{file}.yaml")));
-    let plain = documents.into_iter().collect::<Result<Vec<_>, _>>()?.join("---\n");
+    let plain = documents.collect::<Result<Vec<_>, _>>()?.join("---\n").replace("  namespace: velero\n", "");
     let rename = |text: &str| {
         let text = text.replace("tidegate-cluster-agent", "cluster-agent").replace("tidegate-", "cluster-agent-");
         text.replace("cluster-agent", "tidegate-agent")

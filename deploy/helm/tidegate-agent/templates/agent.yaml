@@ -1,5 +1,6 @@
 {{- $name := include "tidegate.name" . }}
-{{- $component := list . "agent" -}}
+{{- $component := list . "agent" }}
+{{- $witness := .Values.volumes.witness -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -30,15 +31,43 @@ spec:
             {{- end }}
             {{- end }}
             - --metrics=0.0.0.0:9090
+            {{- if .Values.volumes.enabled }}
+            - --velero-namespace={{ .Values.volumes.veleroNamespace }}
+            {{- end }}
+            {{- if $witness.enabled }}
+            - --witness=0.0.0.0:8403
+            {{- end }}
             {{- include "tidegate.commonArgs" . | nindent 12 }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
           ports:
             - { name: metrics, containerPort: 9090 }
+            {{- if $witness.enabled }}
+            - { name: witness, containerPort: 8403 }
+            {{- end }}
           {{- include "tidegate.probes" (list "metrics" "HTTP" "/readyz") | nindent 10 }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             {{- include "tidegate.commonMounts" . | nindent 12 }}
       volumes:
         {{- include "tidegate.commonVolumes" (list . .Values.tls.secretName) | nindent 8 }}
+{{- if $witness.enabled }}
+{{- if not .Values.volumes.enabled }}
+{{- fail "volumes.witness needs the permissions of volumes: set volumes.enabled" }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tidegate.metadata" (list . (printf "%s-witness" $name)) | nindent 2 }}
+  annotations: {{ $witness.service.annotations | default dict | toJson }}
+spec:
+  {{- omit $witness.service "annotations" | toYaml | nindent 2 }}
+  # The agent is not ready while it reaches no server, which is when the witness is needed.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "tidegate.componentSelector" $component | nindent 4 }}
+  ports:
+    - { name: witness, port: {{ $witness.port }}, targetPort: witness }
+{{- end }}

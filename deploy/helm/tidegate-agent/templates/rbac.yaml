@@ -39,10 +39,10 @@ kind: Role
 metadata:
   {{- include "tidegate.metadata" (list $ (printf "%s-workloads" $name) .) | nindent 2 }}
 rules:
-  - { apiGroups: [""], resources: [pods, resourcequotas, services], verbs: [list, watch] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims, pods, resourcequotas, services], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
   - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch] }
-  - { apiGroups: [apps], resources: [deployments], verbs: [get, list, watch{{ $patch }}] }
+  - { apiGroups: [apps], resources: [deployments, statefulsets], verbs: [get, list, watch{{ $patch }}] }
   - { apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch{{ $patch }}] }
   - { apiGroups: [keda.sh], resources: [scaledobjects], verbs: [list, watch{{ $patch }}] }
 ---
@@ -58,4 +58,44 @@ rules:
   - { apiGroups: [""], resources: [services], verbs: [list, watch] }
 ---
 {{ include "tidegate.binding" (list $ "Role" (printf "%s-gateway" $name) .) }}
+{{- end }}
+{{- if .Values.volumes.enabled }}
+{{- $volumes := printf "%s-volumes" $name }}
+{{- $velero := printf "%s-velero" $name }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  {{- include "tidegate.metadata" (list . $volumes "") | nindent 2 }}
+rules:
+  - { apiGroups: [""], resources: [persistentvolumes], verbs: [list, watch, patch] }
+  - { apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [list, watch] }
+  - { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [get, create] }
+---
+{{ include "tidegate.binding" (list . "ClusterRole" $volumes "") }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "tidegate.metadata" (list . $velero .Values.volumes.veleroNamespace) | nindent 2 }}
+rules:
+  - { apiGroups: [velero.io], resources: [backups, restores], verbs: [get, create] }
+  - { apiGroups: [velero.io], resources: [backupstoragelocations], verbs: [get] }
+  - { apiGroups: [velero.io], resources: [datauploads], verbs: [list] }
+  - { apiGroups: [velero.io], resources: [datadownloads], verbs: [list, patch] }
+---
+{{ include "tidegate.binding" (list . "Role" $velero .Values.volumes.veleroNamespace) }}
+{{- range $namespaces.scaled }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "tidegate.metadata" (list $ $volumes .) | nindent 2 }}
+rules:
+  - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, patch] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, watch, create, patch, delete] }
+  - { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [get, create] }
+---
+{{ include "tidegate.binding" (list $ "Role" $volumes .) }}
+{{- end }}
 {{- end }}

@@ -1,0 +1,290 @@
+//! PersistentVolumeClaims, their volumes and classes, and the claims that a workload mounts.
+
+use crate::cluster::Cluster;
+use crate::object::{Entry, Kind, Labels, Projection, items, parse, text};
+use crate::resources::millis;
+use crate::store::ListState;
+use crate::watch::Watch;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tidegate_proto::v1::VolumeClaim;
+use tidegate_volumes::marks::{EPOCH_ANNOTATION, WORKLOAD_LABEL};
+
+/// Tells a `WaitForFirstConsumer` class where to provision. Normally the scheduler sets it.
+pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+
+fn entry<T>(raw: &Value, group: &str, value: T) -> Entry<T> {
+    let (key, resource_version) = (text(&raw["metadata"]["name"]), text(&raw["metadata"]["resourceVersion"]));
+    Entry { key, group: group.to_owned(), resource_version, value }
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Claim {
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) labels: Labels,
+    /// `None` if the annotation is missing or malformed.
+    pub(crate) epoch: Option<u64>,
+    pub(crate) selected_node: String,
+    pub(crate) volume: String,
+    pub(crate) class: String,
+    pub(crate) bound: bool,
+    pub(crate) deleting: bool,
+    bytes: u64,
+    block: bool,
+    access_modes: Vec<String>,
+}
+
+impl Claim {
+    pub(crate) fn of(raw: &Value) -> Self {
+        let (metadata, spec, status) = (&raw["metadata"], &raw["spec"], &raw["status"]);
+        let size = status["capacity"]["storage"].as_str().or(spec["resources"]["requests"]["storage"].as_str());
+        Self {
+            name: text(&metadata["name"]),
+            version: text(&metadata["resourceVersion"]),
+            labels: parse(&metadata["labels"]),
+            epoch: text(&metadata["annotations"][EPOCH_ANNOTATION]).parse().ok(),
+            selected_node: text(&metadata["annotations"][SELECTED_NODE]),
+            volume: text(&spec["volumeName"]),
+            class: text(&spec["storageClassName"]),
+            bound: status["phase"] == "Bound",
+            deleting: metadata["deletionTimestamp"].is_string(),
+            bytes: size.map_or(0, |size| millis(size).div_ceil(1000)),
+            block: spec["volumeMode"] == "Block",
+            access_modes: parse(&spec["accessModes"]),
+        }
+    }
+
+    pub(crate) fn has_label(&self, key: &str, value: &str) -> bool {
+        self.labels.get(key).is_some_and(|found| found == value)
+    }
+
+    /// The workload that manages this claim, unless that is `workload`.
+    pub(crate) fn other_workload(&self, workload: &str) -> Option<&String> {
+        self.labels.get(WORKLOAD_LABEL).filter(|name| *name != workload)
+    }
+
+    fn report(&self, mounts: &Mounts, volume: Option<&Volume>, class: Option<&StorageClass>) -> VolumeClaim {
+        let pinned = match volume.map(|volume| volume.source) {
+            Some(Source::Local) => "is a local volume, which cannot be snapshotted",
+            Some(Source::Other) => "is not a CSI volume, so it cannot be snapshotted or fenced",
+            _ if class.is_some_and(|class| !class.provisions) => "has a StorageClass that cannot provision volumes",
+            _ if self.block => "has `volumeMode: Block`, which csi-gate cannot fence",
+            _ if mounts.deleted_on_scale_down => {
+                "would be deleted when its pod stops, because the StatefulSet has `whenScaled: Delete`"
+            }
+            _ => "",
+        };
+        VolumeClaim {
+            name: self.name.clone(),
+            bytes: self.bytes,
+            storage_class: self.class.clone(),
+            bound: self.bound,
+            pinned: pinned.to_owned(),
+            access_modes: self.access_modes.clone(),
+            ..VolumeClaim::default()
+        }
+    }
+}
+
+impl Projection for Claim {
+    type Raw = Value;
+    const KIND: Kind = Kind::new("", "v1", "persistentvolumeclaims");
+
+    fn project(raw: Value) -> Entry<Self> {
+        entry(&raw, "", Self::of(&raw))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Csi,
+    Local,
+    Other,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Volume {
+    source: Source,
+    retained: bool,
+}
+
+impl Projection for Volume {
+    type Raw = Value;
+    const KIND: Kind = Kind::new("", "v1", "persistentvolumes");
+
+    fn project(raw: Value) -> Entry<Self> {
+        let has = |field: &str| raw["spec"][field].is_object();
+        let source = match (has("csi"), has("local") || has("hostPath")) {
+            (true, _) => Source::Csi,
+            (_, true) => Source::Local,
+            _ => Source::Other,
+        };
+        let retained = raw["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+        entry(&raw, &text(&raw["metadata"]["name"]), Self { source, retained })
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct StorageClass {
+    name: String,
+    provisions: bool,
+    pub(crate) waits_for_consumer: bool,
+    /// `allowedTopologies`: node labels and their values, of which one term must match.
+    topologies: Vec<Vec<(String, Vec<String>)>>,
+}
+
+impl StorageClass {
+    pub(crate) fn allows(&self, node: &Labels) -> bool {
+        let holds = |(key, values): &(String, Vec<String>)| node.get(key).is_some_and(|value| values.contains(value));
+        self.topologies.is_empty() || self.topologies.iter().any(|term| term.iter().all(holds))
+    }
+}
+
+impl Projection for StorageClass {
+    type Raw = Value;
+    const KIND: Kind = Kind::new("storage.k8s.io", "v1", "storageclasses");
+
+    fn project(raw: Value) -> Entry<Self> {
+        let term = |term: &Value| {
+            items(&term["matchLabelExpressions"]).map(|rule| (text(&rule["key"]), parse(&rule["values"]))).collect()
+        };
+        let class = Self {
+            name: text(&raw["metadata"]["name"]),
+            provisions: raw["provisioner"] != NO_PROVISIONER,
+            waits_for_consumer: raw["volumeBindingMode"] == "WaitForFirstConsumer",
+            topologies: items(&raw["allowedTopologies"]).map(term).collect(),
+        };
+        entry(&raw, &class.name.clone(), class)
+    }
+}
+
+/// The claims that a workload's pods mount. Generic ephemeral volumes end with their pod, and are left out.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Mounts {
+    names: BTreeSet<String>,
+    /// `TEMPLATE-NAME-` for each of a StatefulSet's `volumeClaimTemplates`.
+    prefixes: Vec<String>,
+    /// Scaling the StatefulSet down deletes its claims.
+    pub(crate) deleted_on_scale_down: bool,
+}
+
+impl Mounts {
+    pub(crate) fn of(workload: &str, spec: &Value) -> Self {
+        let templates: Vec<_> = items(&spec["volumeClaimTemplates"]).map(|t| text(&t["metadata"]["name"])).collect();
+        // A claim template takes precedence over a volume of the same name.
+        let volumes = items(&spec["template"]["spec"]["volumes"]).filter(|v| !templates.contains(&text(&v["name"])));
+        Self {
+            names: volumes
+                .filter_map(|v| v["persistentVolumeClaim"]["claimName"].as_str())
+                .map(str::to_owned)
+                .collect(),
+            prefixes: templates.iter().map(|template| format!("{template}-{workload}-")).collect(),
+            deleted_on_scale_down: !templates.is_empty()
+                && spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete",
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.prefixes.is_empty()
+    }
+
+    pub(crate) fn contains(&self, claim: &str) -> bool {
+        self.names.contains(claim) || self.ordinal(claim).is_some()
+    }
+
+    /// The ordinal of the StatefulSet's pod for which `claim` is made from a template.
+    pub(crate) fn ordinal(&self, claim: &str) -> Option<usize> {
+        let number = |digits: &str| digits.parse().ok().filter(|number: &usize| number.to_string() == digits);
+        self.prefixes.iter().find_map(|prefix| number(claim.strip_prefix(prefix)?))
+    }
+}
+
+/// The watches that describe the claims of one namespace.
+#[derive(Debug, Clone)]
+pub(crate) struct Storage {
+    claims: Arc<Watch<Claim>>,
+    volumes: Arc<Watch<Volume>>,
+    classes: Arc<Watch<StorageClass>>,
+}
+
+impl Storage {
+    pub(crate) fn watch(cluster: &Cluster, namespace: &str) -> Self {
+        Self { claims: cluster.watch(namespace), volumes: cluster.watch_all(), classes: cluster.watch_all() }
+    }
+
+    pub(crate) fn states(&self) -> [(Kind, ListState); 3] {
+        [
+            (Claim::KIND, self.claims.state()),
+            (Volume::KIND, self.volumes.state()),
+            (StorageClass::KIND, self.classes.state()),
+        ]
+    }
+
+    /// Sorted by name.
+    pub(crate) fn claims(&self, mounts: &Mounts) -> Vec<Arc<Claim>> {
+        self.claims.read("", |all| all.items.values().filter(|claim| mounts.contains(&claim.name)).cloned().collect())
+    }
+
+    pub(crate) fn class(&self, name: &str) -> Option<Arc<StorageClass>> {
+        self.classes.first(name)
+    }
+
+    pub(crate) fn class_names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        self.classes.for_each(|class| names.push(class.name.clone()));
+        names.sort();
+        names
+    }
+
+    /// Whether deleting the claim would delete its volume.
+    pub(crate) fn needs_retain(&self, claim: &Claim) -> bool {
+        claim.bound && self.volumes.first(&claim.volume).is_some_and(|volume| !volume.retained)
+    }
+
+    pub(crate) fn report(&self, claim: &Claim, mounts: &Mounts) -> VolumeClaim {
+        claim.report(mounts, self.volumes.first(&claim.volume).as_deref(), self.class(&claim.class).as_deref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::project;
+    use serde_json::json;
+
+    #[test]
+    fn mounts_include_template_claims_but_not_ephemeral_volumes() {
+        let volumes = json!([
+            {"name": "shared", "persistentVolumeClaim": {"claimName": "assets"}},
+            {"name": "data", "persistentVolumeClaim": {"claimName": "overridden"}},
+            {"name": "scratch", "ephemeral": {}},
+        ]);
+        let templates = json!([{"metadata": {"name": "data"}}]);
+        let spec = json!({"template": {"spec": {"volumes": volumes}}, "volumeClaimTemplates": templates});
+        let mounts = Mounts::of("db", &spec);
+        assert!(["assets", "data-db-0", "data-db-12"].iter().all(|claim| mounts.contains(claim)));
+        for claim in ["overridden", "db-0-scratch", "data-db-", "data-db-1-0", "data-db-01", "data-db2-0"] {
+            assert!(!mounts.contains(claim), "{claim}");
+        }
+    }
+
+    #[test]
+    fn claim_is_pinned_unless_it_is_a_provisioned_csi_file_system() {
+        let pinned = |mode: &str, source: &str, provisioner: &str, deleted_on_scale_down| {
+            let claim = Claim::of(&json!({"spec": {"volumeMode": mode}}));
+            let (volume, class) =
+                (project(json!({"spec": {source: {}}})), project(json!({"provisioner": provisioner})));
+            let mounts = Mounts { deleted_on_scale_down, ..Mounts::default() };
+            claim.report(&mounts, Some(&volume.value), Some(&class.value)).pinned
+        };
+        assert_eq!(pinned("Filesystem", "csi", "disk", false), "");
+        assert!(pinned("Filesystem", "hostPath", "disk", false).contains("local volume"));
+        assert!(pinned("Filesystem", "nfs", "disk", false).contains("not a CSI volume"));
+        assert!(pinned("Filesystem", "csi", NO_PROVISIONER, false).contains("cannot provision"));
+        assert!(pinned("Block", "csi", "disk", false).contains("Block"));
+        assert!(pinned("Filesystem", "csi", "disk", true).contains("whenScaled"));
+    }
+}

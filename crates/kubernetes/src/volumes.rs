@@ -1,0 +1,371 @@
+//! Carries out a workload's [`VolumeOrder`]: the seal, the marks on its claims, and then the backup or restore.
+//!
+//! Each pass reads the objects from the API and takes the next step, so a restarted agent continues where it stopped.
+
+mod api;
+mod restore;
+mod seal;
+mod snapshots;
+mod velero;
+
+pub use seal::SealError;
+
+use crate::capacity::Capacity;
+use crate::claims::{Claim, Mounts, Storage, Volume};
+use crate::client::Client;
+use crate::cluster::{Cluster, has_view};
+use crate::object::Projection;
+use crate::problems::shorten;
+use crate::scalable::Workload;
+use crate::store::ListState;
+use api::{Api, Result, StepError, fail};
+use arc_swap::ArcSwapOption;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_proto::v1::task_report::State;
+use tidegate_proto::v1::volume_order::Task;
+use tidegate_proto::v1::{BackupTask, TaskReport, VolumeClaim, VolumeOrder, VolumeReport};
+use tidegate_volumes::marks::{EPOCH_ANNOTATION, WORKLOAD_LABEL};
+use tokio::sync::{Notify, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+/// A running task is polled after a fiftieth of its age, within these limits.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// Also the time for which the backup location's check is reused.
+const POLL_IDLE: Duration = Duration::from_secs(3);
+/// A restarting API server is unavailable, and then refuses requests until its caches are filled.
+const ERROR_GRACE: Duration = Duration::from_secs(10);
+
+/// The agent's settings for managed volumes.
+#[derive(Debug, Clone)]
+pub struct VolumeSettings {
+    /// This cluster's name in the fleet.
+    pub cluster: String,
+    pub velero_namespace: String,
+}
+
+/// The order, and the watched state on which it depends. A change starts a pass at once.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Input {
+    order: VolumeOrder,
+    /// `None` if the workload does not exist, or is not known yet.
+    mounts: Option<Mounts>,
+    /// The watched claims, each with whether its volume is not yet retained.
+    claims: Vec<(Arc<Claim>, bool)>,
+    /// The workload has no pods and wants none.
+    stopped: bool,
+    /// Everything above is from complete lists.
+    listed: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Output {
+    /// `None` until the API has answered.
+    report: Option<VolumeReport>,
+    /// The order whose seal and marks are in place.
+    prepared: Option<VolumeOrder>,
+}
+
+/// Carries out the orders of one workload until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Volumes {
+    input: watch::Sender<Input>,
+    output: watch::Receiver<Output>,
+    context: Arc<Context>,
+    task: Option<AbortOnDropHandle<()>>,
+    publish: watch::Sender<Output>,
+}
+
+impl Volumes {
+    pub(crate) fn new(cluster: &Cluster, namespace: &str, name: &str) -> Self {
+        let context = Context {
+            client: cluster.client.clone(),
+            settings: cluster.settings.clone(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            storage: Storage::watch(cluster, namespace),
+            capacity: Arc::clone(&cluster.capacity),
+            workload: ArcSwapOption::empty(),
+            changed: Arc::clone(&cluster.changed),
+        };
+        let (publish, output) = watch::channel(Output::default());
+        Self { input: watch::Sender::default(), output, context: Arc::new(context), task: None, publish }
+    }
+
+    /// `pods` counts the workload's pods; `None` unless they and the workload are being watched.
+    pub(crate) fn update(&mut self, order: &VolumeOrder, workload: Option<Arc<Workload>>, pods: Option<u32>) {
+        let storage = &self.context.storage;
+        let mounts = workload.as_ref().map(|workload| workload.mounts.clone());
+        let listed = pods.is_some() && storage.states().iter().all(|(_, state)| has_view(state));
+        let claims = mounts.iter().flat_map(|mounts| storage.claims(mounts));
+        let input = Input {
+            order: order.clone(),
+            claims: claims.map(|claim| (Arc::clone(&claim), storage.needs_retain(&claim))).collect(),
+            stopped: pods == Some(0) && workload.as_ref().is_some_and(|workload| workload.scalable.value == 0),
+            listed,
+            mounts,
+        };
+        self.context.workload.store(workload);
+        self.input.send_if_modified(|known| std::mem::replace(known, input) != *known);
+        self.task.get_or_insert_with(|| {
+            let executor = Executor::new(Arc::clone(&self.context), self.publish.clone());
+            AbortOnDropHandle::new(tokio::spawn(executor.run(self.input.subscribe())))
+        });
+    }
+
+    /// The replica count of `order`, once it may be written.
+    pub(crate) fn replicas(&self, order: &VolumeOrder) -> Option<u32> {
+        order.replicas.filter(|_| self.output.borrow().prepared.as_ref() == Some(order))
+    }
+
+    pub(crate) fn report(&self, writer_nodes: Vec<String>) -> Option<VolumeReport> {
+        let mut report = self.output.borrow().report.clone()?;
+        for (kind, state) in self.context.storage.states() {
+            if let ListState::Denied(verb) = state {
+                report.problem = api::denied(verb, kind);
+            }
+        }
+        Some(VolumeReport { writer_nodes, storage_classes: self.context.storage.class_names(), ..report })
+    }
+}
+
+/// Everything that a step needs besides its input.
+#[derive(Debug)]
+struct Context {
+    client: Client,
+    settings: VolumeSettings,
+    namespace: String,
+    name: String,
+    storage: Storage,
+    capacity: Arc<ArcSwapOption<Capacity>>,
+    workload: ArcSwapOption<Workload>,
+    changed: Arc<Notify>,
+}
+
+impl std::fmt::Display for Context {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+fn running(message: String) -> TaskReport {
+    TaskReport { message, ..TaskReport::default() }
+}
+
+fn done(claims: Vec<VolumeClaim>) -> TaskReport {
+    TaskReport { state: State::Done.into(), claims, ..TaskReport::default() }
+}
+
+fn task_name(task: &Task) -> &str {
+    match task {
+        Task::Backup(task) => &task.name,
+        Task::Restore(task) => &task.name,
+    }
+}
+
+impl Context {
+    fn claims_api(&self) -> Api<'_> {
+        Api::new(&self.client, Claim::KIND, Some(&self.namespace))
+    }
+
+    fn volumes_api(&self) -> Api<'_> {
+        Api::new(&self.client, Volume::KIND, None)
+    }
+
+    /// Bypasses the watch, which may not have delivered a claim that was just restored.
+    async fn read_claims(&self, mounts: &Mounts) -> Result<Vec<Claim>> {
+        let all = self.claims_api().list("").await?;
+        Ok(all.iter().map(Claim::of).filter(|claim| mounts.contains(&claim.name)).collect())
+    }
+
+    /// Labels the claims, gives them their epoch and retains their volumes.
+    async fn mark(&self, order: &VolumeOrder, mounts: &Mounts) -> Result<()> {
+        let holds = order.holder == self.settings.cluster && !matches!(order.task, Some(Task::Restore(_)));
+        let least = if holds { order.holder_epoch } else { 0 };
+        for claim in self.read_claims(mounts).await?.iter().filter(|claim| !claim.deleting) {
+            if let Some(other) = claim.other_workload(&self.name) {
+                let fix = format!("give each workload its own claims, or remove the label {WORKLOAD_LABEL}");
+                return fail(format!("claim {} is managed for workload {other}: {fix}", claim.name));
+            }
+            let epoch = claim.epoch.unwrap_or(0).max(least);
+            if claim.epoch != Some(epoch) || !claim.has_label(WORKLOAD_LABEL, &self.name) {
+                let metadata = json!({
+                    "resourceVersion": claim.version,
+                    "labels": {WORKLOAD_LABEL: self.name},
+                    "annotations": {EPOCH_ANNOTATION: epoch.to_string()},
+                });
+                self.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
+            }
+            if self.storage.needs_retain(claim) {
+                let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+                self.volumes_api().patch(&claim.volume, &patch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn back_up(&self, order: &VolumeOrder, task: &BackupTask, mounts: &Mounts) -> Result<TaskReport> {
+        let claims = self.read_claims(mounts).await?;
+        let claims: Vec<_> = claims.iter().map(|claim| self.storage.report(claim, mounts)).collect();
+        if claims.is_empty() {
+            return fail(format!("{self} has no claims to back up: start it once, or remove `volumes`"));
+        }
+        for VolumeClaim { name, pinned, bound, .. } in &claims {
+            if !pinned.is_empty() {
+                return fail(format!("claim {name} {pinned}: change that, or remove `volumes`"));
+            } else if !bound {
+                let fix = format!("see `kubectl -n {} describe pvc {name}`", self.namespace);
+                return fail(format!("claim {name} is not bound, so it cannot be backed up: {fix}"));
+            }
+        }
+        match task.snapshots {
+            true => self.take_snapshots(order, task, claims).await,
+            false => self.velero_backup(order, task, claims).await,
+        }
+    }
+}
+
+struct Executor {
+    context: Arc<Context>,
+    publish: watch::Sender<Output>,
+    output: Output,
+    /// The input for which the claims have been marked.
+    marked: Option<Input>,
+    /// The location and bucket that were last checked, and when.
+    location_checked: Option<((String, String), Instant)>,
+    /// The latest task's report and start. A result is final.
+    task: (TaskReport, Instant),
+    failing_since: Option<Instant>,
+}
+
+impl Executor {
+    fn new(context: Arc<Context>, publish: watch::Sender<Output>) -> Self {
+        let (output, marked, location_checked, failing_since) = Default::default();
+        let task = (TaskReport::default(), Instant::now());
+        Self { context, publish, output, marked, location_checked, task, failing_since }
+    }
+
+    async fn run(mut self, mut inputs: watch::Receiver<Input>) {
+        loop {
+            let input = inputs.borrow_and_update().clone();
+            let result = self.pass(&input).await;
+            let delay = self.conclude(result);
+            self.publish();
+            if let Ok(Err(_)) = tokio::time::timeout(delay, inputs.changed()).await {
+                return;
+            }
+        }
+    }
+
+    fn report(&mut self) -> &mut VolumeReport {
+        self.output.report.get_or_insert_default()
+    }
+
+    fn publish(&self) {
+        if *self.publish.borrow() != self.output {
+            self.publish.send_replace(self.output.clone());
+            self.context.changed.notify_one();
+        }
+    }
+
+    /// Publishes after each step, because the coordinator or the scaling may be waiting for only that one.
+    async fn pass(&mut self, input: &Input) -> Result<()> {
+        let (context, order) = (Arc::clone(&self.context), &input.order);
+        let seal = seal::store(&context.client, &context.namespace, &context.name, order).await?;
+        let obeyed = seal.after(order).is_some();
+        let location = self.check_location(order).await;
+        let task = order.task.as_ref().filter(|_| obeyed);
+        if let Some(name) = task.map(task_name).filter(|name| *name != self.task.0.name) {
+            self.task = (TaskReport { name: name.to_owned(), ..TaskReport::default() }, Instant::now());
+        }
+        let seal::Seal { incarnation, revision, epoch, holder, holder_epoch } = seal;
+        let known = std::mem::take(self.report());
+        *self.report() = VolumeReport {
+            incarnation,
+            revision,
+            epoch,
+            holder,
+            holder_epoch,
+            task: task.map(|_| self.task.0.clone()),
+            backup_problem: location.unwrap_or(known.backup_problem),
+            ..known
+        };
+        if !obeyed || self.marked.as_ref().is_none_or(|marked| marked.mounts != input.mounts) {
+            (self.marked, self.output.prepared) = (None, None);
+        }
+        self.publish();
+        if !obeyed || !input.listed {
+            return Ok(());
+        }
+        if self.marked.as_ref() != Some(input) {
+            context.mark(order, &input.mounts.clone().unwrap_or_default()).await?;
+            (self.marked, self.output.prepared) = (Some(input.clone()), Some(order.clone()));
+            self.publish();
+        }
+        let Some(task) = task.filter(|_| self.task.0.state() == State::Running) else { return Ok(()) };
+        let step = match (task, &input.mounts) {
+            (_, None) => fail(format!("{context} does not exist in this cluster: deploy it")),
+            (Task::Backup(task), Some(mounts)) => context.back_up(order, task, mounts).await,
+            (Task::Restore(task), Some(mounts)) => context.restore(order, task, mounts, input.stopped).await,
+        };
+        self.record(step)
+    }
+
+    /// The new text of `backup_problem`, if a check was due and the API answered.
+    async fn check_location(&mut self, order: &VolumeOrder) -> Option<String> {
+        let location = (order.backup_location.clone(), order.bucket.clone());
+        if self.location_checked.as_ref().is_some_and(|(known, at)| *known == location && at.elapsed() < POLL_IDLE) {
+            return None;
+        }
+        self.location_checked = Some((location, Instant::now()));
+        match self.context.check_location(order, true).await {
+            Ok(()) => Some(String::new()),
+            Err(StepError::Failed(message) | StepError::Refused(message)) => Some(shorten(message)),
+            Err(StepError::Outdated | StepError::Unavailable(_)) => None,
+        }
+    }
+
+    fn errors_persist(&self) -> bool {
+        self.failing_since.is_some_and(|since| since.elapsed() >= ERROR_GRACE)
+    }
+
+    /// Records a step of the task. Returns the errors after which the task continues.
+    fn record(&mut self, step: Result<TaskReport>) -> Result<()> {
+        let failed = |message| TaskReport { state: State::Failed.into(), ..running(message) };
+        let report = match step {
+            Err(StepError::Failed(message)) => failed(message),
+            Err(StepError::Refused(message)) if self.errors_persist() => failed(message),
+            step => step?,
+        };
+        let report = TaskReport { name: self.task.0.name.clone(), message: shorten(report.message), ..report };
+        if (report.state, &report.message) != (self.task.0.state, &self.task.0.message) {
+            let state = report.state().as_str_name();
+            tracing::info!(workload = %self.context, task = report.name, state, "{}", report.message);
+        }
+        self.report().task = Some(report.clone());
+        self.task.0 = report;
+        Ok(())
+    }
+
+    /// Reports a pass's error, and returns the time until the next pass.
+    fn conclude(&mut self, result: Result<()>) -> Duration {
+        let Err(error) = result else {
+            self.failing_since = None;
+            self.report().problem.clear();
+            let busy = self.report().task.as_ref().is_some_and(|task| task.state() == State::Running);
+            return if busy { (self.task.1.elapsed() / 50).clamp(POLL_MIN, POLL_MAX) } else { POLL_IDLE };
+        };
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        let definite = matches!(error, StepError::Refused(_) | StepError::Failed(_));
+        if definite || (self.errors_persist() && self.output.report.is_some()) {
+            let problem = shorten(error.to_string());
+            if self.report().problem != problem {
+                tracing::warn!(workload = %self.context, "{problem}");
+            }
+            self.report().problem = problem;
+        }
+        (since.elapsed() / 4).clamp(POLL_MIN, POLL_IDLE)
+    }
+}

@@ -1,0 +1,144 @@
+//! The steps that both kinds of restore share: checks, retiring old claims, and choosing nodes for new ones.
+
+use super::api::{Result, StepError, fail};
+use super::{Context, done, running};
+use crate::claims::{Claim, Mounts, SELECTED_NODE};
+use serde_json::json;
+use tidegate_proto::v1::{RestoreTask, TaskReport, VolumeClaim, VolumeOrder};
+
+/// An annotation on a volume whose claim was replaced: the name of that restore.
+const RETIRED: &str = "tidegate/retired";
+
+/// One pass of a restore.
+pub(super) struct Restore<'a> {
+    pub(super) context: &'a Context,
+    pub(super) order: &'a VolumeOrder,
+    pub(super) task: &'a RestoreTask,
+    mounts: &'a Mounts,
+    stopped: bool,
+}
+
+impl Context {
+    pub(super) async fn restore(
+        &self,
+        order: &VolumeOrder,
+        task: &RestoreTask,
+        mounts: &Mounts,
+        stopped: bool,
+    ) -> Result<TaskReport> {
+        if task.claims.is_empty() {
+            return fail(format!("backup {} lists no claims: take a new backup", task.backup));
+        }
+        for VolumeClaim { name, storage_class, .. } in &task.claims {
+            if !mounts.contains(name) {
+                return fail(format!("{self} does not mount claim {name} in this cluster: deploy the same manifest"));
+            } else if self.storage.class(storage_class).is_none() {
+                return fail(format!("this cluster has no StorageClass `{storage_class}` for claim {name}: create it"));
+            }
+        }
+        let restore = Restore { context: self, order, task, mounts, stopped };
+        if task.snapshots { restore.with_snapshots().await } else { restore.with_velero().await }
+    }
+}
+
+impl Restore<'_> {
+    pub(super) fn includes(&self, claim: &str) -> bool {
+        self.task.claims.iter().any(|wanted| wanted.name == claim)
+    }
+
+    /// The existing claims with the backup's names: those whose `label` names this restore, and the others.
+    pub(super) async fn claims(&self, label: &str) -> Result<(Vec<Claim>, Vec<Claim>)> {
+        let claims =
+            self.context.read_claims(self.mounts).await?.into_iter().filter(|claim| self.includes(&claim.name));
+        Ok(claims.partition(|claim| claim.has_label(label, &self.task.name)))
+    }
+
+    /// Deletes claims, but keeps their volumes. Returns what the restore must wait for, if anything.
+    pub(super) async fn retire(&self, old: &[Claim]) -> Result<Option<TaskReport>> {
+        let context = self.context;
+        if !self.stopped {
+            return Ok(Some(running(format!("waiting until {context} has no pods in this cluster"))));
+        }
+        for claim in old.iter().filter(|claim| !claim.deleting) {
+            if !claim.volume.is_empty() {
+                let patch = json!({
+                    "metadata": {"annotations": {RETIRED: self.task.name}},
+                    "spec": {"persistentVolumeReclaimPolicy": "Retain"},
+                });
+                match context.volumes_api().patch(&claim.volume, &patch).await {
+                    // The claim has lost its volume, or names one that never existed.
+                    Err(StepError::Outdated) if !claim.bound => {}
+                    result => drop(result?),
+                }
+            }
+            context.claims_api().delete(&claim.name, &claim.version).await?;
+            tracing::info!(workload = %context, claim.name, claim.volume, "deleted an old claim; its volume is retained");
+        }
+        Ok(old.first().map(|claim| {
+            running(format!("waiting until the old claim {} is gone: delete any pod that still uses it", claim.name))
+        }))
+    }
+
+    /// A `WaitForFirstConsumer` class provisions nothing without a node, and no pod may start before the restore ends.
+    /// Returns what the restore must wait for, if anything.
+    pub(super) async fn select_nodes(&self, claims: &[Claim]) -> Result<Option<TaskReport>> {
+        let context = self.context;
+        let (capacity, workload) = (context.capacity.load_full(), context.workload.load_full());
+        let classes: Vec<_> = self.task.claims.iter().filter_map(|c| context.storage.class(&c.storage_class)).collect();
+        let waits = |claim: &Claim| context.storage.class(&claim.class).is_some_and(|class| class.waits_for_consumer);
+        // One claim for each pass, so that the next one sees its choice.
+        let Some(claim) = claims.iter().find(|claim| !claim.bound && claim.selected_node.is_empty() && waits(claim))
+        else {
+            return Ok(None);
+        };
+        let nodes = capacity.zip(workload).map(|(capacity, workload)| {
+            capacity.nodes_for(&workload.template.scheduling, |node| classes.iter().all(|class| class.allows(node)))
+        });
+        let nodes = nodes.unwrap_or_default();
+        let Some(node) = choose_node(claim, claims, self.mounts, &nodes) else {
+            let fix = "add a node, and check that the agent may list nodes and pods";
+            return Ok(Some(running(format!("waiting for a ready node that fits the pods of {context}: {fix}"))));
+        };
+        let metadata = json!({"resourceVersion": claim.version, "annotations": {SELECTED_NODE: node}});
+        context.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
+        Ok(None)
+    }
+
+    /// The result once the data has been copied into `claims`.
+    pub(super) fn finish(&self, claims: &[Claim]) -> TaskReport {
+        let is_bound = |name: &str| claims.iter().any(|claim| claim.name == name && claim.bound && !claim.deleting);
+        match self.task.claims.iter().find(|wanted| !is_bound(&wanted.name)) {
+            Some(VolumeClaim { name, .. }) => {
+                let fix = format!("see `kubectl -n {} describe pvc {name}`", self.context.namespace);
+                running(format!("waiting until claim {name} is bound: {fix}"))
+            }
+            None => done(claims.iter().map(|claim| self.context.storage.report(claim, self.mounts)).collect()),
+        }
+    }
+}
+
+/// The claims of one pod get the same node, and the pods of a StatefulSet are spread over `nodes`.
+fn choose_node<'a>(claim: &Claim, all: &'a [Claim], mounts: &Mounts, nodes: &'a [String]) -> Option<&'a String> {
+    let ordinal = |claim: &Claim| mounts.ordinal(&claim.name).unwrap_or(0);
+    let sibling = all.iter().find(|other| ordinal(other) == ordinal(claim) && !other.selected_node.is_empty());
+    sibling.map(|other| &other.selected_node).or_else(|| nodes.get(ordinal(claim).checked_rem(nodes.len())?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claims_of_one_pod_share_a_node_and_pods_are_spread() {
+        let templates = ["data", "log"].map(|name| json!({"metadata": {"name": name}}));
+        let mounts = Mounts::of("db", &json!({"volumeClaimTemplates": templates}));
+        let claim = |name: &str, node: &str| {
+            Claim::of(&json!({"metadata": {"name": name, "annotations": {SELECTED_NODE: node}}}))
+        };
+        let (placed, nodes) = ([claim("data-db-0", "full")], ["a", "b"].map(String::from));
+        let node = |name, nodes| choose_node(&claim(name, ""), &placed, &mounts, nodes).map(String::as_str);
+        assert_eq!(node("log-db-0", &nodes), Some("full"));
+        assert_eq!([node("log-db-1", &nodes), node("log-db-2", &nodes)], [Some("b"), Some("a")]);
+        assert_eq!(node("log-db-1", &[]), None);
+    }
+}

@@ -1,0 +1,243 @@
+//! Backups and restores by Velero's CSI data mover.
+//!
+//! Velero reports `Completed` even if it has copied no data, so each claim needs its own DataUpload or DataDownload.
+
+use super::api::{Api, Result, fail};
+use super::restore::Restore;
+use super::{Context, done, running};
+use crate::object::{Kind, items, text};
+use serde_json::{Value, json};
+use tidegate_proto::v1::{BackupTask, TaskReport, VolumeClaim, VolumeOrder};
+use tidegate_volumes::marks::WORKLOAD_LABEL;
+
+const LOCATIONS: Kind = Kind::new("velero.io", "v1", "backupstoragelocations");
+const BACKUPS: Kind = Kind::new("velero.io", "v1", "backups");
+const RESTORES: Kind = Kind::new("velero.io", "v1", "restores");
+const UPLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datauploads");
+const DOWNLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datadownloads");
+/// Velero shortens values beyond 63 characters, but a task's name is a DNS label.
+const BACKUP_LABEL: &str = "velero.io/backup-name";
+const RESTORE_LABEL: &str = "velero.io/restore-name";
+const RESOURCES: [&str; 2] = ["persistentvolumeclaims", "persistentvolumes"];
+
+fn phase(object: &Value) -> &str {
+    object["status"]["phase"].as_str().unwrap_or("New")
+}
+
+fn duration(millis: u64) -> String {
+    format!("{millis}ms")
+}
+
+/// The claim of a DataUpload or DataDownload.
+fn claim_of(transfer: &Value) -> &str {
+    let spec = &transfer["spec"];
+    spec["sourcePVC"].as_str().or(spec["targetVolume"]["pvc"].as_str()).unwrap_or_default()
+}
+
+/// Why `location` cannot be used, as a phrase that follows its name.
+fn location_problem(location: Option<&Value>, bucket: &str, write: bool) -> Option<String> {
+    let Some(location) = location else {
+        return Some("does not exist: install Velero and create it, or correct `backupLocation.name`".to_owned());
+    };
+    let found = text(&location["spec"]["objectStorage"]["bucket"]);
+    if found != bucket {
+        let fix = "correct the location or `backupLocation.bucket`";
+        Some(format!("points to bucket `{found}`, but residency was checked for `{bucket}`: {fix}"))
+    } else if phase(location) != "Available" {
+        // Its message holds request IDs, which would change the report at each of Velero's checks.
+        Some("is not Available: see its `status.message`, and check that Velero runs".to_owned())
+    } else if write && location["spec"]["accessMode"] == "ReadOnly" {
+        Some("is read-only: set its `accessMode` to ReadWrite".to_owned())
+    } else {
+        None
+    }
+}
+
+/// Judges a Backup or Restore with its transfers. `None` means that the data of all `claims` has been copied.
+fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeClaim]) -> Result<Option<TaskReport>> {
+    let (name, status, state) = (text(&object["metadata"]["name"]), &object["status"], phase(object));
+    let fix = format!("see `velero {} describe {name} --details`", kind.to_lowercase());
+    if let Some(transfer) = transfers.iter().find(|transfer| matches!(phase(transfer), "Failed" | "Canceled")) {
+        let (claim, state, cause) = (claim_of(transfer), phase(transfer), text(&transfer["status"]["message"]));
+        return fail(format!("{kind} {name}: the copy of claim {claim} is {state} ({fix}): {cause}"));
+    }
+    // This includes the phases between a first error and `PartiallyFailed`, which can last as long as the copy.
+    if state.contains("Failed") || state == "Deleting" {
+        let causes = items(&status["validationErrors"]).chain([&status["failureReason"]]).filter_map(Value::as_str);
+        return fail(causes.fold(format!("{kind} {name} is {state} ({fix})"), |all, cause| format!("{all}: {cause}")));
+    }
+    if state != "Completed" {
+        let message = match state {
+            "New" => format!("waiting until Velero starts {kind} {name}"),
+            _ => format!("{kind} {name} is {state}"),
+        };
+        return Ok(Some(running(message)));
+    }
+    let copied = |name: &str| transfers.iter().any(|one| claim_of(one) == name && phase(one) == "Completed");
+    match claims.iter().find(|claim| !copied(&claim.name)) {
+        Some(claim) => fail(format!(
+            "{kind} {name} completed without the data of claim {}: run Velero with --features=EnableCSI and its node \
+             agent, and {fix}",
+            claim.name
+        )),
+        None => Ok(None),
+    }
+}
+
+fn with_bytes(report: TaskReport, transfers: &[Value]) -> TaskReport {
+    let sum = |field| transfers.iter().filter_map(|one| one["status"]["progress"][field].as_u64()).sum();
+    TaskReport { bytes_done: sum("bytesDone"), bytes_total: sum("totalBytes"), ..report }
+}
+
+impl Context {
+    fn velero(&self, kind: Kind) -> Api<'_> {
+        Api::new(&self.client, kind, Some(&self.settings.velero_namespace))
+    }
+
+    pub(super) async fn check_location(&self, order: &VolumeOrder, write: bool) -> Result<()> {
+        let (namespace, name) = (&self.settings.velero_namespace, &order.backup_location);
+        let location = self.velero(LOCATIONS).get(name).await?;
+        let problem = location_problem(location.as_ref(), &order.bucket, write);
+        problem.map_or(Ok(()), |problem| fail(format!("BackupStorageLocation {namespace}/{name} {problem}")))
+    }
+
+    async fn create(&self, resource: Kind, kind: &str, name: &str, mut spec: Value) -> Result<Value> {
+        spec["includedNamespaces"] = json!([self.namespace]);
+        spec["includedResources"] = json!(RESOURCES);
+        let metadata = json!({"name": name, "labels": {WORKLOAD_LABEL: self.name}});
+        self.velero(resource).create(kind, json!({"metadata": metadata, "spec": spec})).await
+    }
+
+    pub(super) async fn velero_backup(
+        &self,
+        order: &VolumeOrder,
+        task: &BackupTask,
+        claims: Vec<VolumeClaim>,
+    ) -> Result<TaskReport> {
+        let backup = match self.velero(BACKUPS).get(&task.name).await? {
+            Some(backup) => backup,
+            None => {
+                self.check_location(order, true).await?;
+                let spec = json!({
+                    "labelSelector": {"matchLabels": {WORKLOAD_LABEL: self.name}},
+                    "snapshotMoveData": true,
+                    "storageLocation": order.backup_location,
+                    "ttl": duration(task.keep_ms),
+                    "csiSnapshotTimeout": duration(task.timeout_ms),
+                    "itemOperationTimeout": duration(task.timeout_ms),
+                });
+                self.create(BACKUPS, "Backup", &task.name, spec).await?
+            }
+        };
+        // Read after the Backup, so that they are at least as recent as its phase.
+        let uploads = self.velero(UPLOADS).list(&format!("{BACKUP_LABEL}={}", task.name)).await?;
+        let report = progress("Backup", &backup, &uploads, &claims)?;
+        Ok(with_bytes(report.unwrap_or_else(|| done(claims)), &uploads))
+    }
+}
+
+impl Restore<'_> {
+    pub(super) async fn with_velero(&self) -> Result<TaskReport> {
+        let (context, name) = (self.context, &self.task.name);
+        let Some(restore) = context.velero(RESTORES).get(name).await? else { return self.start_velero().await };
+        let downloads = context.velero(DOWNLOADS).list(&format!("{RESTORE_LABEL}={name}")).await?;
+        let (created, others) = self.claims(RESTORE_LABEL).await?;
+        if let Some(claim) = others.first() {
+            return fail(format!(
+                "claim {} was created by something other than Restore {name}, so Velero skips it: stop GitOps tools \
+                 from re-creating the claim, and move again",
+                claim.name
+            ));
+        }
+        let report = match progress("Restore", &restore, &downloads, &self.task.claims)? {
+            Some(report) => self.select_nodes(&created).await?.unwrap_or(report),
+            None if created.len() < self.task.claims.len() => {
+                return fail(format!("a claim that Restore {name} created has been deleted: move again"));
+            }
+            None => self.finish(&created),
+        };
+        Ok(with_bytes(report, &downloads))
+    }
+
+    async fn start_velero(&self) -> Result<TaskReport> {
+        let (context, name) = (self.context, &self.task.backup);
+        context.check_location(self.order, false).await?;
+        // A Restore of a Backup that this cluster does not know yet fails validation, and is not retried.
+        let backup = context.velero(BACKUPS).get(name).await?.unwrap_or_default();
+        let state = phase(&backup);
+        if state.contains("Failed") || state == "Deleting" {
+            return fail(format!("Backup {name} is {state}, so it cannot be restored: take a new backup"));
+        } else if state != "Completed" {
+            let fix = "a shorter `backupSyncPeriod` of the location speeds this up";
+            return Ok(running(format!("waiting until Velero has synced Backup {name} into this cluster; {fix}")));
+        }
+        if let Some(report) = self.cancel_abandoned().await? {
+            return Ok(report);
+        }
+        if let Some(report) = self.retire(&self.claims(RESTORE_LABEL).await?.1).await? {
+            return Ok(report);
+        }
+        let spec =
+            json!({"backupName": name, "restorePVs": true, "itemOperationTimeout": duration(self.task.timeout_ms)});
+        context.create(RESTORES, "Restore", &self.task.name, spec).await?;
+        Ok(running(format!("waiting until Velero starts Restore {}", self.task.name)))
+    }
+
+    /// A download finds its claim by name, so one from an abandoned restore could bind older data to the new claim.
+    async fn cancel_abandoned(&self) -> Result<Option<TaskReport>> {
+        let (downloads, mut report) = (self.context.velero(DOWNLOADS), None);
+        for download in downloads.list("").await? {
+            let (name, spec) = (text(&download["metadata"]["name"]), &download["spec"]);
+            let ours =
+                spec["targetVolume"]["namespace"] == *self.context.namespace && self.includes(claim_of(&download));
+            if ours && !matches!(phase(&download), "Completed" | "Failed" | "Canceled") {
+                if spec["cancel"] != true {
+                    downloads.patch(&name, &json!({"spec": {"cancel": true}})).await?;
+                }
+                report = Some(running(format!(
+                    "waiting until Velero has canceled DataDownload {name} of an earlier restore"
+                )));
+            }
+        }
+        Ok(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judge(status: &Value, upload: &Value) -> String {
+        let claims = [VolumeClaim { name: "data".into(), ..VolumeClaim::default() }];
+        let uploads = [json!({"spec": {"sourcePVC": "data"}, "status": upload})];
+        match progress("Backup", &json!({"status": status}), &uploads, &claims) {
+            Ok(report) => report.map_or("done", |_| "running").to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn backup_is_done_only_when_completed_with_the_data_of_every_claim() {
+        let (completed, none) = (json!({"phase": "Completed"}), Value::Null);
+        for phase in ["New", "Queued", "ReadyToStart", "InProgress", "WaitingForPluginOperations", "Finalizing"] {
+            assert_eq!(judge(&json!({"phase": phase}), &completed), "running");
+        }
+        for phase in ["WaitingForPluginOperationsPartiallyFailed", "FinalizingPartiallyFailed", "Deleting"] {
+            assert!(judge(&json!({"phase": phase}), &completed).contains(phase));
+        }
+        assert_eq!(judge(&completed, &completed), "done");
+        assert!(judge(&completed, &none).contains("without the data of claim data"));
+        assert!(judge(&none, &json!({"phase": "Canceled", "message": "node lost"})).ends_with("node lost"));
+    }
+
+    #[test]
+    fn read_only_location_allows_only_restores() {
+        let spec = json!({"objectStorage": {"bucket": "eu"}, "accessMode": "ReadOnly"});
+        let mut location = json!({"spec": spec, "status": {"phase": "Available"}});
+        assert_eq!(location_problem(Some(&location), "eu", false), None);
+        assert!(location_problem(Some(&location), "eu", true).unwrap().contains("read-only"));
+        assert!(location_problem(Some(&location), "us", false).unwrap().contains("bucket `eu`"));
+        location["status"]["phase"] = json!("Unavailable");
+        assert!(location_problem(Some(&location), "eu", false).unwrap().contains("not Available"));
+    }
+}

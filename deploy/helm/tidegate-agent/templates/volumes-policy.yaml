@@ -1,0 +1,61 @@
+{{- /* A test keeps this equal to deploy/kubernetes/volumes-policy.yaml, which explains it. */}}
+{{- if and .Values.admissionPolicy .Values.volumes.enabled }}
+{{- $name := include "tidegate.name" . }}
+{{- $policy := printf "%s-volumes" $name -}}
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  {{- include "tidegate.metadata" (list . $policy "") | nindent 2 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], operations: ["*"], resources: [persistentvolumes, persistentvolumeclaims] }
+      - { apiGroups: [coordination.k8s.io], apiVersions: [v1], operations: ["*"], resources: [leases] }
+      - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [backups, restores, datadownloads] }
+  matchConditions:
+    - name: agent-only
+      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}'
+  variables:
+    - name: resource
+      expression: request.resource.resource
+    - name: spec
+      expression: dyn(object).spec
+    - name: ownKeys
+      expression: "['persistentVolumeReclaimPolicy', 'cancel', 'volume.kubernetes.io/selected-node']"
+    # The new and old values of spec, labels and annotations.
+    - name: pairs
+      expression: >-
+        [[dyn(variables.spec), dyn(dyn(oldObject).spec)]] + ['labels', 'annotations']
+        .map(k, [dyn(dyn(object.metadata)[?k].orValue({})), dyn(dyn(oldObject.metadata)[?k].orValue({}))])
+  validations:
+    - message: the agent may change only its own fields
+      expression: >-
+        request.operation != 'UPDATE' ||
+        (variables.pairs.all(pair, pair.all(fields, fields.all(k,
+        k.startsWith('tidegate/') || k in variables.ownKeys || pair[0][?k] == pair[1][?k]))) &&
+        ['ownerReferences', 'finalizers'].all(k, dyn(object.metadata)[?k] == dyn(oldObject.metadata)[?k]))
+    - message: the agent may set a reclaim policy only to Retain
+      expression: variables.resource != 'persistentvolumes' || variables.spec.persistentVolumeReclaimPolicy == 'Retain'
+    - message: the agent may delete only claims with the label tidegate/workload
+      expression: request.operation != 'DELETE' || 'tidegate/workload' in oldObject.metadata.?labels.orValue({})
+    - message: the agent may create claims only from snapshots
+      expression: >-
+        variables.resource != 'persistentvolumeclaims' || request.operation != 'CREATE' ||
+        (variables.spec.?dataSource.kind.orValue('') == 'VolumeSnapshot' && !has(variables.spec.volumeName))
+    - message: the agent may write only Leases named tidegate-*
+      expression: variables.resource != 'leases' || object.metadata.name.startsWith('tidegate-')
+    - message: the agent may back up and restore only claims and volumes
+      expression: >-
+        !(variables.resource in ['backups', 'restores']) ||
+        (variables.spec.?includedResources.orValue([]) == ['persistentvolumeclaims', 'persistentvolumes'] &&
+        ['hooks', 'namespaceMapping', 'resourceModifier'].all(k, !(k in variables.spec)))
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  {{- include "tidegate.metadata" (list . $policy "") | nindent 2 }}
+spec:
+  policyName: {{ $policy }}
+  validationActions: [Deny]
+{{- end }}
