@@ -1,0 +1,197 @@
+//! The node's sessions and mounts, and the directory through which the proxy and the watchdog share them.
+
+use crate::pod::Target;
+use anyhow::Context;
+use nix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, io};
+use tidegate_domain::{Millis, Mono};
+use tidegate_volumes::NodeLease;
+
+const HEARTBEAT_AGE_MAX: Millis = Millis(2000);
+
+/// Reads `CLOCK_BOOTTIME`, which all processes on a node share. If that fails, every lease counts as expired.
+pub(crate) fn now() -> Mono {
+    Mono(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX / 2, |time| Duration::from(time).as_nanos() as u64))
+}
+
+/// The fencing token of a managed claim.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Token {
+    pub(crate) workload: String,
+    pub(crate) epoch: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub(crate) token: Token,
+    /// When the last granted or confirmed request was sent. `None` before the first grant.
+    pub(crate) renewed_ns: Option<u64>,
+    pub(crate) lease_ms: u64,
+    /// URLs by cluster name.
+    pub(crate) witnesses: BTreeMap<String, String>,
+    /// Final: the session is never renewed again, and its writers must stop.
+    pub(crate) ended: bool,
+    /// A server's reason, if it ended the session.
+    pub(crate) denial: Option<String>,
+    /// The session has ended, and nothing can write under it.
+    pub(crate) stopped: bool,
+    pub(crate) released: bool,
+    /// Keeps a session without mounts, for a call that waits for it and from a stage to its publish.
+    #[serde(skip)]
+    pub(crate) held_until: Mono,
+    /// Why the last renewal failed.
+    #[serde(skip)]
+    pub(crate) error: String,
+}
+
+impl Session {
+    pub(crate) fn lease(&self) -> NodeLease {
+        let mut lease = NodeLease::default();
+        if let Some(sent) = self.renewed_ns {
+            lease.grant(Mono(sent), Millis(self.lease_ms));
+        }
+        lease
+    }
+
+    pub(crate) fn is_valid(&self, now: Mono) -> bool {
+        !self.ended && self.lease().is_valid(now)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    /// The kubelet has not seen a success, so it starts no container.
+    Publishing,
+    Published,
+    /// The kubelet starts no container without publishing again.
+    Unpublishing,
+    /// Forgotten once the pod has no process, because a container keeps its own copy of the mount.
+    Unpublished,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mount {
+    pub(crate) volume_id: String,
+    pub(crate) phase: Phase,
+    /// False for a discovered mount until its claim has been read.
+    pub(crate) classified: bool,
+    /// `None` if the claim is unmanaged.
+    pub(crate) token: Option<Token>,
+    /// The session under which it is written. After a change of token, this is the old one until the new one has a lease.
+    pub(crate) session: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct State {
+    boot_id: String,
+    pub(crate) sessions: BTreeMap<String, Session>,
+    pub(crate) mounts: BTreeMap<Target, Mount>,
+}
+
+impl State {
+    fn session_of(&self, mount: &Mount) -> Option<&Session> {
+        self.sessions.get(mount.session.as_ref()?)
+    }
+
+    /// A mount that became managed while in use has no deadline before its first grant.
+    pub(crate) fn must_stop(&self, mount: &Mount, now: Mono) -> bool {
+        self.session_of(mount).is_some_and(|s| s.ended || (s.renewed_ns.is_some() && !s.is_valid(now)))
+    }
+
+    pub(crate) fn may_write(&self, mount: &Mount, now: Mono) -> bool {
+        self.session_of(mount).map_or(mount.classified, |session| session.is_valid(now))
+    }
+
+    /// Returns the ID of the token's session, which is new if none is open.
+    pub(crate) fn open(&mut self, token: &Token, node: &str) -> String {
+        if let Some((id, _)) = self.sessions.iter().find(|(_, session)| !session.ended && session.token == *token) {
+            return id.clone();
+        }
+        let id = format!("{node}/{:016x}", fastrand::u64(..));
+        let mut session = Session { token: token.clone(), ..Session::default() };
+        if token.epoch == 0 {
+            (session.ended, session.released) = (true, true);
+            session.denial = Some("this cluster does not hold the workload's volumes".to_owned());
+        }
+        self.sessions.insert(id.clone(), session);
+        id
+    }
+
+    /// Applies the current token of a mount's claim.
+    pub(crate) fn classify(&mut self, target: &Target, token: Option<Token>, node: &str) {
+        let Some(mut mount) = self.mounts.remove(target) else { return };
+        let session = token.as_ref().map(|token| self.open(token, node));
+        if session.is_none() || mount.session.is_none() {
+            mount.session = session;
+        }
+        self.mounts.insert(target.clone(), Mount { classified: true, token, ..mount });
+    }
+
+    /// Moves mounts to the valid session of their token, and ends the sessions that nothing needs.
+    pub(crate) fn settle(&mut self, now: Mono) {
+        for (id, session) in self.sessions.iter_mut().filter(|(_, session)| session.is_valid(now)) {
+            let mounts = self.mounts.values_mut().filter(|mount| mount.token.as_ref() == Some(&session.token));
+            mounts.for_each(|mount| mount.session = Some(id.clone()));
+        }
+        self.sessions.retain(|id, session| {
+            let used = self.mounts.values().any(|mount| mount.session.as_ref() == Some(id));
+            let awaited = self.mounts.values().any(|mount| mount.token.as_ref() == Some(&session.token));
+            let held = now < session.held_until;
+            session.ended |= !(used || awaited || held);
+            session.stopped |= session.ended && !used;
+            !session.released || used || held
+        });
+    }
+}
+
+/// `--state-dir`. It has no lock around the state, so that a frozen process cannot block the other.
+#[derive(Debug, Clone)]
+pub(crate) struct StateDir(pub(crate) PathBuf);
+
+impl StateDir {
+    pub(crate) fn create(path: PathBuf) -> anyhow::Result<Self> {
+        fs::create_dir_all(&path).with_context(|| format!("--state-dir {}", path.display()))?;
+        Ok(Self(path))
+    }
+
+    pub(crate) fn load(&self) -> anyhow::Result<State> {
+        let path = self.0.join("state.json");
+        let mut state = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(State::default()),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice::<State>(&bytes)?)),
+        }
+        .with_context(|| format!("cannot read {}; drain the node, then delete this file", path.display()))?;
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").context("reading the boot ID")?;
+        if state.boot_id != boot_id.trim() {
+            // A reboot has stopped every writer and reset the clock.
+            state.boot_id = boot_id.trim().to_owned();
+            state.mounts.clear();
+            state.sessions.values_mut().for_each(|session| session.ended = true);
+        }
+        Ok(state)
+    }
+
+    pub(crate) fn save(&self, state: &State) -> io::Result<()> {
+        self.replace("state.json", &serde_json::to_vec(state)?)
+    }
+
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let temporary = self.0.join(format!("{name}.{}", std::process::id()));
+        fs::write(&temporary, bytes)?;
+        fs::rename(temporary, self.0.join(name))
+    }
+
+    pub(crate) fn write_heartbeat(&self) -> io::Result<()> {
+        self.replace("heartbeat", now().0.to_string().as_bytes())
+    }
+
+    pub(crate) fn watchdog_is_alive(&self) -> bool {
+        let written = fs::read_to_string(self.0.join("heartbeat")).ok().and_then(|text| text.parse().ok());
+        written.is_some_and(|at| (Mono(at)..Mono(at) + HEARTBEAT_AGE_MAX).contains(&now()))
+    }
+}
