@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::Command;
 use tidegate_e2e::{program, skip};
 
-const PROGRAMS: [&str; 6] = ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent"];
+const PROGRAMS: [&str; 7] =
+    ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "csi-gate", "replica-agent"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs a shell command in `dir`, and returns its standard output.
