@@ -1,4 +1,6 @@
 //! Forwards gRPC calls from the kubelet's socket to the driver's, without re-encoding them.
+//!
+//! The h2 crate resets a call whose `:authority` is a socket path. The kubelet sends `localhost` since Kubernetes 1.26.
 
 use crate::csi::{self, PluginInfo, PublishRequest, StageRequest, UnpublishRequest};
 use crate::gate::Gate;

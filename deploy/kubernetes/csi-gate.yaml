@@ -98,11 +98,11 @@ spec:
           volumeMounts:
             - { name: plugin, mountPath: /csi }
             - { name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional }
-        # Changed: it registers the proxy's socket instead of csi.sock.
+        # Changed: it registers the proxy's socket instead of csi.sock. The kubelet must be 1.26 or newer.
         - name: registrar
           image: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.13.0
           args:
-            - --csi-address=/csi/gate.sock
+            - --csi-address=/csi/csi.sock
             - --kubelet-registration-path=/var/lib/kubelet/plugins/csi.example.com/gate.sock
           volumeMounts:
             - { name: plugin, mountPath: /csi }
