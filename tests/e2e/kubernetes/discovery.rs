@@ -100,5 +100,10 @@ pub(crate) async fn worker_reports_budgets_and_volume_claims(cluster: &Cluster) 
     ns.create(&[budget("tight", 3)]).await?;
     server.until("mailer", |w| w.report.disruptions_allowed == Some(1)).await?;
     server.until("stateful", |w| w.report.has_volume_claims && w.report.disruptions_allowed.is_none()).await?;
+    // The agent may not read volumes or classes here, which matters only with a volume order.
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1k"}}});
+    ns.create(&[object("v1", "PersistentVolumeClaim", "v", &spec)]).await?;
+    let report = server.until("stateful", |w| w.report.claims.iter().any(|claim| claim.bytes == 1000)).await?.report;
+    ensure!(report.problems.is_empty() && report.volumes.is_none(), "{report:?}");
     Ok(())
 }

@@ -48,7 +48,7 @@ impl Cluster {
         futures::try_join!(Self::start(), Self::start()).map(Some)
     }
 
-    async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let plane = ControlPlane::start(dir.path(), Rates::Raised).await?;
         let http_port = nix::unistd::geteuid().is_root().then_some(POD_PORT);

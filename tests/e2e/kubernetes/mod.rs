@@ -20,6 +20,7 @@ mod helm;
 mod policy;
 mod problems;
 mod scaling;
+mod volume_agent;
 
 use anyhow::{Result, ensure};
 use fixture::Cluster;
