@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "tidegate/v1/prober.proto",
         "tidegate/v1/record.proto",
         "tidegate/v1/servers.proto",
+        "tidegate/v1/volumes.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");

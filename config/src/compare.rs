@@ -28,8 +28,8 @@ pub struct Change {
     pub removed_endpoints: Vec<String>,
     /// Endpoints whose address was not in the old fleet.
     pub added_endpoints: Vec<String>,
-    /// Workers removed from a cluster, as `worker in cluster`. Their replicas would keep running unobserved alongside
-    /// their replacements.
+    /// Workers and workloads with volumes that are removed from a cluster, as `workload in cluster`. Their replicas would
+    /// keep running unobserved.
     pub abandoned_workers: Vec<String>,
     /// Messages describing traffic that may now be served somewhere new.
     pub widenings: Vec<String>,
@@ -265,7 +265,8 @@ fn abandoned_workers(old: &Fleet, new: &Fleet) -> Vec<String> {
     let remaining: BTreeSet<_> = new.pools().map(|(pool, _)| new.pool_key(pool)).collect();
     let removed = old.pools().map(|(pool, _)| pool).filter(|pool| {
         let worker = old.placement_of(*pool);
-        let ran = worker.per_pod().is_none() && old.permits(worker.classes[0], old.cluster_of(*pool).region);
+        let runs_once = worker.per_pod().is_none() || worker.volumes.is_some();
+        let ran = runs_once && old.permits(worker.classes[0], old.cluster_of(*pool).region);
         ran && !remaining.contains(&old.pool_key(*pool))
             && new.kubernetes.placements.iter().any(|p| p.name == worker.name)
     });

@@ -8,7 +8,7 @@ mod proxies;
 
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
 pub(crate) use fleet::FleetSpec;
-pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
+pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec, VolumesSpec};
 pub(crate) use proxies::{
     AffinitySpec, FilterSpec, HeaderModifierSpec, InboundSpec, JwtSpec, KeyPairSpec, ListenerProtocolSpec,
     ListenerSpec, ListenerTlsSpec, OutboundSpec, PathModifierSpec, RedirectSpec, RouteSpec, SidecarSpec,

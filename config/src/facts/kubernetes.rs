@@ -2,7 +2,10 @@
 //! their wording must not change.
 
 use super::{Keys, keys, listed};
-use tidegate_domain::{Cluster, Fleet, Millis, Placement, Reach, ServicePort, WorkloadRole};
+use tidegate_domain::{
+    BackupLocation, Cluster, ClusterStorage, Fleet, Millis, Placement, Reach, RegionIx, ServicePort, VolumeSettings,
+    WorkloadRole,
+};
 
 pub(crate) fn facts(fleet: &Fleet) -> Vec<(String, Keys)> {
     let clusters = fleet.kubernetes.clusters.iter().map(|c| (format!("Cluster {}", c.name), cluster(c, fleet)));
@@ -11,18 +14,62 @@ pub(crate) fn facts(fleet: &Fleet) -> Vec<(String, Keys)> {
 }
 
 fn cluster(cluster: &Cluster, fleet: &Fleet) -> Keys {
-    let Cluster { name: _, region, pods_max, start_rate, reach, node_autoscaling } = cluster;
+    let Cluster { name: _, region, pods_max, start_rate, reach, node_autoscaling, storage } = cluster;
+    let ClusterStorage { witness, snapshot_class, snapshot_regions } = storage;
     let reach = match reach {
         Reach::Gateway(None) => "gateway".to_owned(),
         Reach::Gateway(Some(gateway)) => format!("gateway {}", service(gateway)),
         Reach::Pods => "pods".to_owned(),
     };
-    keys([
+    let mut all = keys([
         ("region", fleet.regions[region.at()].name.to_string()),
         ("podsMax", pods_max.to_string()),
         ("startRate", format!("{start_rate}/s")),
         ("reach", reach),
         ("nodeAutoscaling", node_autoscaling.to_string()),
+    ]);
+    if *storage != ClusterStorage::default() {
+        all.extend(keys([
+            ("witness", witness.clone()),
+            ("snapshots.class", snapshot_class.clone()),
+            ("snapshots.regions", regions(snapshot_regions, fleet)),
+        ]));
+    }
+    all
+}
+
+fn regions(all: &[RegionIx], fleet: &Fleet) -> String {
+    listed(all.iter().map(|region| &fleet.regions[region.at()].name))
+}
+
+fn time(time: &Millis) -> String {
+    format!("{} ms", time.0)
+}
+
+fn volume_keys(settings: &VolumeSettings, fleet: &Fleet) -> Keys {
+    let VolumeSettings {
+        replicas,
+        backup_location: BackupLocation { name, bucket, regions: stored_in },
+        backup_every,
+        keep_for,
+        loss_max,
+        failover_after,
+        lease,
+        copy_rate,
+        copy_timeout,
+    } = settings;
+    keys([
+        ("replicas", replicas.to_string()),
+        ("volumes.backupLocation.name", name.clone()),
+        ("volumes.backupLocation.bucket", bucket.clone()),
+        ("volumes.backupLocation.regions", regions(stored_in, fleet)),
+        ("volumes.backupEvery", time(backup_every)),
+        ("volumes.keepFor", time(keep_for)),
+        ("volumes.lossMax", time(loss_max)),
+        ("volumes.failoverAfter", time(failover_after)),
+        ("volumes.lease", time(lease)),
+        ("volumes.copyRate", format!("{copy_rate} B")),
+        ("volumes.copyTimeout", time(copy_timeout)),
     ])
 }
 
@@ -38,13 +85,14 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
         start_time,
         ready_timeout,
         scale_down_after,
+        stateful_set,
+        volumes,
     } = placement;
-    let time = |time: &Millis| format!("{} ms", time.0);
     let clusters = fleet.pools_of(index.into()).map(|pool| fleet.cluster_of(pool));
     let clusters = clusters.filter(|cluster| classes.iter().all(|class| fleet.permits(*class, cluster.region)));
     let mut all = keys([
         ("classes", listed(classes.iter().map(|class| fleet.class_name(*class)))),
-        ("target.deployment", deployment.to_string()),
+        (if *stateful_set { "target.statefulSet" } else { "target.deployment" }, deployment.to_string()),
         ("clusters", listed(clusters.map(|cluster| &cluster.name))),
         ("scaledBy", scaled_by.as_str().to_owned()),
         ("minReplicas", min_replicas.to_string()),
@@ -62,6 +110,7 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
             keys([("replicas", replicas.to_string()), ("safeToRunTwice", safe_to_run_twice.to_string())])
         }
     });
+    all.extend(volumes.iter().flat_map(|settings| volume_keys(settings, fleet)));
     all
 }
 

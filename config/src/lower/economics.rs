@@ -69,6 +69,8 @@ pub(super) fn lower(
             if doc.spec.overlap.is_none() {
                 parsed.overlap = default_overlap(fleet, *class);
             }
+            let mut with_volumes = fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some());
+            parsed.single_site |= with_volumes.any(|p| p.per_pod().is_some() && p.classes.contains(class));
             if !built.incomplete {
                 check_contradictions(doc, &parsed, fleet, &mut SpecReader(&doc.src, sink));
             }

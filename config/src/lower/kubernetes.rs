@@ -1,6 +1,7 @@
 //! Clusters and placements, and the pools and discovered endpoints that follow from them.
 
 mod placement;
+mod volumes;
 
 use super::economics::SpecReader;
 use super::{PartialFleet, SourcePosition, Table, Tables, name, names, placeholder_name};
@@ -27,7 +28,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     built.fleet.kubernetes.clusters = clusters;
     let table = Table::new("Cluster", names(&raw.clusters), raw);
     let declared: Vec<DeclaredPlacement> =
-        raw.placements.iter().filter_map(|doc| placement::read(doc, raw, &table, built, sink)).collect();
+        raw.placements.iter().filter_map(|doc| placement::read(doc, raw, (tables, &table), built, sink)).collect();
     built.incomplete |= declared.len() < raw.placements.len();
     if built.incomplete {
         return;
@@ -73,6 +74,7 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
         start_rate: spec.optional(&raw.start_rate, units::start_rate, "startRate").unwrap_or(START_RATE),
         reach: if by_pods { Reach::Pods } else { Reach::Gateway(gateway) },
         node_autoscaling: raw.node_autoscaling,
+        storage: volumes::storage(raw, tables, &mut spec),
         region: region?.into(),
     })
 }

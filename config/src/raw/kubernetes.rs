@@ -1,6 +1,6 @@
 //! The shape of `Cluster` and `Placement` documents.
 
-use super::{At, DurationText, LoadText, ShareText, StartRateText};
+use super::{At, DurationText, LoadText, ShareText, SizeText, StartRateText};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -21,6 +21,57 @@ pub(crate) struct ClusterSpec {
     /// Nodes are added on demand, so pods may be requested beyond the present nodes.
     #[serde(default)]
     pub(crate) node_autoscaling: bool,
+    /// The URL of the agent's `--witness` port, such as `https://10.1.0.9:8403`. With it, the volumes of other clusters
+    /// stay writable while no server is reachable.
+    pub(crate) witness: Option<At<String>>,
+    /// The cluster's volume snapshots.
+    pub(crate) snapshots: Option<SnapshotsSpec>,
+}
+
+/// The volume snapshots of a cluster.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct SnapshotsSpec {
+    /// A VolumeSnapshotClass. Planned moves between two clusters of one provider that both have this key use snapshots
+    /// instead of Velero, so each must be able to read the other's snapshots.
+    pub(crate) class: Option<At<String>>,
+    /// Every region in which the provider stores the snapshots, besides the cluster's own.
+    #[serde(default)]
+    pub(crate) regions: Vec<At<String>>,
+}
+
+/// How a workload's volumes are backed up and moved.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct VolumesSpec {
+    /// Where backups are stored.
+    pub(crate) backup_location: BackupLocationSpec,
+    /// Interval between scheduled backups. Defaults to 15min.
+    pub(crate) backup_every: Option<At<DurationText>>,
+    /// The longest period of writes that a failover may lose without a break-glass.
+    pub(crate) loss_max: At<DurationText>,
+    /// How long the cluster must be down before a failover. Defaults to 60s.
+    pub(crate) failover_after: Option<At<DurationText>>,
+    /// How long a node may write without a renewal. It must outlast a restart of `csi-gate`. Defaults to 30s.
+    pub(crate) lease: Option<At<DurationText>>,
+    /// How long Velero keeps each backup. Defaults to 7d.
+    pub(crate) keep_for: Option<At<DurationText>>,
+    /// The amount that a backup or restore copies per second, used for estimates. Defaults to 100 MB.
+    pub(crate) copy_rate: Option<At<SizeText>>,
+    /// Time allowed for one backup or restore. Defaults to 4h.
+    pub(crate) copy_timeout: Option<At<DurationText>>,
+}
+
+/// A Velero BackupStorageLocation.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct BackupLocationSpec {
+    /// Its name, which must be the same in every cluster.
+    pub(crate) name: At<String>,
+    /// Its bucket. Agents refuse a location that points to another one.
+    pub(crate) bucket: At<String>,
+    /// Every region in which the bucket stores data, replicas included. The class must permit them all.
+    pub(crate) regions: At<Vec<At<String>>>,
 }
 
 /// How proxies reach the pods of a cluster.
@@ -89,10 +140,12 @@ pub(crate) struct PlacementSpec {
     pub(crate) scale_down_after: Option<At<DurationText>>,
     /// For a worker: the `service/class` whose residency and priority apply.
     pub(crate) class: Option<At<String>>,
-    /// For a worker: total replicas across all clusters.
+    /// For a worker, or a workload with `volumes`: total replicas across all clusters.
     pub(crate) replicas: Option<At<u32>>,
     /// For a worker: replacements may start while the originals may still be running.
     pub(crate) safe_to_run_twice: Option<At<bool>>,
+    /// Moves the workload's PersistentVolumeClaims with it. It then runs in one cluster at a time.
+    pub(crate) volumes: Option<At<VolumesSpec>>,
 }
 
 /// The Kubernetes objects of a workload.
@@ -102,7 +155,9 @@ pub(crate) struct TargetSpec {
     /// Namespace of the objects.
     pub(crate) namespace: At<String>,
     /// Name of the Deployment.
-    pub(crate) deployment: At<String>,
+    pub(crate) deployment: Option<At<String>>,
+    /// Name of the StatefulSet, instead of `deployment`.
+    pub(crate) stateful_set: Option<At<String>>,
     /// The Service that selects the pods. Required except for workers.
     pub(crate) service: Option<At<String>>,
     /// Name or number of the Service's port; needed only if it has several.

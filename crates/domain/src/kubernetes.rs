@@ -4,6 +4,7 @@ use crate::fleet::{Endpoint, Fleet};
 use crate::ids::{ClassIx, ClusterIx, EndpointIx, Name, PlacementIx, PoolIx, RegionIx, ServiceIx};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
+use crate::volumes::{ClusterStorage, VolumeSettings};
 use std::fmt;
 
 /// The Kubernetes part of a fleet. Empty for a fleet of listed endpoints.
@@ -31,6 +32,7 @@ pub struct Cluster {
     pub reach: Reach,
     /// Pods may be requested beyond the capacity of the current nodes.
     pub node_autoscaling: bool,
+    pub storage: ClusterStorage,
 }
 
 /// How proxies reach the pods of a cluster.
@@ -83,6 +85,10 @@ pub struct Placement {
     pub ready_timeout: Millis,
     /// A surplus must last this long before the first step down.
     pub scale_down_after: Millis,
+    /// `deployment` names a StatefulSet.
+    pub stateful_set: bool,
+    /// Set if its volumes move with it.
+    pub volumes: Option<VolumeSettings>,
 }
 
 /// Determines how a workload is sized.
@@ -107,6 +113,12 @@ pub enum WorkloadRole {
 }
 
 impl Placement {
+    /// The Kubernetes kind of the workload.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        if self.stateful_set { "StatefulSet" } else { "Deployment" }
+    }
+
     /// The load that one pod may be given; none for a worker.
     #[must_use]
     pub fn per_pod(&self) -> Option<MilliRps> {
@@ -194,6 +206,12 @@ impl Fleet {
     #[must_use]
     pub fn pool_name(&self, pool: PoolIx) -> String {
         format!("{} in {}", self.placement_of(pool).name, self.cluster_of(pool).name)
+    }
+    /// The regions that store backups or snapshots of managed volumes, with repetitions.
+    pub fn storage_regions(&self) -> impl Iterator<Item = RegionIx> {
+        let volumes = self.kubernetes.placements.iter().filter_map(|placement| placement.volumes.as_ref());
+        let snapshots = self.kubernetes.clusters.iter().flat_map(|cluster| &cluster.storage.snapshot_regions);
+        volumes.flat_map(|settings| &settings.backup_location.regions).chain(snapshots).copied()
     }
     /// The priority of a workload: that of its most important class.
     #[must_use]

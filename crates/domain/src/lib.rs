@@ -15,6 +15,7 @@ pub mod fleet;
 pub mod ids;
 pub mod intent;
 pub mod kubernetes;
+pub mod lease;
 pub mod listener;
 pub mod market;
 pub mod mask;
@@ -31,6 +32,7 @@ pub mod time;
 pub mod units;
 pub mod upstream;
 pub mod verdict;
+pub mod volumes;
 
 pub use blocker::{CandidateRejection, FailoverBlocker};
 pub use cell::{Cell, CellView, Deny};
@@ -59,6 +61,7 @@ pub use kubernetes::{
     Backends, Cluster, DeploymentName, Kubernetes, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
     WorkloadRole,
 };
+pub use lease::LeaseTimes;
 pub use listener::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
 pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
 pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
@@ -88,3 +91,4 @@ pub use verdict::{
     Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,
     VoteKind, user_path_message,
 };
+pub use volumes::{BackupLocation, ClusterStorage, VolumeSettings, VolumeSite};

@@ -1,10 +1,11 @@
 //! Pods at run time: what cluster agents report, what the planner remembers, and what it decides.
 //! Only [`PoolAddresses`] is per pod, and the planner never sees it.
 
-use crate::ids::{ClassIx, GroupIx, PoolIx, RegionIx};
+use crate::ids::{ClassIx, GroupIx, PlacementIx, PoolIx, RegionIx};
 use crate::kubernetes::PoolKey;
 use crate::time::{Millis, Mono};
 use crate::units::PicoDollars;
+use crate::volumes::VolumeSite;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -42,6 +43,15 @@ pub struct PodView {
     pub in_flight: Vec<(ClassIx, RegionIx)>,
     /// The hourly cost of an instance, carbon included, in the regions whose prices are fresh. Sorted.
     pub prices: Vec<(RegionIx, PicoDollars)>,
+    /// The workloads with managed volumes whose holder is known. Sorted by placement.
+    pub volumes: Vec<VolumeSite>,
+}
+
+impl PodView {
+    #[must_use]
+    pub fn volume_site(&self, placement: PlacementIx) -> Option<&VolumeSite> {
+        self.volumes.binary_search_by_key(&placement, |site| site.placement).ok().map(|at| &self.volumes[at])
+    }
 }
 
 /// Whether a cluster can be observed.
@@ -243,10 +253,16 @@ pub enum PoolStatus {
     Paused,
     /// Its surplus is being removed step by step.
     ScalingDown,
+    /// It holds the workload's managed volumes.
+    HoldsVolumes,
+    /// Another cluster holds them.
+    NoVolumes,
+    /// The volumes should move here.
+    WantsVolumes,
 }
 impl PoolStatus {
     /// Every status, in the order of their numbers in records.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 18] = [
         Self::Steady,
         Self::Starting,
         Self::Stalled,
@@ -262,6 +278,9 @@ impl PoolStatus {
         Self::AwaitingBudget,
         Self::Paused,
         Self::ScalingDown,
+        Self::HoldsVolumes,
+        Self::NoVolumes,
+        Self::WantsVolumes,
     ];
 
     /// The name in tables and JSON.
@@ -283,6 +302,9 @@ impl PoolStatus {
             Self::AwaitingBudget => "awaiting_budget",
             Self::Paused => "paused",
             Self::ScalingDown => "scaling_down",
+            Self::HoldsVolumes => "holds_volumes",
+            Self::NoVolumes => "no_volumes",
+            Self::WantsVolumes => "wants_volumes",
         }
     }
 }

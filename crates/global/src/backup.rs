@@ -12,7 +12,9 @@ use tidegate_store::{Condition, Op, StoreError, Txn};
 
 /// Prefixes of the keys that a restore never overwrites. Locks are not among them, because servers take locks in an
 /// empty store too.
-const RECORDS: &[&str] = &[DATABASES, "cells/"];
+const RECORDS: &[&str] = &[DATABASES, VOLUMES, "cells/"];
+/// Key prefix of the records of managed volumes.
+pub const VOLUMES: &str = "volumes/";
 /// Present in a server's own store once it has used a separate global store. Any database record beside it is out of date.
 pub const MOVED: &str = "databases/moved";
 /// A new incarnation is the Unix time in this many milliseconds, so that it exceeds those that the backup never saw.
@@ -31,10 +33,10 @@ pub enum GlobalBackupError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Nothing was changed.
-    #[error("it holds no database record and no cells: check which store and prefix the servers use")]
+    #[error("it holds no record of databases, volumes or cells: check which store and prefix the servers use")]
     NoRecords,
     /// Nothing was changed.
-    #[error("the global store already holds database records or cells: restore into an unused prefix")]
+    #[error("the global store already holds records of databases, volumes or cells: restore into an unused prefix")]
     NotEmpty,
     /// Nothing was changed.
     #[error("it is from servers that use a separate global store: restore a file written by --backup-global")]

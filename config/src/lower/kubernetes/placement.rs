@@ -1,8 +1,8 @@
 //! Reads `Placement` documents, and merges those that share a Deployment.
 
 use super::super::economics::SpecReader;
-use super::super::{PartialFleet, Table, name};
-use super::{PODS_MAX, object_name, port};
+use super::super::{PartialFleet, Table, Tables, name};
+use super::{PODS_MAX, object_name, port, volumes};
 use crate::diagnostic::Sink;
 use crate::parse::suggestion;
 use crate::raw::{Doc, PlacementSpec, Raw, ScalerSpec};
@@ -25,7 +25,7 @@ pub(super) struct DeclaredPlacement<'a> {
 pub(super) fn read<'a>(
     doc: &'a Doc<PlacementSpec>,
     all: &Raw,
-    clusters: &Table,
+    (tables, clusters): (&Tables, &Table),
     built: &PartialFleet,
     sink: &mut Sink,
 ) -> Option<DeclaredPlacement<'a>> {
@@ -62,10 +62,9 @@ pub(super) fn read<'a>(
     let scale_down_after = spec.optional(&raw.scale_down_after, units::duration, "scaleDownAfter");
     let placement = Placement {
         name: doc.name.value.clone(),
-        deployment: DeploymentName {
-            namespace: object_name(&raw.target.namespace, "target.namespace", &mut spec),
-            name: object_name(&raw.target.deployment, "target.deployment", &mut spec),
-        },
+        deployment: target(doc, &mut spec),
+        stateful_set: raw.target.stateful_set.is_some(),
+        volumes: raw.volumes.as_ref().map(|volumes| volumes::settings(doc, volumes, tables, &mut spec)),
         role,
         scaled_by,
         min_replicas: raw.min_replicas.as_ref().map_or(0, |min| min.value),
@@ -76,10 +75,28 @@ pub(super) fn read<'a>(
         classes: vec![class?],
     };
     let clusters = permitted_clusters(doc, &placement, clusters, built, sink)?;
-    Some(DeclaredPlacement { doc, placement, clusters })
+    let declared = DeclaredPlacement { doc, placement, clusters };
+    if !built.incomplete {
+        volumes::check(&declared, fleet, &mut SpecReader(&doc.src, sink));
+    }
+    Some(declared)
 }
 
-fn line<T>(key: &Option<crate::raw::At<T>>) -> Option<usize> {
+fn target(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> DeploymentName {
+    let raw = &doc.spec.target;
+    let name = match (&raw.deployment, &raw.stateful_set) {
+        (Some(name), None) => object_name(name, "target.deployment", spec),
+        (None, Some(name)) => object_name(name, "target.statefulSet", spec),
+        _ => {
+            let hint = "write either `deployment` or `statefulSet`";
+            spec.error(&raw.namespace, "target", "must name exactly one workload", hint);
+            String::new()
+        }
+    };
+    DeploymentName { namespace: object_name(&raw.namespace, "target.namespace", spec), name }
+}
+
+pub(super) fn line<T>(key: &Option<crate::raw::At<T>>) -> Option<usize> {
     key.as_ref().map(|at| at.line)
 }
 
@@ -105,7 +122,8 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
 
 fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     let (raw, target) = (&doc.spec, &doc.spec.target);
-    for (key, line) in [("replicas", line(&raw.replicas)), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
+    let replicas = line(&raw.replicas).filter(|_| raw.volumes.is_none());
+    for (key, line) in [("replicas", replicas), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
         if let Some(line) = line {
             let hint = "remove it: a workload with traffic is sized by `perPod` and `minReplicas`";
             spec.1.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", hint);
@@ -118,7 +136,12 @@ fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
         spec.1.error(&doc.src, line, "spec.perPod", "missing or zero", hint);
     }
     if target.service.is_none() {
-        spec.error(&target.deployment, "target.service", "missing", "name the Service that selects the pods");
+        spec.error(
+            target.deployment.as_ref().unwrap_or(&target.namespace),
+            "target.service",
+            "missing",
+            "name the Service that selects the pods",
+        );
     }
     let service = ServicePort {
         namespace: target.namespace.value.clone(),
@@ -195,7 +218,10 @@ pub(super) fn merge<'a>(
     let mut merged: Vec<DeclaredPlacement> = Vec::new();
     for next in declared {
         let shares = |first: &&mut DeclaredPlacement| {
-            first.placement.deployment == next.placement.deployment && !first.clusters.is_disjoint(&next.clusters)
+            // The record of a workload's volumes is stored under its name, whatever its clusters.
+            let has_volumes = first.placement.volumes.is_some() && next.placement.volumes.is_some();
+            first.placement.deployment == next.placement.deployment
+                && (has_volumes || !first.clusters.is_disjoint(&next.clusters))
         };
         let Some(first) = merged.iter_mut().find(shares) else {
             merged.push(next);
@@ -204,8 +230,9 @@ pub(super) fn merge<'a>(
         match conflict(first, &next, fleet) {
             Some((what, hint)) => {
                 let (deployment, owner) = (&next.placement.deployment, &first.placement.name);
-                let what = format!("Deployment {deployment} is shared with `{owner}`, {what}");
-                sink.error(&next.doc.src, next.doc.spec.target.deployment.line, "spec.target.deployment", what, hint);
+                let what = format!("{} {deployment} is shared with `{owner}`, {what}", next.placement.kind());
+                let line = line(&next.doc.spec.target.deployment).unwrap_or(next.doc.name.line);
+                sink.error(&next.doc.src, line, "spec.target.deployment", what, hint);
             }
             None => {
                 first.placement.classes.extend(next.placement.classes);

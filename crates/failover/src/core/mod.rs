@@ -23,7 +23,8 @@ pub use facts::{
 pub use renew::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
 pub use request::{OperatorRequest, RequestDeclinedError};
 pub use table::{FailoverStage, FailoverTransition, FailoverTrigger, TRANSITIONS};
-pub use times::{FailoverLimits, LeaseTimes};
+pub use tidegate_domain::LeaseTimes;
+pub use times::FailoverLimits;
 pub use verdict::{Liveness, verdict};
 
 use elect::Election;

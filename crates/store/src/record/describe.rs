@@ -145,7 +145,9 @@ impl Event {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }
             EventKind::ProberJoined { vantage } => format!("vantage {vantage} joined with its join token"),
-            EventKind::DatabaseCommand { database: _, command } => format!("{who} requested {command}"),
+            EventKind::DatabaseCommand { command, .. } | EventKind::VolumeCommand { command, .. } => {
+                format!("{who} requested {command}")
+            }
             EventKind::CellChanged { message } => message.clone(),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),

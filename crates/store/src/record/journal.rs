@@ -242,6 +242,11 @@ pub enum EventKind {
         /// The command as a noun phrase, such as `a switchover of payroll to pg-b`.
         command: String,
     },
+    /// An operator requested a move of volumes. A rejection may still follow.
+    VolumeCommand {
+        workload: String,
+        command: String,
+    },
     /// A join token was given to a new prober.
     ProberInvited {
         vantage: Name,
@@ -508,6 +513,9 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
             Kind::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
         }
         EventKind::ProberJoined { vantage } => Kind::ProberJoined(vantage.to_string()),
+        EventKind::VolumeCommand { workload, command } => {
+            Kind::VolumeCommand(w::VolumeCommand { workload: workload.clone(), command: command.clone() })
+        }
         EventKind::DatabaseCommand { database, command } => {
             Kind::DatabaseCommand(w::DatabaseCommand { database: database.clone(), command: command.clone() })
         }
@@ -575,6 +583,7 @@ fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             EventKind::ProberInvited { vantage: parse("Event.vantage", vantage)?, until: Wall(until) }
         }
         Kind::ProberJoined(vantage) => EventKind::ProberJoined { vantage: parse("Event.vantage", vantage)? },
+        Kind::VolumeCommand(w::VolumeCommand { workload, command }) => EventKind::VolumeCommand { workload, command },
         Kind::DatabaseCommand(w::DatabaseCommand { database, command }) => {
             EventKind::DatabaseCommand { database, command }
         }

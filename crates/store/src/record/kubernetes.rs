@@ -2,22 +2,27 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, required, values};
 use tidegate_domain::{
-    ClassIx, Cluster, ClusterObservation, DeploymentName, Kubernetes, Mono, PicoDollars, Placement, PodPool, PodView,
-    PoolObservation, PoolProblem, PoolReport, PoolState, PoolStatus, ProblemKind, Reach, RegionIx, Replicas, Scaler,
-    ServicePort, WorkloadRole,
+    BackupLocation, ClassIx, Cluster, ClusterObservation, ClusterStorage, DeploymentName, Kubernetes, Mono,
+    PicoDollars, Placement, PodPool, PodView, PoolObservation, PoolProblem, PoolReport, PoolState, PoolStatus,
+    ProblemKind, Reach, RegionIx, Replicas, Scaler, ServicePort, VolumeSettings, VolumeSite, WorkloadRole,
 };
 use tidegate_proto::record as w;
 
 mirror! {
     Kubernetes => w::Kubernetes { clusters, placements, pools }
-    Cluster => w::Cluster { name, region, pods_max, start_rate, node_autoscaling; reach }
+    Cluster => w::Cluster { name, region, pods_max, start_rate, node_autoscaling, storage; reach }
+    ClusterStorage => w::ClusterStorage { witness, snapshot_class, snapshot_regions }
+    BackupLocation => w::BackupLocation { name, bucket, regions }
+    VolumeSettings => w::VolumeSettings { replicas, backup_every, keep_for, loss_max, failover_after, lease, copy_rate,
+        copy_timeout; backup_location }
+    VolumeSite => w::VolumeSite { placement, holder, bytes, stopped }
     ServicePort => w::ServicePort { namespace, name, port }
     DeploymentName => w::DeploymentName { namespace, name }
     Placement => w::Placement { name, classes, scaled_by, min_replicas, move_within, start_time, ready_timeout,
-        scale_down_after; deployment, role }
+        scale_down_after, stateful_set, volumes; deployment, role }
     PodPool => w::PodPool { placement, cluster, endpoint }
     PodView => w::PodView { clusters, pools, plan_acknowledged, measured_groups, silent_groups, receiving, in_flight,
-        prices }
+        prices, volumes }
     ClusterObservation => w::ClusterObservation { age, api_error }
     PoolObservation => w::PoolObservation { fresh, replicas, ready, running, has_address, node_headroom, replicas_max,
         disruptions_allowed, autoscaler_min, has_volume_claims, problems }
@@ -38,7 +43,9 @@ values! {
     (RegionIx, PicoDollars) => w::RegionPrice,
         |(region, price)| w::RegionPrice { region: region.to_wire(), price: price.to_wire() },
         |field, v| Ok((parse(field, v.region)?, parse(field, v.price)?));
-    // These two are omitted while empty, so that the records of a fleet without clusters keep their bytes.
+    // These are omitted while empty, so that the records of a fleet that does not use them keep their bytes.
+    ClusterStorage => Option<w::ClusterStorage>, |v| (*v != Self::default()).then(|| v.to_wire()),
+        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
     Kubernetes => Option<w::Kubernetes>, |v| (*v != Self::default()).then(|| v.to_wire()),
         |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
     PodView => Option<w::PodView>, |v| (*v != Self::default()).then(|| v.to_wire()),

@@ -23,13 +23,23 @@ fn with_clusters() -> Fleet {
         start_time: Millis(0),
         ready_timeout: Millis(0),
         scale_down_after: Millis(0),
+        stateful_set: false,
+        volumes: None,
     });
     let clusters = [(AWS_DE, Reach::Pods), (AZURE_NL, Reach::Gateway(None)), (GCP_BE, Reach::Pods)];
     for (i, (region, reach)) in clusters.into_iter().enumerate() {
         let (name, endpoint) = (Name::new(&format!("c{i}")).unwrap(), Some(fleet.endpoints.len().into()));
         let (service, host) = (ServiceIx(0), String::new());
         fleet.endpoints.push(Endpoint { name: name.clone(), service, region, host, port: 0 });
-        let cluster = Cluster { name, region, pods_max: 100, start_rate: 20, reach, node_autoscaling: false };
+        let cluster = Cluster {
+            name,
+            region,
+            pods_max: 100,
+            start_rate: 20,
+            reach,
+            node_autoscaling: false,
+            storage: Default::default(),
+        };
         fleet.kubernetes.clusters.push(cluster);
         fleet.kubernetes.pools.push(PodPool { placement: PlacementIx(0), cluster: i.into(), endpoint });
     }

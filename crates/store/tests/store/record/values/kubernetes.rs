@@ -29,6 +29,8 @@ impl Draw {
             start_time: self.millis(),
             ready_timeout: self.millis(),
             scale_down_after: self.millis(),
+            stateful_set: false,
+            volumes: None,
         }
     }
     fn observation(&mut self) -> PoolObservation {
@@ -55,6 +57,7 @@ impl Draw {
             start_rate: self.u32(),
             reach: if self.bit() { Reach::Pods } else { Reach::Gateway(self.some(Draw::service_port)) },
             node_autoscaling: self.bit(),
+            storage: ClusterStorage::default(),
         };
         let pool = PodPool {
             placement: PlacementIx(self.u32()),
@@ -74,6 +77,7 @@ impl Draw {
             receiving: self.list(|d| (d.class(), d.region())),
             in_flight: self.list(|d| (d.class(), d.region())),
             prices: self.list(|d| (d.region(), d.money())),
+            volumes: Vec::new(),
         };
         Observations { pods, ..Observations::default() }
     }

@@ -1,0 +1,159 @@
+//! Reads the keys for managed volumes, and checks that every copy of the data stays in a permitted country.
+
+use super::super::Tables;
+use super::super::economics::SpecReader;
+use super::placement::{DeclaredPlacement, line};
+use super::{PODS_MAX, is_label, object_name};
+use crate::raw::{At, ClusterSpec, Doc, DurationText, PlacementSpec, VolumesSpec};
+use crate::units;
+use std::collections::BTreeSet;
+use tidegate_domain::{BackupLocation, Bps, ClusterStorage, Fleet, Millis, RegionIx, Scaler, VolumeSettings};
+
+const SECOND: Millis = Millis(1_000);
+const BACKUP_EVERY: Millis = Millis(900_000);
+const FAILOVER_AFTER: Millis = Millis(60_000);
+const LEASE: Millis = Millis(30_000);
+const LEASE_MIN: Millis = Millis(2_000);
+const KEEP_FOR: Millis = Millis(7 * 24 * Millis::HOUR.0);
+const COPY_RATE: u64 = 100 << 20;
+const COPY_TIMEOUT: Millis = Millis(4 * Millis::HOUR.0);
+
+pub(super) fn storage(raw: &ClusterSpec, tables: &Tables, spec: &mut SpecReader) -> ClusterStorage {
+    if let Some(url) = raw.witness.as_ref().filter(|url| !is_url(&url.value)) {
+        let what = format!("`{}` is not a URL with a host and a port", url.value.escape_debug());
+        spec.error(url, "witness", &what, "write https://HOST:PORT, with the port of the agent's --witness");
+    }
+    let (class, listed) = raw.snapshots.as_ref().map_or((None, &[][..]), |s| (s.class.as_ref(), &s.regions));
+    ClusterStorage {
+        witness: raw.witness.as_ref().map(|url| url.value.clone()).unwrap_or_default(),
+        snapshot_class: class.map(|name| object_name(name, "snapshots.class", spec)).unwrap_or_default(),
+        snapshot_regions: regions(listed, "spec.snapshots.regions", tables, spec),
+    }
+}
+
+fn is_url(text: &str) -> bool {
+    let address = text.strip_prefix("https://").or(text.strip_prefix("http://"));
+    address.and_then(|address| address.rsplit_once(':')).is_some_and(|(host, port)| {
+        let is_host = host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-:[]".contains(&b));
+        is_host && !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
+    })
+}
+
+fn regions(names: &[At<String>], key: &str, tables: &Tables, spec: &mut SpecReader) -> Vec<RegionIx> {
+    let found: BTreeSet<usize> = names.iter().filter_map(|name| tables.regions.at(name, spec.0, key, spec.1)).collect();
+    found.into_iter().map(RegionIx::from).collect()
+}
+
+pub(super) fn settings(
+    doc: &Doc<PlacementSpec>,
+    at: &At<VolumesSpec>,
+    tables: &Tables,
+    spec: &mut SpecReader,
+) -> VolumeSettings {
+    let (raw, location) = (&at.value, &at.value.backup_location);
+    let replicas = doc.spec.replicas.as_ref().map(|at| at.value).filter(|count| (1..=PODS_MAX).contains(count));
+    if replicas.is_none() {
+        spec.error(at, "replicas", "missing or out of range", "write the number of pods that the workload runs");
+    }
+    if location.regions.value.is_empty() {
+        let hint = "list every region in which the bucket stores data";
+        spec.error(&location.regions, "volumes.backupLocation.regions", "is empty", hint);
+    }
+    if location.bucket.value.is_empty() || !location.bucket.value.bytes().all(|b| b.is_ascii_graphic() && b != b'/') {
+        let hint = "write the location's `spec.objectStorage.bucket`, without a scheme or a path";
+        spec.error(&location.bucket, "volumes.backupLocation.bucket", "is not a bucket's name", hint);
+    }
+    let copy_rate = spec.optional(&raw.copy_rate, units::size, "volumes.copyRate").unwrap_or(COPY_RATE);
+    if let Some(rate) = raw.copy_rate.as_ref().filter(|_| copy_rate == 0) {
+        spec.error(rate, "volumes.copyRate", "is zero", "write the amount per second, such as 100 MB");
+    }
+    let mut time = |text: &Option<At<DurationText>>, key: &str, least: Millis, default: Millis| {
+        let key = format!("volumes.{key}");
+        let value = spec.optional(text, units::duration, &key).unwrap_or(default);
+        if let Some(text) = text.as_ref().filter(|_| value < least) {
+            spec.error(text, &key, "is too short", &format!("write {}s or more", least.0 / 1_000));
+        }
+        value
+    };
+    VolumeSettings {
+        backup_every: time(&raw.backup_every, "backupEvery", SECOND, BACKUP_EVERY),
+        failover_after: time(&raw.failover_after, "failoverAfter", SECOND, FAILOVER_AFTER),
+        lease: time(&raw.lease, "lease", LEASE_MIN, LEASE),
+        keep_for: time(&raw.keep_for, "keepFor", SECOND, KEEP_FOR),
+        copy_timeout: time(&raw.copy_timeout, "copyTimeout", SECOND, COPY_TIMEOUT),
+        loss_max: spec.read(&raw.loss_max, units::duration, "volumes.lossMax"),
+        backup_location: BackupLocation {
+            name: object_name(&location.name, "volumes.backupLocation.name", spec),
+            bucket: location.bucket.value.clone(),
+            regions: regions(&location.regions.value, "spec.volumes.backupLocation.regions", tables, spec),
+        },
+        replicas: replicas.unwrap_or(1),
+        copy_rate,
+    }
+}
+
+/// Checks a placement with volumes against its other keys and the rest of the fleet.
+pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut SpecReader) {
+    let (raw, placement) = (&declared.doc.spec, &declared.placement);
+    let (Some(at), Some(settings)) = (&raw.volumes, &placement.volumes) else { return };
+    let unused = [
+        ("standby", line(&raw.standby)),
+        ("minReplicas", line(&raw.min_replicas)),
+        ("moveWithin", line(&raw.move_within)),
+        ("safeToRunTwice", line(&raw.safe_to_run_twice)),
+    ];
+    for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
+        let what = "does not apply with `volumes`, because the workload runs in one cluster at a time";
+        spec.1.error(spec.0, line, &format!("spec.{key}"), what, "remove it");
+    }
+    if placement.scaled_by != Scaler::Tidegate {
+        spec.error(at, "scaledBy", "a move of volumes must stop and start the pods", "write `scaledBy: tidegate`");
+    }
+    if placement.deployment.name.len() > 63 || !placement.deployment.name.split('.').all(is_label) {
+        spec.error(at, "target", "the workload's name must fit in a label", "use at most 63 characters");
+    }
+    let class = &fleet.classes[placement.classes[0].at()];
+    if placement.per_pod().is_some() && (class.provider_share_max < Bps::FULL || fleet.rules.min_serving_regions > 1) {
+        let hint = "remove the class's `providerShareMax`, and set `minRegionsOn: 1`";
+        spec.error(at, "volumes", "one cluster serves all requests, but the class must be spread", hint);
+    }
+    let least = settings.backup_every.0.saturating_add(settings.failover_after.0).saturating_add(settings.lease.0);
+    if settings.loss_max.0 <= least {
+        let what = format!("a failover can lose more than {}, so it may need a break-glass", Millis(least));
+        let hint = "allow for `backupEvery`, `failoverAfter`, `lease` and the duration of a backup";
+        spec.1.warn(spec.0, at.value.loss_max.line, "spec.volumes.lossMax", what, hint);
+    }
+    if let Some(keep) = at.value.keep_for.as_ref().filter(|_| settings.keep_for <= settings.backup_every) {
+        spec.error(keep, "volumes.keepFor", "each backup would expire before the next", "exceed `backupEvery`");
+    }
+    check_clusters(declared, at, settings, fleet, spec);
+}
+
+fn check_clusters(
+    declared: &DeclaredPlacement,
+    at: &At<VolumesSpec>,
+    settings: &VolumeSettings,
+    fleet: &Fleet,
+    spec: &mut SpecReader,
+) {
+    let class = declared.placement.classes[0];
+    let forbidden = |regions: &[RegionIx]| {
+        let region = &fleet.regions[regions.iter().find(|region| !fleet.permits(class, **region))?.at()];
+        Some(format!("`{}` ({}), which {} forbids", region.name, region.jurisdiction, fleet.class_name(class)))
+    };
+    if let Some(place) = forbidden(&settings.backup_location.regions) {
+        let (what, hint) = (format!("backups would be stored in {place}"), "use a bucket in a permitted country");
+        spec.error(&at.value.backup_location.regions, "volumes.backupLocation.regions", &what, hint);
+    }
+    for cluster in declared.clusters.iter().map(|i| &fleet.kubernetes.clusters[*i]) {
+        let name = &cluster.name;
+        if let Some(place) = forbidden(&cluster.storage.snapshot_regions) {
+            let hint = "store its snapshots in a permitted country, or list only the other clusters in `clusters`";
+            spec.error(at, "clusters", &format!("cluster `{name}` stores snapshots in {place}"), hint);
+        }
+        if cluster.storage.witness.is_empty() && declared.clusters.len() > 1 {
+            let what = format!("cluster `{name}` has no `witness`, so an outage of all servers may stop the writer");
+            spec.1.warn(spec.0, at.line, "spec.volumes", what, "set `witness` in the Cluster");
+        }
+    }
+}

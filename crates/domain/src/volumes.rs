@@ -1,0 +1,73 @@
+//! Workloads whose volumes move with them: their configuration, and what the planner knows about them.
+
+use crate::ids::{PlacementIx, PoolIx, RegionIx};
+use crate::time::Millis;
+
+/// The rules for moving a workload's volumes. Such a workload runs in one cluster at a time, its *holder*.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeSettings {
+    /// Replicas in the holder.
+    pub replicas: u32,
+    pub backup_location: BackupLocation,
+    /// Interval between the starts of scheduled backups.
+    pub backup_every: Millis,
+    /// How long Velero keeps a backup.
+    pub keep_for: Millis,
+    /// The longest period of writes that a failover may lose without a break-glass.
+    pub loss_max: Millis,
+    /// How long the holder must be down before a failover.
+    pub failover_after: Millis,
+    /// How long a node may write on one renewal.
+    pub lease: Millis,
+    /// Bytes per second of a backup or restore. Must be positive. Used in estimates only.
+    pub copy_rate: u64,
+    /// Time allowed for one backup or restore.
+    pub copy_timeout: Millis,
+}
+
+impl VolumeSettings {
+    /// The estimated duration of one backup or restore.
+    #[must_use]
+    pub fn copy_time(&self, bytes: u64) -> Millis {
+        Millis(bytes.saturating_mul(1_000).div_ceil(self.copy_rate.max(1)))
+    }
+
+    /// The estimated duration of a planned move: two backups and a restore. The second backup uploads only changes,
+    /// but may have to read everything to find them.
+    #[must_use]
+    pub fn move_time(&self, bytes: u64) -> Millis {
+        Millis(self.copy_time(bytes).0.saturating_mul(3))
+    }
+}
+
+/// A Velero BackupStorageLocation that has the same name in every cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupLocation {
+    pub name: String,
+    pub bucket: String,
+    /// Every region in which the bucket stores data. Never empty.
+    pub regions: Vec<RegionIx>,
+}
+
+/// A cluster's settings for managed volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterStorage {
+    /// The URL at which the nodes of other clusters reach its agent. Empty if they cannot.
+    pub witness: String,
+    /// Its VolumeSnapshotClass for moves within the provider. If empty, those use Velero too.
+    pub snapshot_class: String,
+    /// The regions in which its snapshots are stored, besides its own.
+    pub snapshot_regions: Vec<RegionIx>,
+}
+
+/// Where a workload's volumes are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VolumeSite {
+    pub placement: PlacementIx,
+    /// The only pool that may get traffic.
+    pub holder: PoolIx,
+    /// The size of all claims.
+    pub bytes: u64,
+    /// The holder's pods are stopped for a move, or have not become ready after one.
+    pub stopped: bool,
+}

@@ -1,0 +1,171 @@
+//! Decides whether a move or failover may begin, and estimates it.
+
+use crate::facts::Facts;
+use crate::record::{Backup, Cause, Claim, Migration, Phase, VolumeRecord};
+use tidegate_domain::{Millis, Wall};
+
+/// A request to change the holder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Request {
+    /// Moves the volumes without losing a write.
+    Move { to: String, cause: Cause },
+    /// Restores the newest backup. `accept_loss` is a break-glass that replaces the configured bound.
+    Failover { to: String, cause: Cause, accept_loss: Option<Millis> },
+    /// Abandons the migration, and restarts the source.
+    Abort { cause: Cause },
+}
+
+/// What a migration is expected to take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Estimate {
+    pub duration: Millis,
+    /// The part of `duration` in which nothing can be written.
+    pub write_pause: Millis,
+    /// The period of writes that may be lost.
+    pub loss: Millis,
+}
+
+/// Estimates the migration of `record`, which has just begun. Starting and stopping pods is not included.
+#[must_use]
+pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
+    let (settings, bytes) = (&facts.settings, record.bytes());
+    let copy = settings.copy_time(bytes).0;
+    if record.migration.as_ref().is_none_or(|migration| migration.loss_max_ms.is_none()) {
+        let write_pause = Millis(copy.saturating_mul(2));
+        return Estimate { duration: settings.move_time(bytes), write_pause, loss: Millis(0) };
+    }
+    let duration = Millis(record.fence.wait().0.saturating_add(copy));
+    let newest = record.backups_in(&settings.backup_location.bucket).next();
+    let loss = newest.map(|backup| expected_loss(record, backup, facts)).unwrap_or_default();
+    Estimate { duration, write_pause: duration, loss }
+}
+
+/// The holder may write until the fence is proven.
+fn expected_loss(record: &VolumeRecord, backup: &Backup, facts: &Facts) -> Millis {
+    facts.wall + record.fence.wait() - Wall(backup.point_ms)
+}
+
+/// The first cluster that could take over if the holder failed now, or the reason why none could.
+pub fn failover_outlook(record: &VolumeRecord, facts: &Facts) -> Result<String, String> {
+    let later = Facts { wall: facts.wall + facts.settings.failover_after, ..facts.clone() };
+    let others = facts.clusters.keys().filter(|name| **name != record.holder && facts.permits(name));
+    let results: Vec<_> = others.map(|to| failover(record, &later, to, &Cause::Outage, None).map(|m| m.to)).collect();
+    let best = results.iter().find(|result| result.is_ok()).or(results.first());
+    best.cloned().unwrap_or_else(|| Err("no other cluster is permitted; add one".to_owned()))
+}
+
+pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> Result<Migration, String> {
+    let from = &record.holder;
+    let provider = |name: &str| facts.clusters.get(name).filter(|c| !c.snapshot_class.is_empty()).map(|c| &c.provider);
+    let snapshots = provider(from).is_some() && provider(from) == provider(to);
+    check(record, facts, to, &record.claims, snapshots)?;
+    let Some((_, source)) = facts.report(from) else {
+        return Err(format!(
+            "cluster {from} is not reporting, so it cannot take a final backup; wait for it, or use --failover"
+        ));
+    };
+    match [&source.problem, &source.backup_problem][..if snapshots { 1 } else { 2 }].iter().find(|p| !p.is_empty()) {
+        Some(problem) => Err(format!("cluster {from}: {problem}")),
+        None => Ok(Migration { snapshots, ..migration(record, facts, to, cause) }),
+    }
+}
+
+pub(crate) fn failover(
+    record: &VolumeRecord,
+    facts: &Facts,
+    to: &str,
+    cause: &Cause,
+    accept_loss: Option<Millis>,
+) -> Result<Migration, String> {
+    let newest = record.backups_in(&facts.settings.backup_location.bucket).next();
+    check(record, facts, to, newest.map_or(&record.claims, |backup| &backup.claims), false)?;
+    let newest = newest.ok_or("no backup has completed yet, so there is nothing to restore")?;
+    let counted = &record.fence.counted;
+    if !counted.is_empty() && counted.iter().all(|witness| facts.report(witness).is_none()) {
+        let names = Vec::from_iter(counted.iter().map(String::as_str)).join(" or ");
+        return Err(format!("the fence cannot be proven until the agent of {names} reports"));
+    }
+    let (loss, allowed) = (expected_loss(record, newest, facts), accept_loss.unwrap_or(facts.settings.loss_max));
+    if loss > allowed {
+        return Err(too_much_loss(loss, allowed));
+    }
+    Ok(Migration { loss_max_ms: Some(allowed.0), ..migration(record, facts, to, cause) })
+}
+
+pub(crate) fn too_much_loss(loss: Millis, allowed: Millis) -> String {
+    format!(
+        "a failover could lose {loss} of writes, and only {allowed} is allowed; an admin can accept more with --failover --accept-loss"
+    )
+}
+
+fn migration(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> Migration {
+    Migration {
+        from: record.holder.clone(),
+        to: to.to_owned(),
+        cause: cause.clone(),
+        loss_max_ms: None,
+        snapshots: false,
+        began_ms: facts.wall.0,
+        stopped_ms: None,
+        fenced_ms: None,
+        source: None,
+        loss_ms: None,
+        copy_ms: 0,
+    }
+}
+
+/// The conditions of every migration. No break-glass overrides them.
+fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snapshots: bool) -> Result<(), String> {
+    if let Some(running) = record.migration.as_ref().filter(|_| record.phase < Phase::Starting) {
+        return Err(format!("a move to {} is in progress; wait for it, or use --abort", running.to));
+    }
+    let Some(target) = facts.clusters.get(to) else {
+        let known = Vec::from_iter(facts.clusters.keys().map(String::as_str).filter(|name| facts.permits(name)));
+        return Err(format!("`{}` is not a cluster of this workload; it has {}", to.escape_debug(), known.join(", ")));
+    };
+    if to == record.holder {
+        return Err(format!("cluster {to} already holds the volumes"));
+    }
+    if let Some(why) = forbidden(facts, to, snapshots).or_else(|| target.closed.clone()) {
+        return Err(why);
+    }
+    if let Some(why) = record.immovable() {
+        return Err(why);
+    }
+    let Some((workload, report)) = facts.report(to) else {
+        return Err(format!("cluster {to} is not reporting its volumes; see `tidegate clusters`"));
+    };
+    if let Some(claim) = claims.iter().find(|claim| !report.storage_classes.contains(&claim.storage_class)) {
+        let (name, class) = (&claim.name, &claim.storage_class);
+        return Err(format!("cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there"));
+    }
+    let pinned = workload.claims.iter().find(|claim| !claim.pinned.is_empty());
+    let pinned = pinned.map(|claim| format!("claim {} {}", claim.name, claim.pinned));
+    let problems = [report.problem.clone(), if snapshots { String::new() } else { report.backup_problem.clone() }];
+    match problems.into_iter().chain(pinned).find(|problem| !problem.is_empty()) {
+        Some(problem) => Err(format!("cluster {to}: {problem}")),
+        None => Ok(()),
+    }
+}
+
+/// Why residency forbids a migration to `to`, if it does (I6).
+pub(crate) fn forbidden(facts: &Facts, to: &str, snapshots: bool) -> Option<String> {
+    let cluster = (!facts.permits(to)).then(|| format!("residency forbids cluster {to} or its snapshots"));
+    cluster.or_else(|| facts.bucket_forbidden.clone().filter(|_| !snapshots))
+}
+
+impl VolumeRecord {
+    /// Why the volumes cannot be moved to any cluster, if there is a reason.
+    #[must_use]
+    pub fn immovable(&self) -> Option<String> {
+        if let Some(claim) = self.claims.iter().find(|claim| !claim.pinned.is_empty()) {
+            let (name, why) = (&claim.name, &claim.pinned);
+            return Some(format!("claim {name} {why}, so the workload is pinned and needs a standby instead"));
+        }
+        if self.claims.is_empty() {
+            return Some(format!("the workload has no claim in cluster {}", self.holder));
+        }
+        let (node, holder) = (self.fence.unfenced.first()?, &self.holder);
+        Some(format!("node {node} of {holder} runs a pod without a lease, so it cannot be fenced; run csi-gate there"))
+    }
+}

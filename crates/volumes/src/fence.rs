@@ -1,0 +1,110 @@
+//! The leases that nodes may hold, and the proof that they have all ended.
+
+use crate::facts::Facts;
+use crate::record::VolumeRecord;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{LeaseTimes, Millis};
+use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
+
+/// Stands for sessions whose names are not known. Nobody releases it, so only waiting proves the fence.
+pub(crate) const UNKNOWN_SESSIONS: &str = "*";
+/// Beyond this many, sessions are replaced by [`UNKNOWN_SESSIONS`].
+const SESSIONS_MAX: usize = 256;
+
+/// Everything under which the holder's nodes may be writing. It starts anew only with another holder.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Fence {
+    /// The sessions that were granted a lease and have not been released, as `NODE/ID`.
+    pub sessions: BTreeSet<String>,
+    /// The duration of new leases.
+    pub lease_ms: u64,
+    /// The longest duration that was ever granted.
+    pub longest_ms: u64,
+    /// The witnesses of new leases, with their URLs.
+    pub witnesses: BTreeMap<String, String>,
+    /// The witnesses of every lease that had any. Sealing one of them ends all confirmations.
+    pub counted: BTreeSet<String>,
+    /// Nodes that ran a pod without a session, and so may write whatever the leases say.
+    pub unfenced: Vec<String>,
+}
+
+/// Why no lease was granted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LeaseError {
+    /// The node must stop the writer.
+    #[error("{0}")]
+    Denied(String),
+    /// Nothing is known about the lease. Nothing was changed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl Fence {
+    /// Follows the configuration, as far as earlier leases can still be fenced (rule 6).
+    pub(crate) fn configure(&mut self, facts: &Facts, holder: &str) {
+        self.lease_ms = facts.settings.lease.0;
+        self.longest_ms = self.longest_ms.max(self.lease_ms);
+        let wanted = facts.witnesses(holder);
+        let counts = |name: &&String| self.counted.is_empty() || self.counted.contains(*name);
+        let counted: BTreeSet<String> = wanted.keys().filter(counts).cloned().collect();
+        if !counted.is_empty() {
+            (self.witnesses, self.counted) = (wanted, counted);
+        }
+    }
+
+    /// Notes which of the nodes that run pods have no session.
+    pub(crate) fn observe(&mut self, writer_nodes: &[String]) {
+        let has_session = |node: &str| self.sessions.iter().any(|session| session.split('/').next() == Some(node));
+        self.unfenced = writer_nodes.iter().filter(|node| !has_session(node)).cloned().collect();
+    }
+
+    /// The time after which a lease that can be neither renewed nor confirmed has ended.
+    #[must_use]
+    pub fn wait(&self) -> Millis {
+        LeaseTimes { lease: Millis(self.longest_ms), ..LeaseTimes::DEFAULT }.wait()
+    }
+}
+
+impl VolumeRecord {
+    /// Grants a lease (rules 2 and 3). If the session is new, also returns the record that must be stored first.
+    pub fn renew(&self, incarnation: u64, request: &LeaseRequest) -> Result<(LeaseGrant, Option<Self>), LeaseError> {
+        let LeaseRequest { cluster, workload, epoch, session, unprotected } = request;
+        if incarnation != self.incarnation {
+            let why = format!("the store was restored, and not every cluster of {workload} has reported yet");
+            return Err(LeaseError::Unavailable(why));
+        }
+        let why = if *cluster != self.holder {
+            format!("cluster {} holds the volumes of {workload}", self.holder)
+        } else if *epoch != self.epoch || self.holder_epoch != self.epoch {
+            format!("epoch {epoch} of {workload} may not be written; the current epoch is {}", self.epoch)
+        } else {
+            // The node may never get this answer, and then has no deadline.
+            let next = (!unprotected && !self.fence.sessions.contains(session)).then(|| {
+                let mut next = self.clone();
+                if next.fence.sessions.len() >= SESSIONS_MAX {
+                    next.fence.sessions = [UNKNOWN_SESSIONS.to_owned()].into();
+                }
+                next.fence.sessions.insert(session.clone());
+                next
+            });
+            let witnesses = self.fence.witnesses.clone().into_iter().collect();
+            return Ok((LeaseGrant { lease_ms: self.fence.lease_ms, witnesses }, next));
+        };
+        Err(LeaseError::Denied(format!("{why}. See `tidegate volumes`")))
+    }
+
+    /// The record without this session, or `None` if it has no such session.
+    #[must_use]
+    pub fn release(&self, request: &LeaseRequest) -> Option<Self> {
+        let mut next = self.clone();
+        let is_own = request.cluster == self.holder && request.session != UNKNOWN_SESSIONS;
+        (is_own && next.fence.sessions.remove(&request.session)).then_some(next)
+    }
+
+    /// Whether no lease of an earlier epoch can be extended any more.
+    pub(crate) fn is_sealed(&self, facts: &Facts) -> bool {
+        let is_sealed = |name: &String| facts.report(name).is_some_and(|(_, report)| report.epoch >= self.epoch);
+        self.fence.counted.is_empty() || self.fence.counted.iter().any(is_sealed)
+    }
+}

@@ -1,0 +1,26 @@
+//! Moves a workload's volumes between clusters, so that only one cluster can write them (I18). See
+//! `docs/concepts/volumes.md`, whose rules the code cites by number.
+//!
+//! A [`Coordinator`] turns a [`VolumeRecord`] and the current [`Facts`] into the next record. Only once that is stored
+//! do agents get a new [`order`]. Nodes write under a [`NodeLease`], which servers grant from the record.
+
+mod adopt;
+mod checks;
+mod coordinator;
+mod facts;
+mod fence;
+pub mod marks;
+mod node;
+mod order;
+mod record;
+mod store;
+
+pub use checks::{Estimate, Request, estimate, failover_outlook};
+pub use coordinator::{Coordinator, Step};
+pub use facts::{Advice, ClusterFacts, Facts};
+pub use fence::{Fence, LeaseError};
+pub use node::NodeLease;
+pub use order::order;
+pub use record::{Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
+pub use store::{LOCK_PREFIX, RecordStore, Stored};
+pub use tidegate_proto::v1::WorkloadReport;

@@ -1,0 +1,37 @@
+//! A node's lease on the volumes of one workload.
+
+use tidegate_domain::{LeaseTimes, Millis, Mono};
+
+/// The lease of one session. Times are those of the node's own clock, which must keep running during suspend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct NodeLease {
+    until: Mono,
+    duration: Millis,
+}
+
+impl NodeLease {
+    /// Applies a server's grant. `sent` is from before the request.
+    pub fn grant(&mut self, sent: Mono, duration: Millis) {
+        (self.until, self.duration) = (self.until.max(sent + duration), duration);
+    }
+
+    /// Applies confirmations from all witnesses, of which there must be at least one. `sent` is from before the first
+    /// request. They extend a valid lease, but never revive one.
+    pub fn confirm(&mut self, sent: Mono, now: Mono) {
+        if self.is_valid(now) {
+            self.until = self.until.max(sent + self.duration);
+        }
+    }
+
+    /// When the watchdog must begin to stop the writer, so that it has stopped before the lease ends.
+    #[must_use]
+    pub fn deadline(&self) -> Mono {
+        Mono(self.until.0.saturating_sub((Mono(0) + LeaseTimes::DEFAULT.watchdog).0))
+    }
+
+    /// Whether volumes may be mounted and written.
+    #[must_use]
+    pub fn is_valid(&self, now: Mono) -> bool {
+        now < self.deadline()
+    }
+}

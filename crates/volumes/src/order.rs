@@ -1,0 +1,39 @@
+//! Derives from a record what one cluster must do.
+
+use crate::record::{Phase, VolumeRecord};
+use tidegate_domain::VolumeSettings;
+use tidegate_proto::v1::volume_order::Task;
+use tidegate_proto::v1::{BackupTask, RestoreTask, VolumeOrder};
+
+/// The order for `cluster`. Without a record, the agent only reports. A `forbidden` cluster runs no pod.
+#[must_use]
+pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: &str, forbidden: bool) -> VolumeOrder {
+    let location = &settings.backup_location;
+    let (backup_location, bucket) = (location.name.clone(), location.bucket.clone());
+    let report_only = VolumeOrder { backup_location, bucket, ..VolumeOrder::default() };
+    let Some(record) = record else { return report_only };
+    let paused = (Phase::Stopping..Phase::Starting).contains(&record.phase);
+    let runs = record.holder == cluster && !paused && !forbidden;
+    VolumeOrder {
+        incarnation: record.incarnation,
+        revision: record.revision,
+        epoch: record.epoch,
+        holder: record.holder.clone(),
+        holder_epoch: record.holder_epoch,
+        replicas: Some(if runs { settings.replicas } else { 0 }),
+        task: task(record, settings, cluster),
+        ..report_only
+    }
+}
+
+fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
+    let (name, timeout_ms) = (record.task.as_ref()?.name.clone(), settings.copy_timeout.0);
+    let snapshots = record.migration.as_ref().is_some_and(|migration| migration.snapshots);
+    if record.phase != Phase::Restoring {
+        let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms };
+        return (record.holder == cluster).then_some(Task::Backup(backup));
+    }
+    let source = record.migration.as_ref().filter(|migration| migration.to == cluster)?.source.as_ref()?;
+    let (backup, claims) = (source.name.clone(), source.claims.iter().map(Into::into).collect());
+    Some(Task::Restore(RestoreTask { name, backup, snapshots, claims, timeout_ms }))
+}

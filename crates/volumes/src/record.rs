@@ -1,0 +1,204 @@
+//! The stored state of one workload's volumes. Times are UTC milliseconds, on which no fencing rule depends.
+
+use crate::fence::Fence;
+use serde::{Deserialize, Serialize};
+use tidegate_domain::{Millis, Wall};
+use tidegate_proto::v1::VolumeClaim;
+
+/// Everything that a new coordinator needs to continue.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct VolumeRecord {
+    /// The store's incarnation when the record was created.
+    pub incarnation: u64,
+    /// Rises with every step of a coordinator.
+    pub revision: u64,
+    /// The fencing token. It only rises, and at most one cluster writes in each.
+    pub epoch: u64,
+    /// The cluster that has the newest data.
+    pub holder: String,
+    /// The last epoch in which the holder was allowed to write. It may write now if this equals `epoch`.
+    pub holder_epoch: u64,
+    pub phase: Phase,
+    /// When the phase began.
+    pub since_ms: i64,
+    pub fence: Fence,
+    /// The holder's claims, as last reported.
+    pub claims: Vec<Claim>,
+    /// The recovery points of the holder's history, newest first. No other backup is ever restored.
+    pub backups: Vec<Backup>,
+    /// The backup or restore that an agent is running.
+    pub task: Option<Task>,
+    pub next_backup_ms: i64,
+    /// Why the last scheduled backup failed.
+    pub backup_error: Option<String>,
+    /// Present in every phase but [`Phase::Serving`].
+    pub migration: Option<Migration>,
+    pub last: Option<Outcome>,
+    /// When the holder last changed.
+    pub moved_ms: Option<i64>,
+}
+
+/// The steps of a move, in order. A failover skips those that need the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    #[default]
+    Serving,
+    /// A first backup is taken while the workload runs.
+    Copying,
+    Stopping,
+    /// The epoch has risen, and the source's leases have not provably ended.
+    Fencing,
+    FinalBackup,
+    Restoring,
+    /// The target is the holder, and may have written.
+    Starting,
+    Routing,
+}
+
+impl Phase {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Serving => "serving",
+            Self::Copying => "copying",
+            Self::Stopping => "stopping",
+            Self::Fencing => "fencing",
+            Self::FinalBackup => "final_backup",
+            Self::Restoring => "restoring",
+            Self::Starting => "starting",
+            Self::Routing => "routing",
+        }
+    }
+}
+
+/// A PersistentVolumeClaim. The fields are those of [`VolumeClaim`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Claim {
+    pub name: String,
+    pub bytes: u64,
+    pub storage_class: String,
+    pub bound: bool,
+    pub pinned: String,
+    pub access_modes: Vec<String>,
+    pub driver: String,
+    pub snapshot_handle: String,
+}
+
+impl From<&VolumeClaim> for Claim {
+    fn from(claim: &VolumeClaim) -> Self {
+        let VolumeClaim { name, bytes, storage_class, bound, pinned, access_modes, driver, snapshot_handle } =
+            claim.clone();
+        Self { name, bytes, storage_class, bound, pinned, access_modes, driver, snapshot_handle }
+    }
+}
+
+impl From<&Claim> for VolumeClaim {
+    fn from(claim: &Claim) -> Self {
+        let Claim { name, bytes, storage_class, bound, pinned, access_modes, driver, snapshot_handle } = claim.clone();
+        Self { name, bytes, storage_class, bound, pinned, access_modes, driver, snapshot_handle }
+    }
+}
+
+/// A completed backup of all claims.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Backup {
+    pub name: String,
+    pub bucket: String,
+    /// It contains every write that was acknowledged before this time.
+    pub point_ms: i64,
+    pub claims: Vec<Claim>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Task {
+    pub name: String,
+    pub bucket: String,
+    /// When it was ordered.
+    pub since_ms: i64,
+}
+
+/// Why a move was started.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    Outage,
+    Residency,
+    Drain,
+    Cost,
+    /// With the operator's name and reason.
+    Operator(String),
+}
+
+impl Cause {
+    #[must_use]
+    pub fn describe(&self) -> &str {
+        match self {
+            Self::Outage => "the cluster is down",
+            Self::Residency => "residency forbids the cluster",
+            Self::Drain => "the region is drained",
+            Self::Cost => "the target is cheaper",
+            Self::Operator(reason) => reason,
+        }
+    }
+}
+
+/// A move or failover in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Migration {
+    pub from: String,
+    pub to: String,
+    pub cause: Cause,
+    /// Set for a failover: the most that it may lose, by the configuration or a break-glass.
+    pub loss_max_ms: Option<u64>,
+    /// Uses VolumeSnapshots instead of Velero.
+    pub snapshots: bool,
+    pub began_ms: i64,
+    /// When the source was told to stop, or fenced.
+    pub stopped_ms: Option<i64>,
+    /// When the fence was proven.
+    pub fenced_ms: Option<i64>,
+    /// The backup that is being restored.
+    pub source: Option<Backup>,
+    /// For a failover: at most this period of writes is lost.
+    pub loss_ms: Option<u64>,
+    /// The time spent on the final backup and on restoring.
+    pub copy_ms: u64,
+}
+
+/// A finished migration.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outcome {
+    pub migration: Migration,
+    pub ended_ms: i64,
+    /// Why it was abandoned. The source is then the holder still.
+    pub error: Option<String>,
+}
+
+impl VolumeRecord {
+    /// The size of all claims.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.claims.iter().fold(0, |sum, claim| sum.saturating_add(claim.bytes))
+    }
+
+    /// Whether Tidegate has stopped the holder's pods, or is waiting for their first start.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        let is_planned = self.migration.as_ref().is_some_and(|migration| migration.loss_max_ms.is_none());
+        self.phase == Phase::Starting || (is_planned && (Phase::Stopping..Phase::Starting).contains(&self.phase))
+    }
+
+    /// The recovery points in `bucket`, newest first.
+    pub fn backups_in<'a>(&'a self, bucket: &'a str) -> impl Iterator<Item = &'a Backup> {
+        self.backups.iter().filter(move |backup| backup.bucket == bucket)
+    }
+
+    pub(crate) fn enter(&mut self, phase: Phase, now: Wall) {
+        (self.phase, self.since_ms, self.task) = (phase, now.0, None);
+    }
+
+    pub(crate) fn time_in_phase(&self, now: Wall) -> Millis {
+        now - Wall(self.since_ms)
+    }
+}

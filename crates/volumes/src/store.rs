@@ -1,0 +1,106 @@
+//! Reads and writes a workload's record in the global store. Every call blocks for a bounded time.
+
+use crate::fence::LeaseError;
+use crate::record::VolumeRecord;
+use serde::{Deserialize, Serialize};
+use tidegate_domain::Incarnation;
+use tidegate_global::backup::VOLUMES;
+use tidegate_global::lock::Guard;
+use tidegate_global::{GlobalStore, incarnation, incarnation_is};
+use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
+use tidegate_store::{Condition, Op, StoreError, Txn};
+
+/// A workload's migration lock is named by this prefix and `NAMESPACE/NAME`.
+pub const LOCK_PREFIX: &str = "volume/";
+/// How often a lease request is repeated when other writers change the record.
+const ATTEMPTS: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "format")]
+enum Format {
+    #[serde(rename = "1")]
+    First(VolumeRecord),
+}
+
+/// One read of a record.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Stored {
+    pub record: Option<VolumeRecord>,
+    /// The store's incarnation at that time.
+    pub incarnation: u64,
+    modified: Option<u64>,
+}
+
+impl Stored {
+    /// The record, unless the store has been restored since it was created.
+    #[must_use]
+    pub fn current(&self) -> Option<&VolumeRecord> {
+        self.record.as_ref().filter(|record| record.incarnation == self.incarnation)
+    }
+}
+
+/// The record of one workload.
+#[derive(Debug, Clone, Copy)]
+pub struct RecordStore<'a> {
+    pub store: &'a dyn GlobalStore,
+    /// `NAMESPACE/NAME`.
+    pub workload: &'a str,
+}
+
+impl RecordStore<'_> {
+    fn key(self) -> String {
+        format!("{VOLUMES}{}", self.workload)
+    }
+
+    pub fn read(self) -> Result<Stored, StoreError> {
+        let (Incarnation(incarnation), row) = (incarnation(self.store)?, self.store.get(&self.key())?);
+        let decoded = row.as_ref().map(|row| serde_json::from_slice(&row.value)).transpose().map_err(|error| {
+            let hint = "use the newest build that wrote it, or restore a backup of the global store";
+            StoreError::Corrupt { file: format!("the record `{}`", self.key()), what: error.to_string(), hint }
+        })?;
+        let record = decoded.map(|Format::First(record)| record);
+        Ok(Stored { record, incarnation, modified: row.map(|row| row.modified) })
+    }
+
+    /// Replaces the record that was read as `before`. Returns `None` if it has changed, or if `guard` is out of date.
+    pub fn write(
+        self,
+        before: &Stored,
+        next: VolumeRecord,
+        guard: Option<&Guard>,
+    ) -> Result<Option<Stored>, StoreError> {
+        let bytes = serde_json::to_vec(&Format::First(next.clone())).expect("a record has only string keys");
+        let unchanged = before.modified.map_or(Condition::Absent, Condition::Modified);
+        let mut txn = Txn::of(vec![Op::put(self.key(), bytes)]).when(self.key(), unchanged).urgent();
+        txn.compares.push(incarnation_is(Incarnation(before.incarnation)));
+        let outcome = self.store.txn(guard.iter().fold(txn, |txn, guard| guard.apply(txn)))?;
+        let stored = Stored { record: Some(next), incarnation: before.incarnation, modified: Some(outcome.revision) };
+        Ok(outcome.succeeded.then_some(stored))
+    }
+
+    /// Answers a node's renewal. A known session needs only a read.
+    pub fn renew(self, request: &LeaseRequest) -> Result<LeaseGrant, LeaseError> {
+        let unknown = || LeaseError::Unavailable(format!("the volumes of {} have no record yet", self.workload));
+        self.update(|record, incarnation| record.ok_or_else(unknown)?.renew(incarnation, request))
+    }
+
+    pub fn release(self, request: &LeaseRequest) -> Result<(), LeaseError> {
+        self.update(|record, _| Ok(((), record.and_then(|record| record.release(request)))))
+    }
+
+    fn update<T>(
+        self,
+        change: impl Fn(Option<&VolumeRecord>, u64) -> Result<(T, Option<VolumeRecord>), LeaseError>,
+    ) -> Result<T, LeaseError> {
+        let unavailable = |error: StoreError| LeaseError::Unavailable(error.to_string());
+        for _ in 0..ATTEMPTS {
+            let stored = self.read().map_err(unavailable)?;
+            let (answer, next) = change(stored.record.as_ref(), stored.incarnation)?;
+            let Some(next) = next else { return Ok(answer) };
+            if self.write(&stored, next, None).map_err(unavailable)?.is_some() {
+                return Ok(answer);
+            }
+        }
+        Err(LeaseError::Unavailable("the record keeps changing; try again".to_owned()))
+    }
+}
