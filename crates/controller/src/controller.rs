@@ -80,6 +80,7 @@ impl Controller {
                 }
             }
             Input::Cluster(update) => self.observed.clusters.update(update, now.mono),
+            Input::Volumes(holders) => self.schedule.dirty |= self.observed.clusters.set_holders(holders),
             Input::Readings(readings) => {
                 if let Some(fleet) = self.current.fleet() {
                     self.schedule.dirty |= self.observed.apply_readings(fleet, &readings, now);

@@ -28,7 +28,7 @@ pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, CellInput, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand,
     DrainOwner, EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now,
     OperatorCommand, QueriedFailure, RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode, StoreState,
-    Ticket, WriteResult,
+    Ticket, VolumeHolder, WriteResult,
 };
 pub use state::cell_pods::{replicas_to_run, scaling_term, sync_layouts};
 pub use state::decisions::LastDecision;

@@ -40,7 +40,7 @@ mod unconfirmed;
 mod unsettled;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};
-pub use capacity::is_forbidden;
+pub use capacity::{forbids_region, is_forbidden};
 pub use contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
 pub use cycle::cycle;
 pub use drain::{DrainError, DrainPreview, DrainStep, drain_check};

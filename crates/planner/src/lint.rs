@@ -206,9 +206,10 @@ impl<'a> Lint<'a> {
         let state = &output.state;
         let (idle, backends) = (&self.idle, &self.backends);
         let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
+        let absent = pods::without_volumes(self.input);
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let site = &mut self.sites[backend * self.fleet.regions.len() + e.region.at()];
-            if site.total > 0 && idle.contains(&i) {
+            if (site.total > 0 && idle.contains(&i)) || absent.contains(&i) {
                 continue;
             }
             let provider = self.fleet.regions[e.region.at()].provider;

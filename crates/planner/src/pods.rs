@@ -11,7 +11,7 @@ pub(crate) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 pub(crate) enum Assume {
     /// Ready pods only. No other plan may be published.
     ReadyPods,
-    /// Every obtainable pod: for previews, and for the choice of the cheapest layout.
+    /// Every obtainable pod, with volumes wherever they are needed: for previews, and for the choice of the cheapest layout.
     PodsStarted,
     /// Like `PodsStarted`, and every move that may begin is made in one step.
     MovesFinished,

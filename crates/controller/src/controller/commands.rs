@@ -8,6 +8,7 @@ use crate::reconcile::{admission, cell_requests, drains, overrides, reload, requ
 use crate::state::change::{CommandAction, Requester, StateChange};
 use crate::state::current::ActiveConfig;
 use crate::state::stages::CanaryEvent;
+use tidegate_store::record::EventKind;
 
 impl Controller {
     /// Queues a request, or rejects it at once.
@@ -57,7 +58,10 @@ impl Controller {
                 overrides::request_provider_api(cx, &live, &requester, &provider, impaired, (duration, now.wall))
             }
             OperatorCommand::Database { database, command } => {
-                Ok(requests::request_database(cx, &requester, database, command))
+                Ok(requests::journal_command(cx, &requester, EventKind::DatabaseCommand { database, command }))
+            }
+            OperatorCommand::Volumes { workload, command } => {
+                Ok(requests::journal_command(cx, &requester, EventKind::VolumeCommand { workload, command }))
             }
             OperatorCommand::Ramp(ramp) => Ok(overrides::request_ramp(cx, &requester, ramp, now)),
             OperatorCommand::Reload(reload) => {

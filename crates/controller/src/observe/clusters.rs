@@ -1,9 +1,9 @@
 //! The last report of each cluster agent, by name, so that it outlives configuration changes.
 
-use crate::protocol::input::ClusterUpdate;
+use crate::protocol::input::{ClusterUpdate, VolumeHolder};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodPool, PodView, PoolObservation,
+    ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodPool, PodView, PoolObservation, VolumeSite,
 };
 
 const FRESH: Millis = ClusterObservation::FRESH;
@@ -24,6 +24,7 @@ pub(crate) struct Clusters {
     by_name: BTreeMap<Name, ClusterState>,
     /// When each configured cluster was first expected to report.
     expected: BTreeMap<Name, Mono>,
+    holders: BTreeMap<DeploymentName, VolumeHolder>,
 }
 
 impl Clusters {
@@ -38,6 +39,11 @@ impl Clusters {
                 (Some(now), answered.or(state.answered), update.api_error);
         }
         state.pools.extend(update.pools);
+    }
+
+    /// Returns whether anything changed.
+    pub(crate) fn set_holders(&mut self, holders: BTreeMap<DeploymentName, VolumeHolder>) -> bool {
+        std::mem::replace(&mut self.holders, holders) != self.holders
     }
 
     /// Starts the wait for new clusters, and forgets those that are no longer configured.
@@ -63,7 +69,13 @@ impl Clusters {
             PoolObservation { fresh, ..observed }
         };
         let clusters = fleet.kubernetes.clusters.iter().map(|cluster| observe(&cluster.name)).collect();
-        PodView { clusters, pools: fleet.pools().map(pool).collect(), ..PodView::default() }
+        let volumes = fleet.pools().filter_map(|(holder, pool)| {
+            let placement = fleet.placement_of(holder);
+            let VolumeHolder { cluster, bytes, stopped } = self.holders.get(&placement.deployment)?;
+            let site = VolumeSite { placement: pool.placement, holder, bytes: *bytes, stopped: *stopped };
+            (placement.volumes.is_some() && fleet.cluster_of(holder).name.as_str() == cluster).then_some(site)
+        });
+        PodView { clusters, pools: fleet.pools().map(pool).collect(), volumes: volumes.collect(), ..PodView::default() }
     }
 
     /// Whether a first plan should still wait for a report.

@@ -58,7 +58,7 @@ pub struct PolicyEvaluationError {
 /// A complete mask with its decision log and errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MaskOutcome {
-    /// One answer per (class, country, kind of move), for the countries that have a serving region.
+    /// One answer per (class, country, kind of move), for the countries that serve requests or store backups.
     pub mask: PolicyMask,
     /// New decisions, in the mask's order.
     pub decisions: Vec<DecisionLogEntry>,
@@ -67,7 +67,7 @@ pub struct MaskOutcome {
 }
 
 impl Bundle {
-    /// Evaluates every (class, country of a serving region, kind of move) of `fleet`.
+    /// Evaluates every (class, country that serves or stores, kind of move) of `fleet`.
     ///
     /// `previous` must be for the same fleet revision, because its class indexes are used. If evaluation fails, the
     /// previous answer applies, narrowed to the fleet's permitted sets, provided that it came from this bundle.
@@ -77,7 +77,8 @@ impl Bundle {
         let bundle = self.hash();
         let previous = previous.filter(|p| p.bundle == bundle);
         let serving = fleet.regions.iter().filter(|r| !r.vantage_only);
-        let countries: BTreeSet<Jurisdiction> = serving.map(|r| r.jurisdiction).collect();
+        let storing = fleet.storage_regions().map(|region| &fleet.regions[region.at()]);
+        let countries: BTreeSet<Jurisdiction> = serving.chain(storing).map(|r| r.jurisdiction).collect();
         let mask = PolicyMask { bundle, ..PolicyMask::default() };
         let mut out = MaskOutcome { mask, decisions: Vec::new(), errors: Vec::new() };
         for class in (0..fleet.classes.len()).map(ClassIx::from) {

@@ -119,7 +119,15 @@ fn denial_of_one_class_binds_all_that_share_its_pods() {
     use tidegate_domain::{Cluster, DeploymentName, Placement, PodPool, Reach, Scaler, WorkloadRole};
     let (mut fleet, zero) = (fleet(), Millis(0));
     let (region, reach) = (1.into(), Reach::Pods);
-    let cluster = Cluster { name: name("nl"), region, pods_max: 1, start_rate: 1, reach, node_autoscaling: false };
+    let cluster = Cluster {
+        name: name("nl"),
+        region,
+        pods_max: 1,
+        start_rate: 1,
+        reach,
+        node_autoscaling: false,
+        storage: Default::default(),
+    };
     fleet.kubernetes.clusters.push(cluster);
     fleet.kubernetes.placements.push(Placement {
         name: "payroll/eu".to_owned(),
@@ -132,6 +140,8 @@ fn denial_of_one_class_binds_all_that_share_its_pods() {
         start_time: zero,
         ready_timeout: zero,
         scale_down_after: zero,
+        stateful_set: false,
+        volumes: None,
     });
     fleet.kubernetes.pools.push(PodPool { placement: 0.into(), cluster: 0.into(), endpoint: Some(0.into()) });
     let mask =

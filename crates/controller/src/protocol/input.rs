@@ -208,6 +208,8 @@ pub enum OperatorCommand {
         /// The command as a noun phrase.
         command: String,
     },
+    /// Move a workload's volumes. It is handled like [`Self::Database`].
+    Volumes { workload: String, command: String },
     /// Issue a join token for a new prober. The controller validates and records it, and the I/O task creates it.
     Invite {
         /// The vantage that the prober joins as.
@@ -348,7 +350,7 @@ impl OperatorCommand {
                 };
                 format!("{what} of automation for {kinds}")
             }
-            Self::Database { command, .. } => command.clone(),
+            Self::Database { command, .. } | Self::Volumes { command, .. } => command.clone(),
             Self::Invite { vantage, .. } => format!("a join token for vantage {vantage}"),
             Self::ProviderApi { provider, impaired, .. } => {
                 let state = match impaired {
@@ -438,6 +440,8 @@ pub enum Input {
     Report(IncomingReport),
     /// A cluster agent reported. It starts no cycle: the next one, within a second, reads it.
     Cluster(ClusterUpdate),
+    /// The holders of all managed volumes.
+    Volumes(BTreeMap<DeploymentName, VolumeHolder>),
     /// Feed readings. Prices apply from the next cost evaluation, and eviction notices immediately.
     Readings(Vec<AvailableReading>),
     /// Cost state saved before this server restarted. Sent after [`Self::Loaded`].
@@ -610,6 +614,14 @@ pub enum StoreState {
         /// Describes the lost state and how to recover.
         message: String,
     },
+}
+
+/// The cluster that has a workload's volumes. The other fields are those of [`tidegate_domain::VolumeSite`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeHolder {
+    pub cluster: String,
+    pub bytes: u64,
+    pub stopped: bool,
 }
 
 /// One report of a cluster agent.

@@ -1,4 +1,4 @@
-//! Operator commands that the controller only validates and records: join tokens and database commands.
+//! Operator commands that the controller only validates and records: join tokens, and commands for databases and volumes.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::Now;
@@ -28,9 +28,9 @@ pub(crate) fn request_invite(
     Ok(CommandAction::Reply(CommandReply::applied(0, vec![message])))
 }
 
-/// Journals a database command; the caller forwards it once it is stored.
-pub(crate) fn request_database(cx: Context, requester: &Requester, database: String, command: String) -> CommandAction {
-    let events = vec![requester.event(EventKind::DatabaseCommand { database, command })];
+/// Journals a command that the caller carries out once it is stored.
+pub(crate) fn journal_command(cx: Context, requester: &Requester, event: EventKind) -> CommandAction {
+    let events = vec![requester.event(event)];
     // Include the unchanged intents, because only a change with intents is answered after its write.
     CommandAction::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
 }

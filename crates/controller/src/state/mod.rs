@@ -9,4 +9,5 @@ pub(crate) mod intents;
 pub(crate) mod model;
 pub(crate) mod schedule;
 pub mod stages;
+mod volumes;
 pub(crate) mod what_if;

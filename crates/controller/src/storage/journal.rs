@@ -148,6 +148,7 @@ fn bounded(mut event: Event) -> Event {
         EventKind::VerdictChanged { subject, evidence, .. } => vec![subject, evidence],
         EventKind::FindingChanged { about, finding, evidence, .. } => vec![about, finding, evidence],
         EventKind::DatabaseCommand { database, command } => vec![database, command],
+        EventKind::VolumeCommand { workload, command } => vec![workload, command],
         EventKind::Started { version } => vec![version],
         EventKind::CellChanged { message } => vec![message],
         EventKind::DrainRequested { .. }
@@ -222,6 +223,7 @@ fn describe(kind: &EventKind, subject: &str) -> (&'static str, String, Option<St
         EventKind::FindingChanged { about, .. } => ("finding", about.clone(), None),
         EventKind::ProberInvited { vantage, .. } => ("join", vantage.to_string(), by),
         EventKind::DatabaseCommand { database, .. } => ("promotion", database.clone(), None),
+        EventKind::VolumeCommand { workload, .. } => ("migration", workload.clone(), None),
         EventKind::ProberJoined { vantage } => ("join", vantage.to_string(), None),
         EventKind::ApiOverrideSet { provider, .. } | EventKind::ApiOverrideEnded { provider } => {
             ("api", provider.to_string(), by)

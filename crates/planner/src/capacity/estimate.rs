@@ -14,7 +14,9 @@ pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> Observations {
     let observe = |(pool, config): (PoolIx, &PodPool)| {
         let unlimited = fleet.cluster_of(pool).pods_max;
         let replicas = plan.and_then(|plan| plan.replicas_of(pool)).unwrap_or(0);
-        let observed_only = fleet.placement_of(pool).scaled_by == Scaler::Nobody && config.endpoint.is_some();
+        let placement = fleet.placement_of(pool);
+        let observed_only =
+            (placement.scaled_by == Scaler::Nobody || placement.volumes.is_some()) && config.endpoint.is_some();
         let ready = if observed_only { unlimited } else { replicas };
         PoolObservation { fresh: true, replicas, ready, running: replicas, has_address: true, ..Default::default() }
     };

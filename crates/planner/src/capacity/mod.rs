@@ -10,10 +10,12 @@ mod problems;
 mod scale;
 mod standby;
 mod supply;
+mod volumes;
 mod workers;
 
 pub(crate) use estimate::{assumed_view, late, pod_starts};
-pub use supply::is_forbidden;
+pub use supply::{forbids_region, is_forbidden};
+pub(crate) use volumes::endpoints_without_volumes;
 
 use crate::context::{PlanQuery, PlanningContext};
 use crate::pods::Assume;
@@ -37,6 +39,7 @@ pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(Plan
     output.report.alarms.sort();
     explain_waits(&cx, &plan, &goal, &mut output.report);
     (plan.replicas, output.state.pools, output.report.pools) = sizer.finish();
+    volumes::advise(&cx, &mut output.report.pools);
     output.state.plan = Some(plan);
 }
 

@@ -24,6 +24,10 @@ impl Needs {
         let mut needs = Self { pools, workloads: Vec::new(), standby_short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {
             let index = PlacementIx::from(i);
+            if placement.volumes.is_some() {
+                needs.workloads.push(WorkloadStatus::default());
+                continue;
+            }
             if let WorkloadRole::Worker { replicas, safe_to_run_twice } = placement.role {
                 needs.workloads.push(workers::place(cx, index, replicas, safe_to_run_twice, &mut needs.pools));
                 continue;

@@ -25,6 +25,7 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     let (placement, cluster) = (fleet.placement_of(pool), fleet.cluster_of(pool));
     let (deployment, observed) = (&placement.deployment, &supply.observed);
     let (namespace, name) = (&deployment.namespace, &deployment.name);
+    let (kind, resource) = (placement.kind(), placement.kind().to_ascii_lowercase());
     let mut found = Vec::new();
     let mut add = |kind, message| found.push(PoolProblem { kind, message });
     if supply.fixed == Some(PoolStatus::Forbidden) {
@@ -32,10 +33,10 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
             let country = fleet.regions[cluster.region.at()].jurisdiction;
             let fix = match sizer.wanted[pool.at()] {
                 Some(_) => "they are being removed".to_owned(),
-                None => format!("run `kubectl -n {namespace} scale deployment {name} --replicas=0`"),
+                None => format!("run `kubectl -n {namespace} scale {resource} {name} --replicas=0`"),
             };
             let message = format!(
-                "Deployment {deployment} has pods in {country}, which residency forbids. They get no traffic; {fix}"
+                "{kind} {deployment} has pods in {country}, which residency forbids. They get no traffic; {fix}"
             );
             add(ProblemKind::Forbidden, message);
         }
@@ -51,7 +52,7 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
         add(
             ProblemKind::Stalled,
             format!(
-                "pods of Deployment {deployment} did not become ready, so no more load is moved there for now. Run `kubectl -n {namespace} describe deployment {name}`"
+                "pods of {kind} {deployment} did not become ready, so no more load is moved there for now. Run `kubectl -n {namespace} describe {resource} {name}`"
             ),
         );
     }
@@ -60,11 +61,12 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     // A cell without demand has weights, but no share of the pods.
     let has_demand = |class: &ClassIx| cx.demand[class.at() * cx.groups..][..cx.groups].iter().any(|load| *load > 0);
     let has_share = cx.q.view.cell.is_none() || placement.classes.iter().any(has_demand);
-    if has_traffic && has_share && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
+    let is_stopped = cx.q.view.pods.volume_site(index).is_some_and(|site| site.stopped);
+    if has_traffic && has_share && !is_stopped && observed.ready == 0 && supply.fixed != Some(PoolStatus::Down) {
         add(
             ProblemKind::NoneReady,
             format!(
-                "Kubernetes reports no ready pod of Deployment {deployment}; it keeps its traffic while probes succeed. Check `kubectl get nodes` and the readiness probe"
+                "Kubernetes reports no ready pod of {kind} {deployment}; it keeps its traffic while probes succeed. Check `kubectl get nodes` and the readiness probe"
             ),
         );
     }
@@ -72,8 +74,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     let wants_more = need.short || workload.out_of_capacity || placement.min_replicas > supply.max();
     let at_ceiling = need.planned.max(placement.min_replicas) >= supply.max();
     if supply.fixed.is_none() && wants_more && at_ceiling && !observed.has(ProblemKind::Quota) {
-        let (kind, fix) = ceiling_fix(supply.ceiling, cluster, namespace);
-        add(kind, format!("Deployment {deployment} needs more pods than it can have: {fix}"));
+        let (problem, fix) = ceiling_fix(supply.ceiling, cluster, namespace);
+        add(problem, format!("{kind} {deployment} needs more pods than it can have: {fix}"));
     }
     found.extend(observed.problems.iter().filter(|p| p.kind != ProblemKind::Warning).cloned());
     found
@@ -101,29 +103,29 @@ fn unplaced(cx: &PlanningContext, needs: &Needs, pool: PoolIx) -> Option<PoolPro
     let changed = cx.q.state.pools.get(pool.at()).and_then(|state| state.changed);
     let (deployment, overdue) =
         (&placement.deployment, changed.is_some_and(|at| cx.q.now >= at + placement.ready_timeout));
+    let kind = placement.kind();
     let message = match (&placement.role, supply.fixed) {
+        _ if placement.volumes.is_some() => return None,
         (WorkloadRole::Worker { .. }, None) if workload.out_of_capacity => {
-            format!(
-                "not all replicas of Deployment {deployment} can be placed. Add capacity, or restore a drained cluster"
-            )
+            format!("not all replicas of {kind} {deployment} can be placed. Add capacity, or restore a drained cluster")
         }
         (WorkloadRole::Worker { safe_to_run_twice: false, .. }, Some(PoolStatus::Down)) if supply.claimed > 0 => {
             format!(
-                "the replicas of Deployment {deployment} may still run there, so none is started elsewhere. Once you know that they have stopped, list only the other clusters in the Placement's `clusters`"
+                "the replicas of {kind} {deployment} may still run there, so none is started elsewhere. Once you know that they have stopped, list only the other clusters in the Placement's `clusters`"
             )
         }
         (WorkloadRole::Worker { safe_to_run_twice: false, .. }, None)
             if overdue && supply.observed.running > supply.claimed =>
         {
             format!(
-                "pods of Deployment {deployment} have not ended, and their replacements wait for that. Check `kubectl get pods`"
+                "pods of {kind} {deployment} have not ended, and their replacements wait for that. Check `kubectl get pods`"
             )
         }
         (WorkloadRole::Server { .. }, None)
             if needs.standby_short[cx.pod_cell(index, fleet.cluster_of(pool).region)] && !workload.out_of_capacity =>
         {
             format!(
-                "Deployment {deployment} cannot grow enough to take over in an outage, so its standby falls short. Add nodes, or raise `podsMax`, the quota or the region's `capacity`"
+                "{kind} {deployment} cannot grow enough to take over in an outage, so its standby falls short. Add nodes, or raise `podsMax`, the quota or the region's `capacity`"
             )
         }
         (WorkloadRole::Worker { .. } | WorkloadRole::Server { .. }, _) => return None,

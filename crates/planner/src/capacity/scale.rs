@@ -46,7 +46,7 @@ impl<'a> Sizer<'a> {
             }
             state.stalled = state.stalled.filter(|_| supply.stalled);
         }
-        let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool).scaled_by, &supplies[pool.at()]));
+        let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool), &supplies[pool.at()]));
         Self {
             cx,
             needs,

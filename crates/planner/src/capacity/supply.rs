@@ -3,8 +3,8 @@
 use crate::context::PlanningContext;
 use crate::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
-    Bps, Fleet, Health, Millis, MoveKind, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation, PoolStatus,
-    ProblemKind, RegionIx, Scaler, Serving,
+    Bps, Fleet, Health, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
+    PoolStatus, ProblemKind, RegionIx, Scaler, Serving,
 };
 
 /// An agent reports the result of a write within this time.
@@ -18,10 +18,10 @@ pub(super) fn pods_for(cx: &PlanningContext, placement: PlacementIx, region: Reg
 }
 
 /// The replicas that a pool starts this cycle with. A pool that is scaled for the first time keeps its current count.
-pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
+pub(super) fn current(placement: &Placement, supply: &Supply) -> Option<u32> {
     let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
     match supply.fixed {
-        _ if scaled_by == Scaler::Nobody => None,
+        _ if placement.scaled_by == Scaler::Nobody || placement.volumes.is_some() => None,
         None => supply.wanted.or(Some(found)),
         Some(PoolStatus::Pinned) => None,
         Some(_) => supply.wanted,
@@ -31,10 +31,15 @@ pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
 /// Whether residency keeps the pool's workload out of its cluster, by the configuration or by policy.
 #[must_use]
 pub fn is_forbidden(fleet: &Fleet, mask: &PolicyMask, pool: PoolIx) -> bool {
-    let region = fleet.cluster_of(pool).region;
+    forbids_region(fleet, mask, fleet.placement_of(pool), fleet.cluster_of(pool).region)
+}
+
+/// Whether residency keeps a workload and its data out of `region`.
+#[must_use]
+pub fn forbids_region(fleet: &Fleet, mask: &PolicyMask, placement: &Placement, region: RegionIx) -> bool {
     let country = fleet.regions[region.at()].jurisdiction;
     let allowed = |class| fleet.permits(class, region) && MoveKind::ALL.iter().any(|k| mask.allows(class, country, *k));
-    !fleet.placement_of(pool).classes.iter().all(|class| allowed(*class))
+    !placement.classes.iter().all(|class| allowed(*class))
 }
 
 impl PlanningContext<'_> {
@@ -129,11 +134,14 @@ impl PlanningContext<'_> {
         let is_worker = fleet.placement_of(index).per_pod().is_none();
         let placed_elsewhere = is_worker && self.q.view.cell.as_ref().is_some_and(|cell| !cell.places_workers);
         let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index)).filter(|_| !placed_elsewhere);
+        let volumes = self.volume_status(index);
+        let placed_elsewhere = placed_elsewhere && volumes.is_none();
         let reasons = [
             (placed_elsewhere, PoolStatus::Observed),
             (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),
+            (volumes.is_some(), volumes.unwrap_or(PoolStatus::Pinned)),
             (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
             (self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
@@ -155,7 +163,7 @@ impl PlanningContext<'_> {
             fixed,
             wanted,
             claimed: exact.unwrap_or(wanted.unwrap_or(0).max(observed.replicas)),
-            ready: ready.min(exact.unwrap_or(u32::MAX)),
+            ready: self.volume_pods(index, fixed).unwrap_or(ready.min(exact.unwrap_or(u32::MAX))),
             reclaimable: 0,
             cluster_max: 0,
             own_max: observed.replicas_max.into_iter().chain(refused).min().unwrap_or(u32::MAX),

@@ -85,7 +85,7 @@ pub(super) fn place(
 fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
     let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
     let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
-    let current_replicas = current(placement.scaled_by, supply).unwrap_or(supply.observed.replicas);
+    let current_replicas = current(placement, supply).unwrap_or(supply.observed.replicas);
     let class = placement.classes[0];
     let drained = cx.location_of(cx.backends.of_class(class), region).drain.is_some();
     let frozen = cx.q.health.apis.iter().any(|impairment| impairment.provider == fleet.provider_of(region));

@@ -1,6 +1,7 @@
 //! Builds the tables of a planning context from the fleet, the verdicts and the operators' requests.
 
 use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, SplitMode, bit};
+use crate::capacity::endpoints_without_volumes;
 use crate::pods::Assume;
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -36,9 +37,13 @@ impl PlanningContext<'_> {
         let region_down: Vec<bool> = (0..self.regions).map(|r| self.region_is_down(RegionIx::from(r))).collect();
         // Idle pools come last: they count only where there is nothing else.
         let idle = self.q.health.idle_endpoints(fleet);
+        let absent = match self.q.assume {
+            Assume::PodsStarted => BTreeSet::new(),
+            Assume::ReadyPods | Assume::MovesFinished => endpoints_without_volumes(fleet, &self.q.view.pods),
+        };
         let members = |of_idle: bool| {
-            let idle = &idle;
-            self.backends.members(fleet).filter(move |(i, ..)| idle.contains(i) == of_idle)
+            let (idle, absent) = (&idle, &absent);
+            self.backends.members(fleet).filter(move |(i, ..)| idle.contains(i) == of_idle && !absent.contains(i))
         };
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let at = backend * self.regions + e.region.at();

@@ -27,9 +27,10 @@ use crate::health::{self, HealthAssessment};
 use crate::ledger::{self, Ledger, weights};
 use crate::pods::{Assume, Load};
 use feasible::CostSubject;
+use std::borrow::Cow;
 use tidegate_domain::{
     CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
-    PlannerState, PolicyMask, Quote, RegionIx, RttClass, Wall, Workload,
+    PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Workload,
 };
 
 /// All inputs of a cost evaluation, apart from the cost state.
@@ -86,6 +87,7 @@ impl<'a> CostContext<'a> {
     fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
         let CostInput { fleet, mask, state, view, quotes, now } = *input;
         let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
+        let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
         let assume = Assume::PodsStarted;
         let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
@@ -145,6 +147,35 @@ impl<'a> CostContext<'a> {
         let sum: Option<u128> = busy.map(|s| Some(u128::from(split_rtt(*s)?.0) * u128::from(self.cx.demand[*s]))).sum();
         Some(Millis((sum? / u128::from(subject.model.demand.0)) as u64))
     }
+}
+
+/// Adds the observed size of managed volumes, and the time to copy them, to the workloads of their classes.
+fn with_volumes<'a>(fleet: &Fleet, economics: &'a Economics, sites: &[VolumeSite]) -> Cow<'a, Economics> {
+    let mut economics = Cow::Borrowed(economics);
+    for site in sites {
+        let placement = &fleet.kubernetes.placements[site.placement.at()];
+        let Some(settings) = placement.volumes.as_ref().filter(|_| placement.per_pod().is_some()) else { continue };
+        for workload in economics.to_mut().workloads.iter_mut().filter(|w| placement.classes.contains(&w.class)) {
+            workload.volume = workload.volume.max(site.bytes);
+            workload.overlap =
+                workload.overlap.max(Millis(settings.move_time(site.bytes).0.saturating_add(placement.start_time.0)));
+        }
+    }
+    economics
+}
+
+/// The cost of moving a workload's volumes to `to`, or `None` if the fleet has no prices.
+#[must_use]
+pub fn volume_move_cost(fleet: &Fleet, site: &VolumeSite, to: RegionIx) -> Option<PicoDollars> {
+    let economics = &*with_volumes(fleet, fleet.economics.as_ref()?, std::slice::from_ref(site));
+    let placement = fleet.placement_of(site.holder);
+    let class = placement.classes[0];
+    let data_only = Workload { volume: site.bytes, ..Workload::compute_only(class, MilliRps(1)) };
+    let workload = economics.workload(class).filter(|_| placement.per_pod().is_some()).unwrap_or(&data_only);
+    let declared = fleet.classes[class.at()].demand.iter().fold(0, |sum, demand| demand.load.0.saturating_add(sum));
+    let demand = MilliRps(declared.max(1));
+    let model = CostModel { fleet, economics, workload, demand, class_demand: demand };
+    Some(model.moving(fleet.cluster_of(site.holder).region, to).total())
 }
 
 /// Whether most of the region's instances have an eviction notice, in which case spot counts as unavailable there.

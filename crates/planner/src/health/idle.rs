@@ -12,6 +12,10 @@ pub(super) fn pools(fleet: &Fleet, view: &Observations, before: &PlannerState, c
     let is_idle = |(index, pool): (PoolIx, &PodPool)| {
         let observed = view.pods.pools.get(index.at()).unwrap_or(&unobserved);
         let Some(endpoint) = pool.endpoint else { return false };
+        let site = view.pods.volume_site(pool.placement);
+        if site.is_some_and(|site| site.holder != index || (site.stopped && observed.reachable() == 0)) {
+            return true;
+        }
         if observed.reachable() > 0 {
             // Its first pods must not make their region unknown: it stays idle until the probers agree on it.
             let undecided =

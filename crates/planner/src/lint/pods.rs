@@ -1,13 +1,19 @@
 //! Checks the replica counts for residency (I6) and safe scale-down (I17), and computes the load that ready pods allow.
 
 use super::{Lint, LintRule};
-use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};
+use std::collections::BTreeSet;
+use tidegate_domain::{CycleInput, Health, PlacementIx, PoolIx, RegionIx};
 
 /// The load that the pods and listed endpoints of `backend` can take in `region`, or `None` if pods do not limit it.
 /// With `proven`, counts only those that probes find healthy and that the plan keeps.
 pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bool) -> Option<u128> {
     let (fleet, placement) = (lint.fleet, lint.backends.placement(backend)?);
     let per_pod = fleet.kubernetes.placements[placement.at()].per_pod()?;
+    let volumes = fleet.kubernetes.placements[placement.at()].volumes.as_ref();
+    if let Some((site, volumes)) = lint.input.view.pods.volume_site(placement).zip(volumes) {
+        let pods = if fleet.cluster_of(site.holder).region == region { volumes.replicas } else { 0 };
+        return Some(u128::from(pods).saturating_mul(pod_load(per_pod.0)));
+    }
     let counts = |e: usize| !proven || lint.health.get(e).is_some_and(|h| h.health == Health::Healthy);
     let pods = pools_in(lint, placement, region).filter_map(|pool| {
         let endpoint = fleet.kubernetes.pools[pool.at()].endpoint?;
@@ -20,6 +26,15 @@ pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bo
     let listed = listed(lint, placement, region).filter(|e| counts(*e)).count() as u128;
     let may_be_alone = !proven && listed > 0 && capacity(lint, backend, region, true)? <= listed * pod_load(per_pod.0);
     (!may_be_alone).then(|| (pods + listed).saturating_mul(pod_load(per_pod.0)))
+}
+
+/// The endpoints that may get no traffic, because another cluster holds their workload's volumes (I18).
+pub(super) fn without_volumes(input: &CycleInput) -> BTreeSet<usize> {
+    let pools = input
+        .fleet
+        .pools()
+        .filter(|(index, pool)| input.view.pods.volume_site(pool.placement).is_some_and(|site| site.holder != *index));
+    pools.filter_map(|(_, pool)| Some(pool.endpoint?.at())).collect()
 }
 
 fn pod_load(milli_rps: u64) -> u128 {

@@ -20,7 +20,9 @@ pub fn pool_message(status: PoolStatus, placement: &Placement) -> String {
         PoolStatus::Observed => {
             "scaledBy is nobody, so Tidegate does not scale it and sends only what its ready pods can take".to_owned()
         }
-        PoolStatus::Pinned => "the workload mounts volume claims, so it is not scaled or moved for cost".to_owned(),
+        PoolStatus::Pinned => {
+            "the workload mounts volume claims, so it is not scaled or moved; add `volumes` to its Placement".to_owned()
+        }
         PoolStatus::Blocked => "it is not scaled until the reported problem is fixed".to_owned(),
         PoolStatus::Unreachable => {
             "there is no current report, so its replicas and traffic are left as they are".to_owned()
@@ -37,6 +39,9 @@ pub fn pool_message(status: PoolStatus, placement: &Placement) -> String {
         }
         PoolStatus::AwaitingBudget => "surplus pods stay because a PodDisruptionBudget allows no disruption".to_owned(),
         PoolStatus::Paused => "surplus pods stay during a freeze window or while automation is paused".to_owned(),
+        PoolStatus::HoldsVolumes => "it holds the workload's volumes; see `tidegate volumes`".to_owned(),
+        PoolStatus::NoVolumes => "it runs no pods, because another cluster holds the volumes".to_owned(),
+        PoolStatus::WantsVolumes => "the volumes should move here; see `tidegate volumes`".to_owned(),
         PoolStatus::ScalingDown => {
             format!("surplus pods are removed in steps, once the surplus has lasted {scale_down_after}")
         }

@@ -299,7 +299,15 @@ fn loss_takes_only_the_servers_of_its_own_cell() {
 fn with_worker(mut fleet: Fleet) -> Fleet {
     for at in 0..3 {
         let (name, region) = (name(&format!("k{at}")), RegionIx(at));
-        let cluster = Cluster { name, region, pods_max: 9, start_rate: 9, reach: Reach::Pods, node_autoscaling: true };
+        let cluster = Cluster {
+            name,
+            region,
+            pods_max: 9,
+            start_rate: 9,
+            reach: Reach::Pods,
+            node_autoscaling: true,
+            storage: Default::default(),
+        };
         fleet.kubernetes.clusters.push(cluster);
         fleet.kubernetes.pools.push(PodPool { placement: PlacementIx(0), cluster: ClusterIx(at), endpoint: None });
     }
@@ -314,6 +322,8 @@ fn with_worker(mut fleet: Fleet) -> Fleet {
         start_time: Millis(1_000),
         ready_timeout: Millis(60_000),
         scale_down_after: Millis(1_000),
+        stateful_set: false,
+        volumes: None,
     });
     fleet
 }
