@@ -536,6 +536,24 @@ groups:
           summary: A database would not survive another failure
           description: "It is still serving. `tidegate replicas` shows the database and what is missing."
           runbook: docs/runbooks/database-at-risk.md
+  - name: tidegate-volumes
+    rules:
+      - alert: TidegateVolumeBlocked
+        expr: tidegate_volumes_blocked > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: A workload's volumes cannot get to where they are needed
+          description: "The workload may be down. `tidegate volumes` shows the cause."
+          runbook: docs/runbooks/volume-blocked.md
+      - alert: TidegateVolumeAtRisk
+        expr: tidegate_volumes_at_risk > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: A workload's volumes could not fail over, or have a copy in a forbidden place
+          description: "It is still serving. `tidegate volumes` shows what is missing."
+          runbook: docs/runbooks/volume-at-risk.md
   - name: tidegate-cost
     rules:
       - alert: TidegateFeedFailing

@@ -80,6 +80,10 @@ pub(crate) enum Verb {
     Clusters,
     /// List workloads by cluster with desired and ready pods, and any problems.
     Workloads,
+    /// List the workloads whose volumes Tidegate moves: their holder, newest backup and problems.
+    Volumes,
+    /// Move a workload and its volumes to another cluster. Writes pause for the final backup and the restore.
+    Migrate(crate::volumes::Migrate),
     /// Show replicated databases: the primary, replication lag and failover blockers.
     Replicas {
         /// Show only this database.

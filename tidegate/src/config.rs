@@ -52,7 +52,7 @@ pub(crate) async fn config(
     verb: &ConfigVerb,
 ) -> Result<u8, Failure> {
     match verb {
-        ConfigVerb::Check { dir, databases } => check(out, dir, databases.as_deref()),
+        ConfigVerb::Check { dir, databases } => check(client, out, dir, databases.as_deref()).await,
         &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, dry_run, ref reason } => {
             let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
             let request =
@@ -112,6 +112,9 @@ struct CheckOutput {
     /// The pods that each loss would have to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pod_starts: Vec<LossStart>,
+    /// Workloads whose claims cannot be moved. A server is asked for them if a Placement has `volumes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pinned: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -152,7 +155,12 @@ struct LossLine {
 }
 
 /// Validates the files, then checks failure detectability, the policy mask and the plan for each loss.
-fn check(out: Output, dir: &Path, databases: Option<&Path>) -> Result<u8, Failure> {
+async fn check(
+    client: impl Fn() -> Result<Client, Failure>,
+    out: Output,
+    dir: &Path,
+    databases: Option<&Path>,
+) -> Result<u8, Failure> {
     let (mut failed, mut loaded) = (dir, load_for_proxies(dir));
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
@@ -173,7 +181,9 @@ fn check(out: Output, dir: &Path, databases: Option<&Path>) -> Result<u8, Failur
     let policy_errors =
         outcome.errors.iter().map(|e| format!("policy for {} to {}: {}", e.class, e.country, e.message));
     let losses = losses(fleet);
+    let has_volumes = fleet.kubernetes.placements.iter().any(|placement| placement.volumes.is_some());
     let checked = CheckOutput {
+        pinned: if has_volumes { crate::volumes::pinned_claims(client()).await } else { Vec::new() },
         api_version: tidegate_api::VERSION,
         ok: outcome.errors.is_empty() && losses.iter().all(|loss| loss.detectable),
         revision: Some(fleet.revision.to_string()),
@@ -222,7 +232,7 @@ fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));
     }
-    print_marked("warning", &checked.gaps);
+    print_marked("warning", checked.gaps.iter().chain(&checked.pinned));
     let counts = [
         counted(checked.regions, "region"),
         counted(checked.services, "service"),

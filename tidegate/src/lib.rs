@@ -38,6 +38,7 @@ mod runbooks;
 mod store;
 mod tls_files;
 mod ui;
+mod volumes;
 
 use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
 use clap::CommandFactory;
@@ -110,6 +111,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Cells
         | Verb::Clusters
         | Verb::Workloads
+        | Verb::Volumes
         | Verb::Splits
         | Verb::Explain { .. }
         | Verb::Plan { .. }
@@ -125,6 +127,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Cost(_) => None,
         Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
         Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
+        Verb::Migrate(_) => Some("pass --wait to wait for the move, or watch it with `tidegate volumes -w`"),
         Verb::Deny(_) | Verb::Cell(_) => Some("omit -w; `tidegate cells -w` shows the effect"),
         Verb::Restore(_) | Verb::Ramp { .. } => Some("omit -w; `tidegate splits -w` shows the effect"),
         Verb::Switchover { .. } | Verb::Promote(_) => Some("omit -w: the command already waits for the new primary"),
@@ -172,6 +175,8 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Deny(args) => cells::deny(&client()?, out, args).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
         Verb::Workloads => kubernetes::workloads(&client()?, out).await,
+        Verb::Volumes => volumes::volumes(&client()?, out).await,
+        Verb::Migrate(args) => volumes::migrate(&client()?, out, args).await,
         Verb::Splits => reads::splits(&client()?, out).await,
         Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
         Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),

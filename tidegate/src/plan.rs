@@ -94,7 +94,7 @@ fn print(planned: &WhatIf, before_heading: &str) {
     for start in &planned.pod_starts {
         out!("{} {start}", state(if start.fits { "ok" } else { "warning" }));
     }
-    print_each("", &planned.databases);
+    print_each("", planned.databases.iter().chain(&planned.volumes));
     print_marked("warning", &planned.gaps);
     if planned.gaps.is_empty() {
         out!("{} everything is served within every limit", state("ok"));

@@ -339,6 +339,7 @@ fn help(check: &str) -> &'static str {
         "the servers hear each other" => "docs/runbooks/server-unheard.md",
         "the clocks agree" => "docs/runbooks/clock-skew.md",
         "servers and probers are of one version" => "docs/runbooks/mixed-versions.md",
+        "volumes can fail over" => "docs/runbooks/volume-at-risk.md",
         "databases can fail over" => "docs/runbooks/database-at-risk.md",
         "every single loss has a plan" | "the configuration directory is what runs" => {
             "docs/reference/configuration.md"

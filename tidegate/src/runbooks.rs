@@ -76,6 +76,8 @@ pages!(
     "store-away",
     "store-full",
     "unbelieved",
+    "volume-at-risk",
+    "volume-blocked",
     "workload-problem",
 );
 

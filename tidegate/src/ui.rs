@@ -88,7 +88,9 @@ pub(crate) fn state(word: &str) -> String {
 
 fn painted(word: &str, colours: bool) -> String {
     let (icon, (escape, _)) = match word {
-        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" | "active" | "steady" => ("+", GREEN),
+        "ok" | "healthy" | "synced" | "alive" | "on" | "up" | "carries" | "done" | "active" | "steady" | "serving" => {
+            ("+", GREEN)
+        }
         "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" => ("!", YELLOW),
         "not sent" | "unheard" => ("!", YELLOW),
         "down" | "failed" | "nacked" | "outage" | "alarm" | "off" | "excluded" | "silent" => ("x", RED),

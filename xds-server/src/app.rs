@@ -69,6 +69,7 @@ pub(crate) struct App {
     pub(crate) paging: Arc<Paging>,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
+    pub(crate) volumes: crate::volumes::Volumes,
     pub(crate) market: Arc<Market>,
     /// The losses that the live state could not absorb.
     pub(crate) protection: crate::http::Protection,
@@ -122,6 +123,7 @@ impl App {
             health_query_problem: std::sync::Mutex::default(),
             paging,
             databases: Arc::default(),
+            volumes: crate::volumes::Volumes::default(),
             protection: crate::http::Protection::default(),
             discovery: Arc::default(),
             preflight: Preflight::default(),

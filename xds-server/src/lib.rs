@@ -27,6 +27,7 @@ mod service_history;
 mod shares;
 mod start;
 mod targets;
+mod volumes;
 
 use anyhow::{Context, Result};
 use flags::{Cli, Verb};

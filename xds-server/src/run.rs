@@ -144,7 +144,8 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
         let global_store = crate::lock(&for_alerts.global_problem).clone();
         let model = for_alerts.model.load_full()?;
         let (database_outages, cells) = (for_alerts.databases.outages(), cells::problems::all(&for_alerts, &model));
-        Some((model, OtherProblems { database_outages, global_store, cells }))
+        let volumes = crate::volumes::render::problems(&for_alerts, &model);
+        Some((model, OtherProblems { database_outages, global_store, cells, volumes }))
     };
     tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
     let App { flags, databases, .. } = &**app;
@@ -167,6 +168,7 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     if flags.cell.is_some() {
         cells::spawn(app, tasks);
     }
+    tasks.spawn(crate::volumes::run(Arc::clone(app)));
     tasks.spawn(discovery::sync_saved(Arc::clone(app)));
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
         tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));
@@ -205,7 +207,11 @@ async fn grpc(
     let incoming = listener
         .map_err(|error| anyhow::anyhow!("xDS {error}"))?
         .incoming(|peer| PeerInfo { address: Some(peer.address), identity: peer.component.map(|who| who.to_string()) });
-    let agents = discovery::Agents { discovery: Arc::clone(&app.discovery), inputs: app.inputs.clone() };
+    let agents = discovery::Agents {
+        discovery: Arc::clone(&app.discovery),
+        inputs: app.inputs.clone(),
+        volumes: app.volumes.records(),
+    };
     let probers =
         targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
     app.engine
@@ -216,6 +222,7 @@ async fn grpc(
         .add_service(app.peers.service())
         .add_service(cells::service(&app))
         .add_service(ClusterAgentsServer::new(agents))
+        .add_service(crate::volumes::service(&app))
         .add_service(ProberFeedServer::new(probers))
         .add_service(crate::preflight::service(&app))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())

@@ -87,6 +87,8 @@ catalogue! {
     ProbesFailed = "2020", 409, 1, "new or changed endpoints fail their health check";
     /// The change could break the guarantees between cells.
     CellsRefused = "2021", 409, 6, "the change is not safe for the cells";
+    /// The volumes cannot be moved as requested, or the move was abandoned.
+    MigrationRefused = "2022", 409, 6, "the volumes cannot be moved as requested";
     /// The store accepts only writes needed for safety.
     StoreFull = "3001", 507, 1, "the store is full";
     /// The store did not answer.

@@ -111,7 +111,8 @@ pub struct PodPoolLine {
     /// Further pods needed as standby.
     pub standby: u32,
     /// `steady`, `starting`, `stalled`, `observed`, `pinned`, `blocked`, `unreachable`, `down`, `forbidden`,
-    /// `awaiting_move`, `awaiting_demand`, `awaiting_drain`, `awaiting_budget`, `paused` or `scaling_down`.
+    /// `awaiting_move`, `awaiting_demand`, `awaiting_drain`, `awaiting_budget`, `paused`, `scaling_down`,
+    /// `holds_volumes`, `no_volumes` or `wants_volumes`.
     pub state: String,
     /// The state, explained.
     pub reason: String,

@@ -16,6 +16,7 @@ pub mod render;
 pub mod rollouts;
 pub mod skew;
 pub mod tokens;
+pub mod volumes;
 pub mod write;
 
 pub use cells::*;
@@ -27,6 +28,7 @@ pub use kubernetes::*;
 pub use locks::*;
 pub use read::*;
 pub use rollouts::*;
+pub use volumes::*;
 pub use write::*;
 
 /// API version included in every response.

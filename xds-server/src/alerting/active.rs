@@ -22,6 +22,8 @@ pub(crate) struct OtherProblems {
     pub(crate) database_outages: Vec<String>,
     pub(crate) global_store: Option<String>,
     pub(crate) cells: Vec<(crate::cells::problems::ProblemKind, String)>,
+    /// The volumes that are blocked, and those at risk.
+    pub(crate) volumes: [Vec<String>; 2],
 }
 
 /// All active alerts, each with its message.
@@ -50,6 +52,11 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
     }
     if !other.database_outages.is_empty() {
         add("TidegateDatabaseDown", vec![], other.database_outages.join("; "));
+    }
+    for (rule, messages) in ["TidegateVolumeBlocked", "TidegateVolumeAtRisk"].into_iter().zip(&other.volumes) {
+        if !messages.is_empty() {
+            add(rule, vec![], messages.join("; "));
+        }
     }
     if let Some(message) = &other.global_store {
         add("TidegateGlobalStoreUnreachable", vec![], message.clone());

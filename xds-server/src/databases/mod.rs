@@ -247,13 +247,13 @@ impl Databases {
 }
 
 /// Fails on a follower, because only the leader knows the state of databases.
-fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
+pub(crate) fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
     if model.is_leader {
         return Ok(());
     }
     let leader = model.leader.as_ref();
     let who = leader.map_or("nobody", |leader| leader.name.as_str());
-    let why = format!("this server is a follower; the leader ({who}) manages databases");
+    let why = format!("this server is a follower; the leader ({who}) manages databases and volumes");
     let error = ApiError::new(Code::NotLeader, why, "send the request to the leader");
     Err(Box::new(error.with_redirect(leader.map(|leader| leader.api.clone())).retryable()))
 }

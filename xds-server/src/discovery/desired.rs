@@ -1,12 +1,13 @@
 //! The desired state of one cluster, made from the committed plan.
 
+use crate::volumes::Records;
 use tidegate_controller::{Model, replicas_to_run, scaling_term};
 use tidegate_domain::{Name, PoolIx, Reach, Scaler, WorkloadRole};
-use tidegate_proto::v1::{self, DesiredState, DesiredWorkload};
+use tidegate_proto::v1::{self, DesiredState, DesiredWorkload, VolumeOrder};
 
 /// Returns `None` if the fleet has no such cluster. Only the leader sets a term and replicas and, with cells, only that of
 /// the cluster's owner.
-pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredState> {
+pub(super) fn desired_state(model: &Model, records: &Records, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
     let term = scaling_term(model, fleet.kubernetes.clusters[index].region).filter(|_| model.is_leader);
@@ -14,7 +15,7 @@ pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredStat
     let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
         .map(|(pool, _)| {
             let replicas = plan.and_then(|plan| replicas_to_run(model, pool, plan.replicas_of(pool)));
-            (fleet.workload_priority(fleet.placement_of(pool)), workload(model, pool, replicas))
+            (fleet.workload_priority(fleet.placement_of(pool)), workload(model, records, pool, replicas))
         })
         .collect();
     // Several workloads may watch one Deployment in a forbidden cluster. Keep the one that scales it.
@@ -28,7 +29,7 @@ pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredStat
     })
 }
 
-fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorkload {
+fn workload(model: &Model, records: &Records, pool: PoolIx, replicas: Option<u32>) -> DesiredWorkload {
     let placement = model.fleet.placement_of(pool);
     let service = match &placement.role {
         WorkloadRole::Server { service, .. } => Some(service),
@@ -45,6 +46,11 @@ fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorklo
         Scaler::Keda => v1::Scaler::Keda,
     };
     let forbidden = tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool);
+    let (cluster, record) = (model.fleet.cluster_of(pool), records.get(&placement.deployment));
+    let volumes = placement.volumes.as_ref().map(|settings| VolumeOrder {
+        snapshot_class: cluster.storage.snapshot_class.clone(),
+        ..tidegate_volumes::order(record.map(|record| &**record), settings, cluster.name.as_str(), forbidden)
+    });
     DesiredWorkload {
         namespace: placement.deployment.namespace.clone(),
         deployment: placement.deployment.name.clone(),
@@ -53,7 +59,9 @@ fn workload(model: &Model, pool: PoolIx, replicas: Option<u32>) -> DesiredWorklo
         gateway: gateway.cloned().map(|g| v1::ServicePort { namespace: g.namespace, name: g.name, port: g.port }),
         scaler: scaler.into(),
         // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.
-        replicas: replicas.filter(|count| !forbidden || *count == 0),
+        replicas: replicas.filter(|count| volumes.is_none() && (!forbidden || *count == 0)),
         forbidden,
+        stateful_set: placement.stateful_set,
+        volumes,
     }
 }

@@ -81,6 +81,12 @@ impl Discovery {
         self.pools.get(key).map(|pool| (pool.report.clone(), pool.addresses.published().all.len()))
     }
 
+    /// A pool's report, if its agent is connected and has sent one.
+    pub(crate) fn live_report(&self, key: &PoolKey) -> Option<WorkloadReport> {
+        let is_connected = self.agent(&key.0).connected;
+        self.pools.get(key).filter(|pool| pool.live && is_connected).map(|pool| pool.report.clone())
+    }
+
     pub(crate) fn samples(&self) -> watch::Receiver<Arc<Discovered>> {
         self.samples.subscribe()
     }
@@ -92,7 +98,10 @@ impl Discovery {
     /// The addresses to publish under `model`. Also hands their samples to the probers.
     pub(crate) fn addresses(&self, model: &Model) -> Discovered {
         self.dirty.store(false, Ordering::Release);
-        let active = model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, _)| {
+        let active = model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, spec)| {
+            if model.pods.volume_site(spec.placement).is_some_and(|site| site.holder != index) {
+                return None;
+            }
             let key = model.fleet.pool_key(index);
             let pool = self.pools.get(&key)?;
             let idle = pool.report.ready == 0 && model.state.pools.get(index.at()).is_some_and(|state| state.idle);

@@ -3,6 +3,7 @@
 use super::Discovery;
 use super::desired::desired_state;
 use super::wire::{ReportError, printable};
+use crate::volumes::Records;
 use futures::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) struct Agents {
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) inputs: mpsc::Sender<Input>,
+    pub(crate) volumes: watch::Receiver<Records>,
 }
 
 /// One admitted stream. The response polls it, so it ends when the agent disconnects.
@@ -49,7 +51,7 @@ impl ClusterAgents for Agents {
 
         let mut model = self.discovery.model.subscribe();
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
-        desired_state(&current, &cluster).ok_or_else(|| unknown(&current, &cluster))?;
+        desired_state(&current, &Records::new(), &cluster).ok_or_else(|| unknown(&current, &cluster))?;
         model.mark_changed();
         self.discovery
             .identify(&cluster, &id.unwrap_or_default(), crate::clock::mono())
@@ -90,9 +92,11 @@ impl Session {
                     Some(report) => self.agents.forward(&self.cluster, self.stream, report, false).await?,
                     None => return Ok(None),
                 },
+                Ok(()) = self.agents.volumes.changed() => self.model.mark_changed(),
                 changed = self.model.changed() => {
                     let Some(model) = changed.ok().and(self.model.borrow_and_update().clone()) else { return Ok(None) };
-                    let state = desired_state(&model, &self.cluster).ok_or_else(|| unknown(&model, &self.cluster))?;
+                    let state = desired_state(&model, &self.agents.volumes.borrow(), &self.cluster);
+                    let state = state.ok_or_else(|| unknown(&model, &self.cluster))?;
                     if self.sent.as_ref() != Some(&state) {
                         return Ok(Some(self.sent.insert(state).clone()));
                     }

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use tidegate_controller::AddressChange;
 use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem, ProblemKind};
-use tidegate_proto::v1::WorkloadReport;
 use tidegate_proto::v1::workload_problem::Kind;
+use tidegate_proto::v1::{VolumeReport, WorkloadReport};
 
 /// Maximum characters kept of an agent's message.
 const TEXT_MAX: usize = 400;
@@ -42,7 +42,24 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
     };
     report.problems.truncate(PROBLEMS_MAX);
     report.problems.iter_mut().for_each(|problem| problem.message = printable(&problem.message));
+    clean_volumes(&mut report);
     Ok((deployment, report, change))
+}
+
+fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {
+    let mut texts = Vec::new();
+    let mut copied = None;
+    if let Some(VolumeReport { holder, writer_nodes, backup_problem, problem, task, .. }) = volumes {
+        texts.extend([holder, backup_problem, problem].into_iter().chain(writer_nodes));
+        if let Some(task) = task {
+            texts.push(&mut task.message);
+            copied = Some(&mut task.claims);
+        }
+    }
+    for claim in claims.iter_mut().chain(copied.into_iter().flatten()) {
+        texts.extend([&mut claim.name, &mut claim.storage_class, &mut claim.pinned]);
+    }
+    texts.into_iter().for_each(|text| *text = printable(text));
 }
 
 pub(super) fn observation(report: &WorkloadReport, fresh: bool, has_address: bool) -> PoolObservation {

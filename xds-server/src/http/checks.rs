@@ -38,6 +38,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let mut checks = api::checks::checks(&status, &inputs);
     checks.checks.extend(app.retention.warning());
     checks.checks.extend(app.databases.checks(&model));
+    checks.checks.extend(crate::volumes::render::checks(&app, &model));
     Ok(Json(checks))
 }
 

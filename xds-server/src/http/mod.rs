@@ -16,6 +16,7 @@ mod protection;
 mod reads;
 mod render;
 mod rollouts;
+mod volumes;
 mod writes;
 
 pub(crate) use listener::ApiListener;
@@ -85,6 +86,8 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::members,
         reads::edges,
         reads::databases, locks::locks, kubernetes::clusters, kubernetes::workloads,
+        volumes::volumes,
+        volumes::migrate,
         cells::cells,
         cells::deny,
         cells::lift,
@@ -151,6 +154,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/denies/{id}/lift", post(cells::lift))
         .route("/v1/clusters", get(kubernetes::clusters))
         .route("/v1/workloads", get(kubernetes::workloads))
+        .route("/v1/volumes", get(volumes::volumes))
+        .route("/v1/volumes/{namespace}/{name}/migrate", post(volumes::migrate))
         .route("/v1/splits", get(reads::splits))
         .route("/v1/whoami", get(fleet::whoami))
         .route("/v1/regions", get(fleet::regions))
@@ -224,6 +229,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
             cell_problems: &model.map(|model| crate::cells::problems::all(&app, model)).unwrap_or_default(),
         })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
+        .map(|page| page + &crate::volumes::render::page(&app, model))
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 

@@ -44,6 +44,7 @@ pub(super) async fn unprotected(app: &App, model: &Arc<Model>) -> Vec<String> {
     };
     let describe = |(lost, gaps): (String, Vec<String>)| {
         let traffic = WhatIf { lost: vec![lost.clone()], gaps, ..WhatIf::default() };
+        let traffic = crate::volumes::render::what_if(app, model, traffic);
         // Only the leader knows the databases.
         let gaps = app.databases.what_if(model, traffic.clone()).unwrap_or(traffic).gaps;
         (!gaps.is_empty()).then(|| format!("losing {lost}: {}", gaps.join("; ")))

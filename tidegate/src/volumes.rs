@@ -1,0 +1,218 @@
+//! `volumes` and `migrate`.
+
+use crate::args::Output;
+use crate::client::Client;
+use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
+use crate::ui::{age, out, print_if_changed, print_marked, show, state, table};
+use clap::Args;
+use std::time::Duration;
+use tidegate_api::{Code, MigrateAction, MigrateAnswer, MigrateRequest, MigrationLine, VolumeLine, Volumes};
+use tidegate_domain::Millis;
+use tidegate_process::duration::parse_millis;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long `config check` waits for a server.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub(crate) struct Migrate {
+    /// The Placement's name, or NAMESPACE/NAME of its Deployment or StatefulSet.
+    workload: String,
+    /// Target cluster.
+    #[arg(long, value_name = "CLUSTER", required_unless_present = "abort")]
+    to: Option<String>,
+    /// Fence the holder and restore its newest backup, without a final backup. Later writes are lost.
+    #[arg(long)]
+    failover: bool,
+    /// With --failover: a break-glass that accepts this period of lost writes instead of `lossMax`. Never bypasses
+    /// residency or fencing. Requires the admin role.
+    #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "failover")]
+    accept_loss: Option<u64>,
+    /// Abandon the move in progress and restart the source. Refused once the target may have written.
+    #[arg(long, conflicts_with_all = ["to", "failover", "wait"])]
+    abort: bool,
+    /// Reason, recorded in the audit log.
+    #[arg(long, required_unless_present = "dry_run")]
+    reason: Option<String>,
+    /// Check the request and show its time, cost and data at risk, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Show the progress until the move has ended.
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
+    /// Stop waiting after this long. The server continues regardless.
+    #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "wait")]
+    timeout: Option<u64>,
+}
+
+pub(crate) async fn volumes(client: &Client, out: Output) -> Result<u8, Failure> {
+    let found: Volumes = client.get("/v1/volumes").await?;
+    show(out, &found, |found| {
+        if found.volumes.is_empty() {
+            out!("No volumes are managed. Add `volumes` to a Placement.");
+        } else {
+            let header = ["WORKLOAD", "HOLDER", "STATE", "EPOCH", "SIZE", "BACKUP AGE", "LOSS ALLOWED", "BUCKET"];
+            out!("{}", table(&header, found.volumes.iter().map(row)));
+        }
+        for line in &found.volumes {
+            let name = &line.name;
+            let latest = line.migration.as_ref().or(line.last.as_ref());
+            latest.into_iter().for_each(|migration| out!("{name}: {}", describe(migration, &line.phase)));
+            print_marked("blocked", line.blocked.iter().map(|why| format!("{name}: {why}")));
+            print_marked("warning", line.risks.iter().map(|risk| format!("{name}: {risk}")));
+        }
+        print_marked("warning", &found.pinned);
+    })
+}
+
+fn row(line: &VolumeLine) -> Vec<String> {
+    vec![
+        line.name.clone(),
+        line.holder.clone().unwrap_or_else(|| "unknown".to_owned()),
+        state(&if line.blocked.is_some() { "blocked".to_owned() } else { line.phase.replace('_', " ") }),
+        line.epoch.to_string(),
+        size(line.bytes),
+        line.recovery_point_age_ms.map_or("no backup".to_owned(), age),
+        age(line.loss_max_ms),
+        line.bucket.clone(),
+    ]
+}
+
+fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    format!("{:.*} {unit}", usize::from(power > 0), bytes as f64 / (1_u64 << (10 * power)) as f64)
+}
+
+fn describe(migration: &MigrationLine, phase: &str) -> String {
+    let MigrationLine { kind, from, to, reason, .. } = migration;
+    let state = match (&migration.error, migration.ended_ms, migration.loss_ms) {
+        (Some(error), ..) => format!("was abandoned: {error}"),
+        (None, Some(_), Some(loss)) => format!("is done; at most {} of writes was lost", Millis(loss)),
+        (None, Some(_), None) => format!(
+            "is done; writes paused for about {}, of which the final backup and the restore took {}",
+            Millis(migration.write_pause_ms.unwrap_or_default()),
+            Millis(migration.copy_ms)
+        ),
+        (None, None, _) => format!("is in progress: {}", progress(migration, phase)),
+    };
+    format!("the {kind} from {from} to {to} ({reason}) {state}")
+}
+
+fn progress(migration: &MigrationLine, phase: &str) -> String {
+    let step = match phase {
+        "copying" => "backing up while the workload runs",
+        "stopping" => "stopping the writers",
+        "fencing" => "waiting until the source provably cannot write",
+        "final_backup" => "taking the final backup",
+        "restoring" => "restoring into new claims",
+        "starting" => "starting the pods",
+        "routing" => "routing the traffic",
+        other => other,
+    };
+    let percent = migration.bytes_done.saturating_mul(100).checked_div(migration.bytes_total);
+    let copied = percent.map(|percent| format!("{percent} % of {}", size(migration.bytes_total)));
+    copied.or(migration.progress.clone()).map_or(step.to_owned(), |detail| format!("{step} ({detail})"))
+}
+
+pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Result<u8, Failure> {
+    let known: Volumes = client.get("/v1/volumes").await?;
+    let by_name = known.volumes.iter().find(|line| line.name == args.workload);
+    let Some(line) = by_name.or_else(|| known.volumes.iter().find(|line| line.workload == args.workload)) else {
+        let what = format!("the volumes of `{}` are not managed", args.workload.escape_debug());
+        return Err(Failure::usage(what, "`tidegate volumes` lists the workloads"));
+    };
+    let action = match args.to.clone() {
+        None => MigrateAction::Abort,
+        Some(to) if args.failover => MigrateAction::Failover { to, accept_loss_ms: args.accept_loss },
+        Some(to) => MigrateAction::Move { to },
+    };
+    let reason = args.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
+    let request = MigrateRequest { action, reason, dry_run: args.dry_run };
+    let mut answer: MigrateAnswer = client.post(&format!("/v1/volumes/{}/migrate", line.workload), &request).await?;
+    if !args.wait {
+        let next = if args.dry_run { "nothing was changed" } else { "watch it with `tidegate volumes -w`" };
+        show(out, &answer, |answer| out!("{}\n{next}", summary(&line.name, answer)))?;
+        return Ok(if args.dry_run { PENDING } else { 0 });
+    }
+    eprintln!("{}", summary(&line.name, &answer));
+    let (ended, limit) = (wait(client, &line.workload, answer.migration.began_ms), args.timeout.unwrap_or(u64::MAX));
+    answer.migration = tokio::time::timeout(Duration::from_millis(limit), ended).await.map_err(|_| {
+        let why = format!("the move has not ended after {}", age(limit));
+        Failure::new(why, "the server continues; watch it with `tidegate volumes -w`").with_code(TIMED_OUT)
+    })??;
+    let outcome = describe(&answer.migration, "");
+    match answer.migration.error {
+        Some(_) => Err(refused(&outcome, "no write was lost, and the source still holds the volumes")),
+        None => show(out, &answer, |_| out!("{} {outcome}", state("done"))),
+    }
+}
+
+fn refused(what: &str, next: &str) -> Failure {
+    Failure::new(format!("{} {what}", Code::MigrationRefused.text()), next).with_code(Code::MigrationRefused.exit())
+}
+
+fn summary(name: &str, answer: &MigrateAnswer) -> String {
+    let MigrationLine { kind, method, from, to, .. } = &answer.migration;
+    let Some(estimate) = &answer.estimate else {
+        return format!("{name}: abort of the {kind} to {to}; {from} keeps the volumes");
+    };
+    let at_risk = match estimate.loss_ms {
+        0 => "none".to_owned(),
+        loss => format!("up to the last {} of writes", Millis(loss)),
+    };
+    format!(
+        "{name}: {kind} of {} from {from} to {to}, by {}\n  \
+         time:          about {}, plus the time to stop and start pods\n  \
+         write pause:   about {} of that\n  \
+         cost:          {}\n  \
+         data at risk:  {at_risk}",
+        size(estimate.bytes),
+        if method == "velero" { "Velero" } else { "volume snapshots" },
+        Millis(estimate.duration_ms),
+        Millis(estimate.write_pause_ms),
+        estimate.cost.as_ref().map_or("unknown: the fleet has no prices".to_owned(), |cost| format!("about {cost}")),
+    )
+}
+
+/// Waits for the end of the migration that began at `began_ms`, across restarts and changes of leader.
+async fn wait(client: &Client, workload: &str, began_ms: i64) -> Result<MigrationLine, Failure> {
+    let mut printed = String::new();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let all = match client.get::<Volumes>("/v1/volumes").await {
+            Err(failure) if failure.after == RetryAdvice::Retry => continue,
+            all => all?.volumes,
+        };
+        let line = all.into_iter().find(|line| line.workload == workload);
+        let line = line.ok_or_else(|| refused("the workload is no longer managed", "restore its `volumes`"))?;
+        match (line.migration, line.last, line.blocked) {
+            (_, Some(last), _) if last.began_ms == began_ms => return Ok(last),
+            (Some(_), _, Some(why)) => return Err(refused(&format!("BLOCKED: {why}"), "the server keeps trying")),
+            (Some(other), ..) | (_, Some(other), _) if other.began_ms > began_ms => {
+                return Err(refused("another move has replaced this one", "see `tidegate volumes`"));
+            }
+            (Some(running), ..) => print_if_changed(&mut printed, progress(&running, &line.phase)),
+            (None, ..) => {}
+        }
+    }
+}
+
+/// For `config check`: the claims that cannot be moved. Only a running server knows them.
+pub(crate) async fn pinned_claims(client: Result<Client, Failure>) -> Vec<String> {
+    let read = async { client.ok()?.get::<Volumes>("/v1/volumes").await.ok() };
+    let Ok(Some(found)) = tokio::time::timeout(CHECK_TIMEOUT, read).await else {
+        return vec![
+            "no server answered, so claims were not checked; one on a local disk needs a standby instead".into(),
+        ];
+    };
+    let claims = found.volumes.iter().flat_map(|line| line.claims.iter().map(move |claim| (&line.name, claim)));
+    let pinned = claims.filter_map(|(name, claim)| {
+        Some(format!(
+            "{name} is pinned: claim {} {}, so it needs a standby instead",
+            claim.name,
+            claim.pinned.as_ref()?
+        ))
+    });
+    pinned.chain(found.pinned.clone()).collect()
+}

@@ -1,0 +1,73 @@
+//! Managed volumes: their state, and requests to move them.
+
+use super::auth::Caller;
+use super::extract::{JsonBody, PathParams};
+use super::writes::AuditedWrite;
+use super::{JsonResult, Shared};
+use crate::volumes::{render, request};
+use axum::Json;
+use tidegate_api::{self as api, MigrateAction};
+use tidegate_controller::{Model, OperatorCommand};
+use tidegate_domain::{DeploymentName, Millis};
+use tidegate_volumes::{Cause, Facts, Request, VolumeRecord};
+
+#[utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes)))]
+pub(super) async fn volumes(_: Caller, app: Shared) -> JsonResult<api::Volumes> {
+    Ok(Json(render::volumes(&app, &*app.model()?)))
+}
+
+#[utoipa::path(post, path = "/v1/volumes/{namespace}/{name}/migrate", params(("namespace" = String, Path), ("name" = String, Path)), request_body = api::MigrateRequest, responses((status = 200, body = api::MigrateAnswer)))]
+pub(super) async fn migrate(
+    caller: Caller,
+    app: Shared,
+    PathParams((namespace, name)): PathParams<(String, String)>,
+    JsonBody(body): JsonBody<api::MigrateRequest>,
+) -> JsonResult<api::MigrateAnswer> {
+    let workload = DeploymentName { namespace, name };
+    let description = body.description(&workload.to_string());
+    let write = AuditedWrite::new(&app, &caller, body.role(), description.clone(), &body.reason).await?;
+    let cause = Cause::Operator(format!("{}: {}", caller.subject, body.reason.trim()));
+    let wanted = match body.action.clone() {
+        MigrateAction::Move { to } => Request::Move { to, cause },
+        MigrateAction::Failover { to, accept_loss_ms } => {
+            Request::Failover { to, cause, accept_loss: accept_loss_ms.map(Millis) }
+        }
+        MigrateAction::Abort => Request::Abort { cause },
+    };
+    let mut result = request(&app, &workload, &wanted, true).await;
+    if !body.dry_run {
+        write.check(result).await?;
+        let command = OperatorCommand::Volumes { workload: workload.to_string(), command: description };
+        app.submit(&caller.subject, body.reason.trim(), command).await?;
+        result = Ok(write.check(request(&app, &workload, &wanted, false).await).await?);
+    }
+    let (record, facts) = result?;
+    let migration = render::running(&record, &facts).or_else(|| record.last.as_ref().map(render::ended));
+    Ok(Json(api::MigrateAnswer {
+        api_version: api::VERSION.to_owned(),
+        dry_run: body.dry_run,
+        migration: migration.unwrap_or_default(),
+        estimate: estimate(&*app.model()?, &workload, &record, &facts),
+    }))
+}
+
+fn estimate(
+    model: &Model,
+    workload: &DeploymentName,
+    record: &VolumeRecord,
+    facts: &Facts,
+) -> Option<api::MigrationEstimate> {
+    let (fleet, to, times) = (&model.fleet, &record.migration.as_ref()?.to, tidegate_volumes::estimate(record, facts));
+    let is_own =
+        |placement: usize| fleet.kubernetes.placements.get(placement).is_some_and(|p| p.deployment == *workload);
+    let site = model.pods.volumes.iter().find(|site| is_own(site.placement.at()));
+    let target = fleet.kubernetes.clusters.iter().find(|cluster| cluster.name.as_str() == to);
+    let cost = site.zip(target).and_then(|(site, to)| tidegate_planner::cost::volume_move_cost(fleet, site, to.region));
+    Some(api::MigrationEstimate {
+        bytes: record.bytes(),
+        duration_ms: times.duration.0,
+        write_pause_ms: times.write_pause.0,
+        loss_ms: times.loss.0,
+        cost: cost.map(|cost| cost.to_string()),
+    })
+}

@@ -1,0 +1,55 @@
+//! The gRPC service with which nodes renew and release their leases. It reads only the record, so followers answer too,
+//! and a workload that leaves the configuration stays fenced.
+
+use crate::app::App;
+use std::sync::Arc;
+use tidegate_identity::{ComponentRole, expect};
+use tidegate_proto::v1::volume_leases_server::{VolumeLeases, VolumeLeasesServer};
+use tidegate_proto::v1::{LeaseGrant, LeaseReleased, LeaseRequest};
+use tidegate_volumes::{LeaseError, RecordStore};
+use tidegate_xds::server::PeerInfo;
+use tonic::{Request, Response, Status};
+
+/// The longest name in a request. It allows for a node's name and a session's ID.
+const NAME_BYTES_MAX: usize = 320;
+
+pub(crate) struct Leases(Arc<App>);
+
+pub(crate) fn service(app: &Arc<App>) -> VolumeLeasesServer<Leases> {
+    VolumeLeasesServer::new(Leases(Arc::clone(app)))
+}
+
+impl Leases {
+    async fn answer<T: Send + 'static>(
+        &self,
+        request: Request<LeaseRequest>,
+        call: fn(RecordStore, &LeaseRequest) -> Result<T, LeaseError>,
+    ) -> Result<T, Status> {
+        let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
+        let (request, store) = (request.into_inner(), Arc::clone(&self.0.global));
+        let is_name = |text: &String| text.len() <= NAME_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
+        if ![&request.cluster, &request.workload, &request.session].into_iter().all(is_name) {
+            return Err(Status::invalid_argument("a name is too long, or is not printable ASCII"));
+        }
+        expect(identity.as_deref(), ComponentRole::Cluster, Some(&request.cluster))
+            .map_err(|error| Status::permission_denied(error.to_string()))?;
+        let call = move || call(RecordStore { store: &*store, workload: &request.workload }, &request);
+        let answer = tokio::task::spawn_blocking(call).await.map_err(|error| Status::internal(error.to_string()))?;
+        answer.map_err(|error| match error {
+            LeaseError::Denied(why) => Status::failed_precondition(why),
+            LeaseError::Unavailable(why) => Status::unavailable(why),
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl VolumeLeases for Leases {
+    async fn renew(&self, request: Request<LeaseRequest>) -> Result<Response<LeaseGrant>, Status> {
+        self.answer(request, |records, request| records.renew(request)).await.map(Response::new)
+    }
+
+    async fn release(&self, request: Request<LeaseRequest>) -> Result<Response<LeaseReleased>, Status> {
+        self.answer(request, |records, request| records.release(request)).await?;
+        Ok(Response::new(LeaseReleased {}))
+    }
+}

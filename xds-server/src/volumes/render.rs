@@ -1,0 +1,217 @@
+//! Managed volumes for operators: API lines, alarms, checks and metrics.
+
+use super::worker::facts;
+use crate::app::App;
+use crate::{clock, lock};
+use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
+use tidegate_api as api;
+use tidegate_controller::Model;
+use tidegate_domain::{Fleet, Placement, RegionIx, VolumeSettings, Wall};
+use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, failover_outlook};
+
+pub(crate) fn volumes(app: &App, model: &Model) -> api::Volumes {
+    api::Volumes { api_version: api::VERSION.to_owned(), volumes: lines(app, model), pinned: pinned(app, &model.fleet) }
+}
+
+fn lines(app: &App, model: &Model) -> Vec<api::VolumeLine> {
+    let placements = model.fleet.kubernetes.placements.iter();
+    placements.filter_map(|placement| Some(line(app, model, placement, placement.volumes.as_ref()?))).collect()
+}
+
+fn line(app: &App, model: &Model, placement: &Placement, settings: &VolumeSettings) -> api::VolumeLine {
+    let (workload, location, now) = (&placement.deployment, &settings.backup_location, clock::wall());
+    let status = lock(&app.volumes.statuses).get(workload).cloned().unwrap_or_default();
+    let place = |region: &RegionIx| {
+        let region = &model.fleet.regions[region.at()];
+        format!("{} ({})", region.name, region.jurisdiction)
+    };
+    let mut line = api::VolumeLine {
+        name: placement.name.clone(),
+        workload: workload.to_string(),
+        phase: "unknown".to_owned(),
+        blocked: status.blocked,
+        bucket: format!("{} in {}", location.bucket, Vec::from_iter(location.regions.iter().map(place)).join(", ")),
+        loss_max_ms: settings.loss_max.0,
+        risks: Vec::from_iter(status.store_error.map(|error| format!("no backup or failover is possible: {error}"))),
+        ..api::VolumeLine::default()
+    };
+    let record = app.volumes.records.borrow().get(workload).cloned();
+    let Some((facts, record)) = record.and_then(|r| Some((facts(app, model, workload, r.incarnation)?, r))) else {
+        return line;
+    };
+    let claim = |claim: &Claim| api::ClaimLine {
+        name: claim.name.clone(),
+        bytes: claim.bytes,
+        storage_class: claim.storage_class.clone(),
+        pinned: Some(claim.pinned.clone()).filter(|why| !why.is_empty()),
+    };
+    let newest = record.backups_in(&location.bucket).next();
+    line.risks.extend(risks(&record, &facts).into_iter().filter(|risk| line.blocked.as_ref() != Some(risk)));
+    api::VolumeLine {
+        holder: Some(record.holder.clone()),
+        epoch: record.epoch,
+        phase: record.phase.as_str().to_owned(),
+        bytes: record.bytes(),
+        claims: record.claims.iter().map(claim).collect(),
+        backup: newest.map(|backup| backup.name.clone()),
+        recovery_point_age_ms: newest.map(|backup| (now - Wall(backup.point_ms)).0),
+        migration: running(&record, &facts),
+        last: record.last.as_ref().map(ended),
+        ..line
+    }
+}
+
+fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
+    let mut all = Vec::from_iter(record.backup_error.clone());
+    if record.phase == Phase::Serving {
+        let outlook = failover_outlook(record, facts).err().filter(|why| !all.contains(why));
+        all.extend(outlook.map(|why| format!("it could not fail over: {why}")));
+    }
+    for (name, cluster) in &facts.clusters {
+        let Some((report, volumes)) = facts.report(name) else { continue };
+        if !cluster.permitted && *name != record.holder && report.claims.iter().any(|claim| claim.bound) {
+            all.push(format!("cluster {name}, which residency forbids, has a copy; delete its claims and volumes"));
+        }
+        if !volumes.problem.is_empty() && *name == record.holder {
+            all.push(format!("cluster {name}: {}", volumes.problem));
+        }
+    }
+    all
+}
+
+/// The migration in progress.
+pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::MigrationLine> {
+    let migration = record.migration.as_ref()?;
+    let cluster = if record.phase == Phase::Restoring { &migration.to } else { &migration.from };
+    let task = facts.report(cluster).and_then(|(_, report)| report.task.clone());
+    let task = task.filter(|task| record.task.as_ref().is_some_and(|own| own.name == task.name)).unwrap_or_default();
+    Some(api::MigrationLine {
+        progress: Some(task.message).filter(|message| !message.is_empty()),
+        bytes_done: task.bytes_done,
+        bytes_total: task.bytes_total,
+        ..migration_line(migration, facts.wall)
+    })
+}
+
+pub(crate) fn ended(Outcome { migration, ended_ms, error }: &Outcome) -> api::MigrationLine {
+    let loss_ms = migration.loss_ms.filter(|_| error.is_none());
+    let line = migration_line(migration, Wall(*ended_ms));
+    api::MigrationLine { ended_ms: Some(*ended_ms), error: error.clone(), loss_ms, ..line }
+}
+
+fn migration_line(migration: &Migration, until: Wall) -> api::MigrationLine {
+    api::MigrationLine {
+        kind: if migration.loss_max_ms.is_some() { "failover" } else { "move" }.to_owned(),
+        method: if migration.snapshots { "snapshots" } else { "velero" }.to_owned(),
+        from: migration.from.clone(),
+        to: migration.to.clone(),
+        reason: migration.cause.describe().to_owned(),
+        began_ms: migration.began_ms,
+        backup: migration.source.as_ref().map(|backup| backup.name.clone()),
+        write_pause_ms: migration.stopped_ms.map(|at| (until - Wall(at)).0),
+        copy_ms: migration.copy_ms,
+        loss_ms: migration.loss_ms,
+        ..api::MigrationLine::default()
+    }
+}
+
+/// The workloads that mount claims and have no `volumes`.
+fn pinned(app: &App, fleet: &Fleet) -> Vec<String> {
+    let describe = |(index, placement): (usize, &Placement)| {
+        let reports = fleet.pools_of(index.into()).filter_map(|pool| app.discovery.report(&fleet.pool_key(pool)));
+        let reports: Vec<_> = reports.map(|(report, _)| report).filter(|report| report.has_volume_claims).collect();
+        let local = reports.iter().flat_map(|report| &report.claims).find(|claim| !claim.pinned.is_empty());
+        let why = match local {
+            Some(claim) => format!("claim {} {}, so it needs a standby instead", claim.name, claim.pinned),
+            None => "it mounts volume claims; add `volumes` to its Placement to move them".to_owned(),
+        };
+        (!reports.is_empty()).then(|| format!("{} is pinned: {why}", placement.name))
+    };
+    fleet.kubernetes.placements.iter().enumerate().filter(|(_, p)| p.volumes.is_none()).filter_map(describe).collect()
+}
+
+/// Messages for the workloads that are blocked, and for those at risk.
+pub(crate) fn problems(app: &App, model: &Model) -> [Vec<String>; 2] {
+    let (mut blocked, mut risks) = (Vec::new(), Vec::new());
+    for line in lines(app, model) {
+        blocked.extend(line.blocked.iter().map(|why| format!("the volumes of {} are BLOCKED: {why}", line.name)));
+        risks.extend(line.risks.iter().map(|risk| format!("the volumes of {}: {risk}", line.name)));
+    }
+    [blocked, risks]
+}
+
+/// The lines of `tidegate check`.
+pub(crate) fn checks(app: &App, model: &Model) -> Vec<api::CheckLine> {
+    let line = |grade: &str, found: String| api::CheckLine {
+        name: "volumes can fail over".to_owned(),
+        grade: grade.to_owned(),
+        found,
+        hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
+    };
+    let mut all: Vec<_> = problems(app, model).concat().into_iter().map(|found| line("failed", found)).collect();
+    let managed = model.fleet.kubernetes.placements.iter().filter(|placement| placement.volumes.is_some()).count();
+    all.extend((all.is_empty() && managed > 0).then(|| line("ok", api::render::counted(managed, "workload"))));
+    all.extend(pinned(app, &model.fleet).into_iter().map(|found| line("warning", found)));
+    all
+}
+
+/// Adds to a preview what would become of the volumes in the lost regions.
+pub(crate) fn what_if(app: &App, model: &Model, mut plan: api::WhatIf) -> api::WhatIf {
+    let fleet = &model.fleet;
+    for (workload, record) in app.volumes.records.borrow().clone() {
+        let Some(mut facts) = facts(app, model, &workload, record.incarnation) else { continue };
+        let is_lost = |region: RegionIx| {
+            let (own, provider) = (&fleet.regions[region.at()].name, &fleet.providers[fleet.provider_of(region).at()]);
+            plan.lost.iter().any(|lost| *lost == own.to_string() || lost == provider.name.as_str())
+        };
+        let lost = fleet.kubernetes.clusters.iter().filter(|cluster| is_lost(cluster.region));
+        facts.clusters.retain(|name, _| !lost.clone().any(|cluster| cluster.name.as_str() == name));
+        if !lost.clone().any(|cluster| cluster.name.as_str() == record.holder) {
+            continue;
+        }
+        let settings = &facts.settings;
+        let outlook = match settings.backup_location.regions.iter().all(|region| is_lost(*region)) {
+            true => Err("the bucket would be lost too; use one at another provider".to_owned()),
+            false => failover_outlook(&record, &facts),
+        };
+        let (after, copy, loss) = (settings.failover_after, settings.copy_time(record.bytes()), settings.loss_max);
+        match outlook {
+            Ok(to) => plan.volumes.push(format!(
+                "{workload} would be down until it is restored in {to}: {after} of waiting, {} of fencing and about {copy} of copying, with a loss of at most {loss}",
+                record.fence.wait()
+            )),
+            Err(why) => plan.gaps.push(format!("the volumes of {workload} could not fail over: {why}")),
+        }
+    }
+    plan
+}
+
+/// The metrics in Prometheus text format.
+pub(crate) fn page(app: &App, model: Option<&Model>) -> String {
+    let lines = model.map(|model| lines(app, model)).unwrap_or_default();
+    metrics(&lines).unwrap_or_else(|error| format!("# volumes: {error}\n"))
+}
+
+fn metrics(lines: &[api::VolumeLine]) -> prometheus::Result<String> {
+    let registry = Registry::new_custom(Some("tidegate_volumes".to_owned()), None)?;
+    let gauge = |name: &str, help: &str, labels: &[&str]| {
+        let made = GaugeVec::new(Opts::new(name, help), labels)?;
+        registry.register(Box::new(made.clone())).map(|()| made)
+    };
+    let count = |name, help| gauge(name, help, &[]).map(|made| made.with_label_values::<&str>(&[]));
+    let blocked = count("blocked", "Workloads whose volumes cannot get to where they are needed.")?;
+    let at_risk =
+        count("at_risk", "Workloads whose volumes could not fail over, or have a copy in a forbidden place.")?;
+    let phase =
+        gauge("phase", "1 for the holder of a workload's volumes and their phase.", &["workload", "holder", "phase"])?;
+    let age = gauge("recovery_point_age_seconds", "Age of the data in the newest usable backup.", &["workload"])?;
+    for line in lines {
+        blocked.add(f64::from(line.blocked.is_some()));
+        at_risk.add(f64::from(!line.risks.is_empty()));
+        phase.with_label_values(&[&line.name, line.holder.as_deref().unwrap_or_default(), &line.phase]).set(1.0);
+        if let Some(ms) = line.recovery_point_age_ms {
+            age.with_label_values(&[&line.name]).set(ms as f64 / 1000.0);
+        }
+    }
+    TextEncoder::new().encode_to_string(&registry.gather())
+}
