@@ -48,10 +48,11 @@ impl Helm {
         });
         let server =
             json!({"externalIP": ip, "service": service, "fleet": {"directories": {"policy": "tidegate-policy"}}});
+        let witness = json!({"enabled": true, "service": service});
         let agent = json!({
             "cluster": "test", "servers": servers, "probers": probers,
             "namespaces": {"scaled": ["payroll", NAMESPACE], "observed": ["default"], "gateways": [NAMESPACE]},
-            "volumes": {"enabled": true, "veleroNamespace": NAMESPACE, "witness": {"enabled": true, "service": service}},
+            "volumes": {"enabled": true, "veleroNamespace": NAMESPACE, "witness": witness},
             // The harness's API server publishes no endpoints for the Service `kubernetes`.
             "env": {"KUBERNETES_SERVICE_HOST": ip, "KUBERNETES_SERVICE_PORT": "6443"},
         });

@@ -72,7 +72,7 @@ impl Restore<'_> {
                 }
             }
             context.claims_api().delete(&claim.name, &claim.version).await?;
-            tracing::info!(workload = %context, claim.name, claim.volume, "deleted an old claim; its volume is retained");
+            tracing::info!(workload = %context, claim.name, claim.volume, "deleted a claim and retained its volume");
         }
         Ok(old.first().map(|claim| {
             running(format!("waiting until the old claim {} is gone: delete any pod that still uses it", claim.name))
