@@ -9,6 +9,7 @@ export interface Fleet {
   status: Api["Status"];
   regions: Api["RegionLine"][];
   cells: Live<Api["Cells"]>;
+  volumes: Live<Api["Volumes"]>;
 }
 
 export const FleetContext = createContext<Fleet | null>(null);

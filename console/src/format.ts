@@ -20,6 +20,11 @@ export function mass(mg: number): string {
   return mg >= 1e9 ? `${number(mg / 1e9, 2)} t` : mg >= 1e6 ? `${number(mg / 1e6, 2)} kg` : `${number(mg / 1e3, 1)} g`;
 }
 
+export function size(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${number(bytes / 1024 ** power, 1)} ${["B", "KiB", "MiB", "GiB", "TiB"][power] ?? ""}`;
+}
+
 export function duration(ms: number): string {
   if (ms < 1000) return `${number(ms)} ms`;
   if (ms < 120_000) return `${number(ms / 1000, ms < 10_000 ? 1 : 0)} s`;

@@ -16,6 +16,7 @@ import { Drains } from "./views/drains";
 import { Overview } from "./views/overview";
 import { Service } from "./views/service";
 import { Services } from "./views/services";
+import { Volumes } from "./views/volumes";
 import { WhatIf } from "./views/what-if";
 
 /** The path, title, component and icon outline of each view. */
@@ -28,6 +29,7 @@ const VIEWS: [string, string, FunctionComponent, string][] = [
     Databases,
     "M4 5a6 2.5 0 1 0 12 0a6 2.5 0 1 0-12 0v10a6 2.5 0 0 0 12 0V5M4 10a6 2.5 0 0 0 12 0",
   ],
+  ["volumes", "Volumes", Volumes, "M3 11l2-7h10l2 7v5H3zM3 11h14M6 13.5h2"],
   ["cost", "Cost and carbon", Cost, "M3 3v14h14M7 13V9M11 13V5M15 13V8"],
   ["what-if", "What-if", WhatIf, "M10 18v-7L4 4M10 11l6-7M4 8V4h4M16 8V4h-4"],
   ["drains", "Drains", Drains, "M10 2q6 7 6 10a6 6 0 0 1-12 0q0-3 6-10M7 12h6"],
@@ -78,10 +80,11 @@ function SignIn({ rejected }: { rejected?: string }) {
 interface SidebarProps {
   me?: Api["WhoAmI"];
   connection: "Live" | "Connecting" | "Not live";
-  hasCells: boolean;
+  /** Whether the fleet has anything to show in each optional view. */
+  optional: Record<string, boolean>;
 }
 
-function Sidebar({ me, connection, hasCells }: SidebarProps) {
+function Sidebar({ me, connection, optional }: SidebarProps) {
   const [{ view }, current] = [useStore(route), useStore(theme)];
   return (
     <aside>
@@ -90,7 +93,7 @@ function Sidebar({ me, connection, hasCells }: SidebarProps) {
       </button>
       <Brand />
       <nav aria-label="Views">
-        {VIEWS.filter(([path]) => hasCells || path !== "cells").map(([path, title, , icon]) => (
+        {VIEWS.filter(([path]) => optional[path] ?? true).map(([path, title, , icon]) => (
           <a key={path} href={`#/${path}`} aria-current={path === view ? "page" : undefined}>
             <svg viewBox="0 0 20 20" aria-hidden="true">
               <path d={icon} />
@@ -150,15 +153,18 @@ function Console() {
   const [{ view, name }, stream] = [useStore(route), useStore(streamState)];
   const me = useLive<Api["WhoAmI"]>("whoami").data;
   const [status, regions] = [useLive<Api["Status"]>("status?quick=true"), useLive<Api["Regions"]>("regions")];
-  const cells = useLive<Api["Cells"]>("cells");
+  const [cells, volumes] = [useLive<Api["Cells"]>("cells"), useLive<Api["Volumes"]>("volumes")];
+  const hasVolumes = Boolean(volumes.data && volumes.data.volumes.length + volumes.data.pinned.length);
   const lost = stream === "lost" || [status, regions].some((live) => live.error ?? (live.at && live.stale));
-  const fleet = me && status.data && regions.data && { me, status: status.data, regions: regions.data.regions, cells };
+  const fleet = me &&
+    status.data &&
+    regions.data && { me, status: status.data, regions: regions.data.regions, cells, volumes };
   const View = VIEWS.find(([path]) => path === view)?.[2] ?? Overview;
   return (
     <div class="console">
       <Sidebar
         me={me}
-        hasCells={Boolean(cells.data?.here)}
+        optional={{ cells: Boolean(cells.data?.here), volumes: hasVolumes }}
         connection={lost ? "Not live" : fleet && stream === "open" ? "Live" : "Connecting"}
       />
       <main>

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { activate, api, card, connection, inject, run, server, token } from "./browser.js";
+import { volumesAreShownOnlyIfThereAreAny, volumesShowTheirStateWithTheBlockedFirst } from "./volumes.js";
 
 const REASON = `-it's <script>alert(1)</script> <img src=x> "$HOME" \`pwd\``;
 const shell = (line) => spawnSync("sh", ["-c", line], { encoding: "utf8" });
@@ -185,6 +186,8 @@ await run(
   linkSignsInAndLeavesNoTokenInTheAddress,
   mapShowsForbiddenCountriesInBothThemes,
   everyViewShowsACommandThatTheCliAccepts,
+  volumesAreShownOnlyIfThereAreAny,
+  volumesShowTheirStateWithTheBlockedFirst,
   whatIfShowsTheLossOfAProvider,
   operatorDrainsByKeyboard,
   reasonIsShownAsText,

@@ -1,0 +1,162 @@
+import type { Api } from "../api";
+import { useFleet } from "../fleet";
+import { capital, command, counted, dateTime, duration, label, percent, size } from "../format";
+import { Meter } from "../shares";
+import { Badge, Card, Empty, List, Loaded, Notice, Page, Table, usePaged, type Column } from "../ui";
+
+type Volume = Api["VolumeLine"];
+type Migration = Api["MigrationLine"];
+
+const MOVE_STEPS = ["copying", "stopping", "fencing", "final_backup", "restoring", "starting", "routing"];
+const FAILOVER_STEPS = ["fencing", "restoring", "starting", "routing"];
+
+const CLAIM_COLUMNS: Column<Api["ClaimLine"]>[] = [
+  ["Claim", (c) => <strong>{c.name}</strong>, "name"],
+  ["Size", (c) => size(c.bytes), "number"],
+  ["Storage class", (c) => c.storage_class || "–", "name"],
+  ["Movable", (c) => (c.pinned ? `No: it ${c.pinned}` : "Yes"), "wide"],
+];
+
+const route = ({ kind, from, to, reason }: Migration) => `${kind} from ${from} to ${to} (${reason})`;
+
+function outcome({ error, loss_ms, write_pause_ms, copy_ms }: Migration) {
+  if (error != null) return `It was abandoned: ${error}`;
+  if (loss_ms != null) return `At most ${duration(loss_ms)} of writes was lost.`;
+  return `Writes paused for about ${duration(write_pause_ms ?? 0)}, of which the final backup and the restore took ${duration(copy_ms)}.`;
+}
+
+function Running({ migration, phase }: { migration: Migration; phase: string }) {
+  const { kind, method, began_ms, write_pause_ms, loss_ms, progress, bytes_done, bytes_total } = migration;
+  const steps = kind === "failover" ? FAILOVER_STEPS : MOVE_STEPS;
+  const [current, fraction] = [steps.indexOf(phase), Math.min(1, bytes_done / bytes_total)];
+  return (
+    <div class="migration">
+      <strong>{capital(route(migration))}</strong>
+      <ol aria-label="Steps">
+        {steps.map((step, index) => (
+          <li aria-current={index === current ? "step" : undefined}>
+            <Badge state={step} tone={index < current ? "good" : index === current ? "warn" : "plain"} />
+          </li>
+        ))}
+      </ol>
+      {bytes_total > 0 && <Meter fraction={fraction} text={`${percent(fraction * 10_000)} of ${size(bytes_total)}`} />}
+      {progress && <p>{capital(progress)}</p>}
+      <p class="muted">
+        Began {dateTime(began_ms)}, with {method === "velero" ? "Velero" : label(method)}.
+        {write_pause_ms != null && ` Writes have been paused for ${duration(write_pause_ms)}.`}
+        {loss_ms != null && ` Up to ${duration(loss_ms)} of writes may be lost.`}
+      </p>
+    </div>
+  );
+}
+
+function BackupAge({ volume: { recovery_point_age_ms: age, loss_max_ms: max } }: { volume: Volume }) {
+  if (age == null) return <Badge state="no backup" tone="warn" />;
+  if (age > max) return <Badge state={`${duration(age)}, too old`} tone="bad" />;
+  return <Meter fraction={age / max} text={duration(age)} />;
+}
+
+function Workload({ volume: v }: { volume: Volume }) {
+  const notes = [
+    ...v.risks.map((risk) => (
+      <>
+        <Badge state="risk" tone="warn" /> {capital(risk)}
+      </>
+    )),
+    ...(v.last
+      ? [
+          <>
+            Last {route(v.last)}, ended {dateTime(v.last.ended_ms ?? v.last.began_ms)}. {outcome(v.last)}
+          </>,
+        ]
+      : []),
+  ];
+  const tools = (
+    <>
+      <span class="muted">
+        {v.workload}
+        {v.holder && ` · Epoch ${v.epoch}`}
+      </span>
+      <Badge
+        state={v.blocked ? "blocked" : v.phase}
+        tone={v.blocked ? "bad" : v.phase === "serving" ? "good" : "warn"}
+      />
+    </>
+  );
+  return (
+    <Card title={v.name} tools={tools}>
+      {v.blocked && (
+        <Notice tone="bad" title="BLOCKED:">
+          {v.blocked}
+        </Notice>
+      )}
+      <dl class="facts">
+        <div>
+          <dt>Holder</dt>
+          <dd>{v.holder ? <strong>{v.holder}</strong> : "Unknown until all clusters have reported"}</dd>
+        </div>
+        <div>
+          <dt>Backup age</dt>
+          <dd>
+            <BackupAge volume={v} />
+          </dd>
+        </div>
+        <div>
+          <dt>Loss allowed</dt>
+          <dd>{duration(v.loss_max_ms)}</dd>
+        </div>
+        <div>
+          <dt>Bucket</dt>
+          <dd>{v.bucket}</dd>
+        </div>
+      </dl>
+      {v.migration && <Running migration={v.migration} phase={v.phase} />}
+      <List items={notes} size={10} />
+      {v.claims.length > 0 && (
+        <details>
+          <summary>
+            {counted(v.claims.length, "claim")}, {size(v.bytes)}
+          </summary>
+          <Table rows={v.claims} columns={CLAIM_COLUMNS} id={(claim) => claim.name} />
+        </details>
+      )}
+    </Card>
+  );
+}
+
+const urgency = (v: Volume) => (v.blocked ? 3 : v.migration ? 2 : v.risks.length ? 1 : 0);
+
+function Details({ data: { volumes, pinned } }: { data: Api["Volumes"] }) {
+  const [page, pager] = usePaged(
+    volumes.toSorted((a, b) => urgency(b) - urgency(a)),
+    10,
+  );
+  return (
+    <>
+      {!volumes.length && (
+        <div class="card">
+          <Empty title="No volumes are managed">
+            Add <code>volumes</code> to a Placement to back up its claims and move them between clusters.
+          </Empty>
+        </div>
+      )}
+      {page.map((volume) => (
+        <Workload key={volume.name} volume={volume} />
+      ))}
+      {pager}
+      {pinned.length > 0 && (
+        <Card title="Pinned workloads">
+          <List items={pinned} size={10} />
+        </Card>
+      )}
+    </>
+  );
+}
+
+export function Volumes() {
+  return (
+    <Page title="Volumes" command={command(["volumes"])}>
+      <Loaded live={useFleet().volumes}>{(data) => <Details data={data} />}</Loaded>
+    </Page>
+  );
+}
