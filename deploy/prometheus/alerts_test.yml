@@ -1144,3 +1144,33 @@ tests:
               summary: 'A database would not survive another failure'
               description: 'It is still serving. `tidegate replicas` shows the database and what is missing.'
               runbook: 'docs/runbooks/database-at-risk.md'
+  - name: TidegateVolumeBlocked fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_volumes_blocked{instance="s1"}', values: '0 1x10 0x12 1x36' }
+    alert_rule_test:
+      - eval_time: 50s
+        alertname: TidegateVolumeBlocked
+      - eval_time: 4m
+        alertname: TidegateVolumeBlocked
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "page" }
+            exp_annotations:
+              summary: "A workload's volumes cannot get to where they are needed"
+              description: 'The workload may be down. `tidegate volumes` shows the cause.'
+              runbook: 'docs/runbooks/volume-blocked.md'
+  - name: TidegateVolumeAtRisk fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_volumes_at_risk{instance="s1"}', values: '0 1x168 0x12 1x200' }
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: TidegateVolumeAtRisk
+      - eval_time: 31m
+        alertname: TidegateVolumeAtRisk
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: "A workload's volumes could not fail over, or have a copy in a forbidden place"
+              description: 'It is still serving. `tidegate volumes` shows what is missing.'
+              runbook: 'docs/runbooks/volume-at-risk.md'
