@@ -38,3 +38,4 @@ mod tls;
 mod tutorial;
 mod two_clouds;
 mod upgrade;
+mod volumes;

@@ -73,7 +73,11 @@ fn absolute_paths(args: &[String], paths: &[&str], is_path: fn(&Path) -> bool) -
 
 pub(crate) fn demo(args: &[String]) -> Result<()> {
     setup::setup(Purpose::Demo, false)?;
-    if args.iter().any(|arg| arg == "--all" || arg.ends_with("pods-move")) {
+    let with_volumes = args.iter().any(|arg| arg == "--all" || arg.contains("volume-"));
+    if with_volumes {
+        setup::seaweedfs()?;
+    }
+    if with_volumes || args.iter().any(|arg| arg.ends_with("pods-move")) {
         setup::container_runtime(false);
     }
     if args.iter().any(|arg| arg == "--all" || arg.ends_with("mysql-failover")) {

@@ -182,6 +182,7 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
         conda::HELM.ensure(dry_run)?;
         conda::POSTGRESQL.ensure(dry_run)?;
         conda::CONSUL.ensure(dry_run)?;
+        conda::SEAWEEDFS.ensure(dry_run)?;
         mysql(dry_run)?;
         console_tools(dry_run)?;
         conda::NEXTEST.ensure(dry_run)?;
@@ -227,6 +228,10 @@ pub(crate) fn consul() -> Result<()> {
     conda::CONSUL.ensure(false)
 }
 
+pub(crate) fn seaweedfs() -> Result<()> {
+    conda::SEAWEEDFS.ensure(false)
+}
+
 pub(crate) fn cargo_deny() -> Result<()> {
     conda::DENY.ensure(false)
 }
@@ -238,13 +243,13 @@ pub(crate) fn container_runtime(dry_run: bool) {
     if marker.exists() || !succeeds("sh", &["-c", "[ $(id -u) = 0 ] && command -v apt-get"]) {
         return;
     }
-    eprintln!("missing: {} (Debian, unpacked only): `pods-move` runs real pods", RUNTIME_PACKAGES.join(", "));
+    eprintln!("missing: {} (Debian, unpacked only): scenarios run real pods", RUNTIME_PACKAGES.join(", "));
     let install = || -> Result<()> {
         unpack_debian(&RUNTIME_PACKAGES, &dir)?.iter().try_for_each(fs::remove_file)?;
         Ok(fs::write(&marker, RUNTIME_PACKAGES.join("\n"))?)
     };
     if !dry_run && let Err(error) = install() {
-        eprintln!("setup: the scenario `pods-move` will be skipped: {error:#}");
+        eprintln!("setup: scenarios with real pods cannot run: {error:#}");
     }
 }
 

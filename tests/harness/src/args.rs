@@ -60,6 +60,12 @@ enum Subcommands {
     /// Synthetic subscribers.
     #[command(hide = true)]
     Subscribers { spec: PathBuf },
+    /// The node plugin of the fake CSI driver.
+    #[command(hide = true)]
+    FakeCsi { disks: PathBuf },
+    /// The application of the volume scenarios.
+    #[command(hide = true)]
+    Ledger { cluster: String },
 }
 
 #[derive(Debug, Args)]
@@ -80,6 +86,9 @@ struct DemoArgs {
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
     stay: bool,
+    /// Do not fail if `volume-move` misses its time target, as it may on a shared machine.
+    #[arg(long)]
+    untimed: bool,
     /// Print only the results, without the timeline.
     #[arg(long)]
     headless: bool,
@@ -143,8 +152,8 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let done = runtime.block_on(async {
-        use Subcommands::{Backend, Load, Reference, Subscribers};
-        let is_helper = matches!(cli.verb, Backend { .. } | Load { .. } | Subscribers { .. } | Reference { .. });
+        use Subcommands::{Bench, Demo, Rehearse, VerifyRun};
+        let is_helper = !matches!(cli.verb, Demo(_) | VerifyRun { .. } | Bench(_) | Rehearse { .. });
         tokio::select! {
             // Only the main process has children to stop, so the hidden subcommands do not wait for a signal here.
             Ok(()) = interrupted(), if !is_helper => {
@@ -180,6 +189,8 @@ async fn run(verb: Subcommands) -> Result<bool> {
         Subcommands::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
         Subcommands::Backend { spec } => crate::backend::serve(read_spec(&spec)?).await.map(|()| true),
         Subcommands::Load { spec } => crate::load::run(read_spec(&spec)?).await.map(|()| true),
+        Subcommands::FakeCsi { disks } => crate::volumes::fake_csi::serve(disks).await.map(|()| true),
+        Subcommands::Ledger { cluster } => crate::volumes::app::serve(cluster).await.map(|()| true),
         Subcommands::Reference { address } => crate::reference::serve(address).await.map(|()| true),
         Subcommands::Subscribers { spec } => crate::subscribers::run(read_spec(&spec)?).await.map(|()| true),
     }
@@ -216,6 +227,7 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
         scenarios: demo.scenarios,
         failure_mode: demo.failure_mode,
         stay: demo.stay,
+        untimed: demo.untimed,
         headless: demo.headless,
         json: demo.json,
         keep_runs,

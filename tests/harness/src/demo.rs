@@ -12,11 +12,12 @@ use crate::runner::ScenarioRunner;
 use crate::scenarios::{self, DemoScenario, FailureMode};
 use crate::schema::{
     CallsByClass, CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, GrpcMeasures,
-    RolloutMeasures, ScenarioRow, ServerMeasures, TlsMeasures,
+    RolloutMeasures, ScenarioRow, ServerMeasures, TlsMeasures, VolumeMeasures,
 };
 use crate::summary::{self, RunRecords, SEVERAL_SERVERS_DIR};
 use crate::timeline::{Icon, Timeline, plain_table};
 use crate::topology::ControlPlane;
+use crate::volumes::{self, VolumeScenario};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use tidegate_api::render::counted;
@@ -32,6 +33,7 @@ pub(crate) struct DemoOptions {
     /// Requests per second per proxy. The default depends on the control plane.
     pub rate: Option<u64>,
     pub stay: bool,
+    pub untimed: bool,
     pub headless: bool,
     pub json: Option<PathBuf>,
     pub keep_runs: bool,
@@ -58,7 +60,8 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> Result<Ve
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
     let names = all.iter().map(|s| s.name).chain(DatabaseScenario::ALL.map(DatabaseScenario::name));
-    let names = names.chain(CellScenario::ALL.map(CellScenario::name));
+    let names =
+        names.chain(CellScenario::ALL.map(CellScenario::name)).chain(VolumeScenario::ALL.map(VolumeScenario::name));
     let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE]).collect();
     if let Some(unknown) = options.scenarios.iter().find(|name| !names.contains(&name.as_str())) {
         bail!("unknown scenario `{unknown}`; expected one of: {}", names.join(", "));
@@ -79,11 +82,19 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     let has_namespaces = nix::unistd::geteuid().is_root() && !options.deployment.loopback;
     let mut in_cells = CellScenario::ALL.to_vec();
     in_cells.retain(|s| requested(s.name()) && (has_namespaces || !options.scenarios.is_empty()));
+    let mut with_volumes = VolumeScenario::ALL.to_vec();
+    with_volumes.retain(|s| requested(s.name()));
+    if options.scenarios.is_empty() && (!has_namespaces || volumes::unsupported().is_some()) {
+        with_volumes.clear();
+    }
     // Each of these runs on its own deployment.
     let separate: Vec<&str> =
         cost_scenarios::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| requested(name)).collect();
     let has_proxies = !wanted.is_empty() || !separate.is_empty();
-    ensure!(has_proxies || !options.stay, "--stay does not apply to database and cell scenarios: add another scenario");
+    ensure!(
+        has_proxies || !options.stay,
+        "--stay does not apply to database, cell and volume scenarios: add another scenario"
+    );
     ensure_unused(&options.deployment.runs)?;
     let timeline = Timeline::new(options.headless);
     timeline.legend();
@@ -91,6 +102,7 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
         scenario.run(&options.deployment.runs, &timeline).await?;
     }
     cells::run(&in_cells, &options.deployment, &timeline).await?;
+    volumes::run(&with_volumes, &options.deployment, options.untimed, &timeline).await?;
     for name in &separate {
         let runner = match *name {
             PODS_MOVE => real_pods::run(&options.deployment, &timeline).await?,
@@ -109,7 +121,8 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     }
     let ok = report(&timeline, &options.deployment.runs, options.json.as_deref())?;
     let seconds = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    let count = counted(wanted.len() + databases.len() + in_cells.len() + separate.len(), "scenario");
+    let count =
+        counted(wanted.len() + databases.len() + in_cells.len() + with_volumes.len() + separate.len(), "scenario");
     timeline.always(&format!("Ran {count} in {seconds} s."));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.deployment.runs);
@@ -175,7 +188,8 @@ pub(crate) fn report(timeline: &Timeline, runs: &Path, json: Option<&Path>) -> R
 /// Ensures that `dir` contains no files from another run.
 fn ensure_unused(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
-    let files = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE];
+    let files =
+        [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, volumes::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE];
     let used = files.iter().chain(&cost_scenarios::NAMES).chain(&cells::FOLDERS).any(|name| dir.join(name).exists());
     ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
@@ -252,6 +266,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
             m.storm.as_ref().map(storm_line),
             m.tls.as_ref().map(tls_line),
             m.grpc.as_ref().map(grpc_line),
+            m.volumes.as_ref().map(volumes_line),
             m.lost_outside_outages.map(|n| format!("{n} requests failed or were shed outside the stated outages")),
         ];
         for line in lines.into_iter().flatten() {
@@ -320,6 +335,22 @@ fn cost_line(m: &CostMeasures) -> String {
          Its hourly cost peaked at {peak} and ended at {end}.\n    \
          Belgium received {permitted} of the unrestricted class `open`, and {} of restricted classes.",
         m.belgium_others
+    )
+}
+
+fn volumes_line(m: &VolumeMeasures) -> String {
+    let pause = m.pause.as_ref().map(|pause| format!(";\n    {pause}"));
+    let loss = m.failover.as_ref().map(|loss| {
+        format!(
+            ", in {} ms of writes; Tidegate's bound was {} ms.\n    The old writer stopped {} ms before the new one began",
+            loss.lost_ms, loss.bound_ms, loss.writer_gap_ms
+        )
+    });
+    format!(
+        "{} of {} acknowledged records were lost{}.",
+        m.lost_records,
+        m.acknowledged_records,
+        pause.or(loss).unwrap_or_default()
     )
 }
 
@@ -438,7 +469,8 @@ fn traffic_table(rows: &[ScenarioRow]) -> comfy_table::Table {
         "result",
     ]);
     let ms = |time: Option<i64>| time.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
-    for row in rows.iter().filter(|row| row.measures.database.is_none() || row.measures.requests > 0) {
+    let has_load = |row: &&ScenarioRow| VolumeScenario::ALL.iter().all(|scenario| scenario.name() != row.name);
+    for row in rows.iter().filter(has_load).filter(|row| row.measures.database.is_none() || row.measures.requests > 0) {
         let (m, failed) = (&row.measures, row.measures.failed_get + row.measures.failed_post);
         let counts =
             [m.requests, failed, m.failed_in_flight, m.over_200ms_get, m.shed, m.double_posts, m.forbidden_requests];

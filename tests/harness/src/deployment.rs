@@ -6,6 +6,7 @@ mod clusters;
 mod control;
 mod machines;
 mod scrape;
+mod volumes;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
 use crate::databases::output;

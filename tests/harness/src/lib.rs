@@ -39,6 +39,7 @@ mod subscribers;
 mod summary;
 mod timeline;
 mod topology;
+pub mod volumes;
 
 pub use args::main;
 

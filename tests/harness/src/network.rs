@@ -126,6 +126,19 @@ impl Network {
         let rules = ["saddr", "daddr"].map(|end| ["sport", "dport"].map(|port| rule(end, port)));
         self.set_filter(location, rules.as_flattened(), true)
     }
+    /// Cuts off the node whose address ends in `last`, with its pods, from all but the harness and the node `except`.
+    /// `None` reconnects it.
+    pub(crate) fn isolate_node(&self, last: u8, except: Option<u8>) -> Result<()> {
+        let Self::Namespaces { slot, .. } = self else { bail!("packets cannot be filtered on loopback") };
+        let rules = except.map_or("delete table bridge stage\n".to_owned(), |except| {
+            let drop = |own, peer| format!("{own} \"node{last}\" {peer} != {{ \"host\", \"node{except}\" }} drop\n");
+            let rules = drop("iifname", "oifname") + &drop("oifname", "iifname");
+            format!("table bridge stage {{\nchain across {{\ntype filter hook forward priority 0;\n{rules}}}\n}}\n")
+        });
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &namespace(*slot, "bridge"), "nft", "-f", "-"]);
+        run_with_input(command, &rules)
+    }
     /// Installs or removes the nftables rules `matchers` for packets that enter or leave the sites of `location`.
     fn set_filter(&self, location: &str, matchers: &[String], on: bool) -> Result<()> {
         let Self::Namespaces { slot, sites, .. } = self else { bail!("packets cannot be filtered on loopback") };

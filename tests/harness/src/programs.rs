@@ -34,6 +34,18 @@ impl Paths {
         self.work.join("logs").join(format!("{}.log", name.replace(['/', ' '], "-")))
     }
 
+    /// The CA of the components' certificates, if the run has created one with `tidegate pki`.
+    pub(crate) fn ca(&self) -> Option<PathBuf> {
+        Some(self.file("pki/ca.pem")).filter(|path| path.exists())
+    }
+
+    /// The flags for the certificate called `name`, or for plain text if the run has no CA.
+    fn transport(&self, name: &str) -> Vec<String> {
+        let Some(ca) = self.ca() else { return vec!["--insecure-plaintext".to_owned()] };
+        let own = ca.with_file_name(format!("{name}.pem"));
+        vec![format!("--tls-cert={}", own.display()), format!("--tls-ca={}", ca.display())]
+    }
+
     /// A process at `site` that writes to the log called `name`.
     pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
         let log = self.log(name);
@@ -83,7 +95,7 @@ pub(crate) fn server(
         ("--gossip", at.gossip.to_string()),
         ("--name", at.name.clone()),
     ];
-    paths.component(&at.name, &at.site, "xds-server", &args, vec!["--insecure-plaintext".to_owned()])
+    paths.component(&at.name, &at.site, "xds-server", &args, paths.transport(&at.name))
 }
 
 pub(crate) fn prober(paths: &Paths, topology: &Topology, secrets: &Secrets, vantage: &Vantage) -> Result<ProcessSpec> {
@@ -94,7 +106,13 @@ pub(crate) fn prober(paths: &Paths, topology: &Topology, secrets: &Secrets, vant
         ("--keyring", secrets.keyring.display().to_string()),
         ("--state-dir", paths.file(&format!("prober-{}", vantage.name)).display().to_string()),
     ];
-    paths.component(&format!("prober {}", vantage.name), &vantage.site, "health-prober", &args, servers(topology))
+    paths.component(
+        &format!("prober {}", vantage.name),
+        &vantage.site,
+        "health-prober",
+        &args,
+        servers(paths, topology, &vantage.name),
+    )
 }
 
 pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> Result<ProcessSpec> {
@@ -106,7 +124,7 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> Result<
         ("--listen-override", format!("{}={}", topology.listener, proxy.address)),
         ("--drain-grace", "2s".to_owned()),
     ];
-    paths.component(&proxy.name, &proxy.site(), "edge-proxy", &args, servers(topology))
+    paths.component(&proxy.name, &proxy.site(), "edge-proxy", &args, servers(paths, topology, &proxy.group))
 }
 
 pub(crate) fn cluster_agent(
@@ -117,13 +135,14 @@ pub(crate) fn cluster_agent(
     kubeconfig: &Path,
 ) -> Result<ProcessSpec> {
     let args = [("--cluster", cluster.to_owned()), ("--kubeconfig", kubeconfig.display().to_string())];
-    paths.component(&format!("agent {cluster}"), site, "cluster-agent", &args, servers(topology))
+    paths.component(&format!("agent {cluster}"), site, "cluster-agent", &args, servers(paths, topology, cluster))
 }
 
-/// `--server` flags for all servers.
-fn servers(topology: &Topology) -> Vec<String> {
-    let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), format!("http://{}", s.ads)]);
-    named.chain(["--insecure-plaintext".to_owned()]).collect()
+/// The flags with which the component `name` reaches all servers.
+pub(crate) fn servers(paths: &Paths, topology: &Topology, name: &str) -> Vec<String> {
+    let scheme = if paths.ca().is_some() { "https" } else { "http" };
+    let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), format!("{scheme}://{}", s.ads)]);
+    named.chain(paths.transport(name)).collect()
 }
 
 /// Arguments that generate the bootstrap of an Envoy that Tidegate configures.

@@ -84,6 +84,54 @@ pub(crate) struct DatabaseMeasures {
     pub break_glass: bool,
 }
 
+/// What happened to the records of a workload whose volume moved.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VolumeMeasures {
+    pub acknowledged_records: usize,
+    /// Acknowledged records that the last holder lacks.
+    pub lost_records: usize,
+    pub pause: Option<WritePause>,
+    pub failover: Option<FailoverLoss>,
+}
+
+/// The time between the source's last acknowledgement and the target's first, in a planned move.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WritePause {
+    pub total_ms: i64,
+    /// The final backup, the delay until the target saw it, and the restore, as the fake Velero measured them.
+    pub backup_ms: i64,
+    pub sync_ms: i64,
+    pub restore_ms: i64,
+    /// All the rest.
+    pub added_ms: i64,
+    /// The parts of `added_ms` before the final backup and after the restore.
+    pub stop_ms: i64,
+    pub start_ms: i64,
+}
+
+impl std::fmt::Display for WritePause {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { total_ms, backup_ms, sync_ms, restore_ms, added_ms, stop_ms, start_ms } = self;
+        write!(
+            f,
+            "writes paused for {total_ms} ms: final backup {backup_ms}, sync {sync_ms}, restore {restore_ms}, and \
+             {added_ms} added (stop and fence {stop_ms}, between the copies {}, start and route {start_ms})",
+            added_ms - stop_ms - start_ms
+        )
+    }
+}
+
+/// The writes that a failover of a volume left behind.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FailoverLoss {
+    /// From the first to the last write that only the old volume has.
+    pub lost_ms: i64,
+    /// The server's bound on that time.
+    pub bound_ms: u64,
+    /// From the old writer's last write to the new writer's first.
+    pub writer_gap_ms: i64,
+}
+
 /// Measurements for one set of proxies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measures {
@@ -180,6 +228,9 @@ pub(crate) struct Measures {
     /// Present if a sidecar ran. Its calls also count as POSTs in the other fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc: Option<GrpcMeasures>,
+    /// Present in volume scenarios, in which the other fields are unused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<VolumeMeasures>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
 }

@@ -58,6 +58,13 @@ impl ApiClient {
         let bases = apis.iter().map(|api| format!("http://{api}")).collect();
         Ok(Self { bases, selected: Arc::default(), token: token.to_owned(), http })
     }
+    /// Like [`Self::new`], for servers with certificates from `ca`.
+    pub(crate) fn with_ca(apis: &[SocketAddr], token: &str, ca: &Path) -> anyhow::Result<Self> {
+        let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).no_proxy();
+        let http = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&std::fs::read(ca)?)?).build()?;
+        let bases = apis.iter().map(|api| format!("https://{api}")).collect();
+        Ok(Self { bases, selected: Arc::default(), token: token.to_owned(), http })
+    }
     /// Selects server `i` for this client and all its clones.
     pub(crate) fn select(&self, i: usize) {
         self.selected.store(i.min(self.bases.len().saturating_sub(1)), Ordering::Relaxed);
@@ -170,12 +177,12 @@ impl ApiClient {
     }
     /// Follows the event stream forever, resuming after a disconnect.
     pub(crate) async fn follow(self, event_log: Arc<EventLog>) {
-        // No overall timeout, because the stream stays open.
-        let Ok(http) = reqwest::Client::builder().no_proxy().build() else { return };
         let mut next = 0_u64;
         loop {
             let url = format!("{}/v1/events?follow=true&from={next}", self.base());
-            if let Ok(response) = http.get(&url).bearer_auth(&self.token).send().await {
+            // The stream stays open, so the client's timeout must not apply.
+            let request = self.http.get(&url).bearer_auth(&self.token).timeout(Duration::from_hours(24));
+            if let Ok(response) = request.send().await {
                 let (mut bytes, mut rest) = (response.bytes_stream(), Vec::<u8>::new());
                 while let Some(Ok(chunk)) = bytes.next().await {
                     rest.extend_from_slice(&chunk);

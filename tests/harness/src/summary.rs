@@ -64,15 +64,17 @@ pub(crate) const SEVERAL_SERVERS_DIR: &str = "several-servers";
 
 /// Summarises a run's directory, including its subdirectories.
 pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
-    let databases = crate::databases::scenarios::outcome::rows(dir)?;
+    let volumes = crate::volumes::rows(dir)?;
+    let network = if volumes.is_empty() { "loopback" } else { "namespaces" };
+    let without_load = [crate::databases::scenarios::outcome::rows(dir)?, volumes].concat();
     let skipped = real_pods::skipped_row(dir);
     let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::cost_scenarios::NAMES).chain(&[real_pods::PODS_MOVE]);
     let parts = parts.chain(&crate::cells::FOLDERS);
     let parts: Vec<_> = parts.map(|part| dir.join(part)).filter(|part| part.exists()).collect();
-    let mut all = if (databases.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
+    let mut all = if (without_load.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
         RunRecords::read(dir)?.summarise()
     } else {
-        DemoJson { ok: true, network: "loopback".to_owned(), ..DemoJson::default() }
+        DemoJson { ok: true, network: network.to_owned(), ..DemoJson::default() }
     };
     for part in parts {
         let part = RunRecords::read(&part)?.summarise();
@@ -85,8 +87,8 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
         all.inconsistencies.extend(part.inconsistencies);
     }
     all.envoy_version = crate::databases::scenarios::outcome::envoy_version(dir)?.unwrap_or(all.envoy_version);
-    all.ok &= databases.iter().all(|row| row.violations.is_empty());
-    all.scenarios.extend(databases.into_iter().chain(skipped));
+    all.ok &= without_load.iter().all(|row| row.violations.is_empty());
+    all.scenarios.extend(without_load.into_iter().chain(skipped));
     Ok(all)
 }
 

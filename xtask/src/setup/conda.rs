@@ -50,6 +50,12 @@ pub(super) const CONSUL: Environment = Environment {
     version: "1.7.3",
     purpose: "tests use it as the global store",
 };
+pub(super) const SEAWEEDFS: Environment = Environment {
+    name: "seaweedfs",
+    packages: &["seaweedfs"],
+    version: "4.18",
+    purpose: "the volume scenarios keep backups in its S3 server",
+};
 pub(super) const HELM: Environment =
     Environment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0", purpose: "tests install the charts" };
 pub(super) const NODE: Environment = Environment {

@@ -53,5 +53,6 @@ if [ -e kube-proxy.json ]; then
   echo 1 >/proc/sys/net/ipv4/ip_forward
   kube-proxy --config kube-proxy.json >kube-proxy.log 2>&1 &
 fi
+[ ! -e services.sh ] || . ./services.sh
 kubelet --config kubelet.json --kubeconfig ../admin.kubeconfig --cert-dir pki --node-ip "$address" --oom-score-adj 0 &
 wait -n

@@ -1,0 +1,37 @@
+//! Runs the volume scenarios on real kubelets and a real S3 server. Their own checks must hold.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use std::time::Duration;
+use tidegate_e2e::extras::exclusive_host;
+use tidegate_e2e::{scenarios, skip};
+
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Runs `names` on one pair of clusters, and passes their results to `check`.
+async fn run(names: &[&str], check: impl Fn(&[Value]) -> bool) -> Result<()> {
+    if let Some(reason) = tidegate_harness::volumes::unsupported() {
+        return skip(&reason);
+    }
+    let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
+    let args: Vec<&str> = names.iter().flat_map(|name| ["--story", name]).chain(["--untimed"]).collect();
+    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    ensure!(summary == scenarios::verify(dir.path()).await?, "the run's files give a different summary");
+    let results: Vec<Value> = (0..names.len()).map(|i| summary["stories"][i]["volumes"].clone()).collect();
+    let has_records = results.iter().all(|result| result["acknowledged_records"].as_u64() > Some(0));
+    ensure!(has_records && check(&results), "{summary:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_loses_no_record_and_failover_keeps_one_history() -> Result<()> {
+    run(&["volume-move", "volume-failover"], |results| {
+        results[0]["lost_records"] == 0 && results[1]["failover"]["writer_gap_ms"].as_i64() > Some(0)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn storage_faults_and_leader_kills_lose_no_record() -> Result<()> {
+    run(&["volume-faults"], |results| results[0]["lost_records"] == 0).await
+}

@@ -1,0 +1,239 @@
+//! The scenarios that move a workload's volume between two clusters.
+//!
+//! Real: the control planes, kubelets and pods, the CSI protocol, all of Tidegate, the S3 server and the data. Fake:
+//! Velero, and the CSI driver with its provisioner and snapshotter.
+
+pub(crate) mod app;
+mod cluster;
+mod evidence;
+mod failover;
+pub(crate) mod fake_csi;
+mod fake_storage;
+mod fake_velero;
+mod faults;
+mod objects;
+mod planned;
+mod s3;
+mod testbed;
+
+use crate::deployment::DeploymentOptions;
+use crate::fleet_dir::FleetConfig;
+use crate::kubernetes::real_node;
+use crate::network::Network;
+use crate::pod_scenarios::{RECEIVER, SOURCE, two_regions};
+use crate::schema::ScenarioRow;
+use crate::timeline::{Icon, Timeline};
+use anyhow::{Context, Result, bail};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use testbed::Testbed;
+use tidegate_domain::{Jurisdiction, Millis, Permitted};
+
+/// Subdirectory of a run, with one result file per scenario.
+pub(crate) const FOLDER: &str = "volumes";
+/// The name of the workload, its Service and its traffic class.
+const APP: &str = "ledger";
+const LOCATION_NAME: &str = "eu";
+const BUCKET: &str = "payroll-eu";
+/// A bucket in a region that the class forbids.
+const FORBIDDEN_BUCKET: &str = "payroll-be";
+const FORBIDDEN_REGION: &str = "gcp/europe-west1";
+/// As in [`TWO_PROVIDERS`].
+const BACKUP_EVERY: Duration = Duration::from_secs(4);
+const LEASE: Duration = Duration::from_secs(5);
+/// Limit of every wait. On an idle machine, none takes more than 15 s.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeScenario {
+    Move,
+    Failover,
+    Faults,
+}
+
+impl VolumeScenario {
+    pub(crate) const ALL: [Self; 3] = [Self::Move, Self::Failover, Self::Faults];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Move => "volume-move",
+            Self::Failover => "volume-failover",
+            Self::Faults => "volume-faults",
+        }
+    }
+
+    fn headline(self) -> &'static str {
+        match self {
+            Self::Move => "A pod moves to another cloud with its volume, while a client appends records",
+            Self::Failover => "The pod's cluster is cut off and keeps running, and still there is one history",
+            Self::Faults => "Buckets, backups and the leader fail during moves, and no record is lost",
+        }
+    }
+
+    fn file(self, runs: &Path) -> PathBuf {
+        runs.join(FOLDER).join(format!("{}.json", self.name()))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    /// With a storage class that waits for the first consumer.
+    StatefulSet,
+    /// With a storage class that binds at once, so that both clusters begin with a bound claim.
+    Deployment,
+}
+
+impl Workload {
+    /// Its key in a Placement's `target`.
+    fn key(self) -> &'static str {
+        if self == Self::StatefulSet { "statefulSet" } else { "deployment" }
+    }
+
+    fn claim(self) -> &'static str {
+        if self == Self::StatefulSet { "data-ledger-0" } else { "data" }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ClusterPlan {
+    name: &'static str,
+    region: &'static str,
+    /// The last octet of its address. Its pods get the next fifty.
+    last: u8,
+}
+
+impl ClusterPlan {
+    fn witness(self, network: &Network) -> SocketAddr {
+        (network.address(self.last), 8403).into()
+    }
+}
+
+/// The clusters and the configuration of one deployment. The workload starts in the first cluster.
+#[derive(Debug, Clone, Copy)]
+struct Setup {
+    clusters: [ClusterPlan; 2],
+    workload: Workload,
+    /// Keys of the Placement's `volumes`.
+    schedule: &'static str,
+    /// The backup location's bucket and its region.
+    bucket: (&'static str, &'static str),
+    snapshots: bool,
+}
+
+const NETHERLANDS: ClusterPlan = ClusterPlan { name: "gcp-nl-1", region: RECEIVER, last: 170 };
+const TWO_PROVIDERS: Setup = Setup {
+    clusters: [ClusterPlan { name: "aws-de-1", region: SOURCE, last: 100 }, NETHERLANDS],
+    workload: Workload::StatefulSet,
+    schedule: "backupEvery: 4s, failoverAfter: 5s, lossMax: 60s",
+    bucket: (BUCKET, RECEIVER),
+    snapshots: false,
+};
+const ONE_PROVIDER: Setup = Setup {
+    clusters: [ClusterPlan { name: "gcp-us-1", region: "gcp/us-east4", last: 100 }, NETHERLANDS],
+    workload: Workload::Deployment,
+    schedule: "backupEvery: 1h, failoverAfter: 10min, lossMax: 2h",
+    ..TWO_PROVIDERS
+};
+
+impl Setup {
+    /// The fleet without its clusters, whose addresses are not known yet.
+    fn fleet(&self) -> Result<FleetConfig> {
+        let mut config = two_regions(&[APP.to_owned()], 50)?;
+        config.keep_demand = true;
+        let fleet = &mut config.fleet;
+        fleet.endpoints.clear();
+        for region in &mut fleet.regions {
+            region.vantage_only = self.clusters.iter().all(|cluster| cluster.region != region.name.to_string());
+        }
+        let countries = ["DE", "NL", "US"].map(Jurisdiction::new).into_iter();
+        fleet.classes[0].permitted = Permitted::Only(countries.collect::<Result<_, _>>()?);
+        (fleet.rules.settle, fleet.rules.min_serving_regions) = (Millis(3_000), 1);
+        Ok(config)
+    }
+
+    /// The Cluster and Placement documents.
+    fn documents(&self, network: &Network) -> String {
+        let snapshots = format!(", snapshots: {{ class: {} }}", cluster::SNAPSHOT_CLASS_NAME);
+        let snapshots = if self.snapshots { &snapshots } else { "" };
+        let clusters = self.clusters.map(|plan| {
+            let (region, witness) = (plan.region, plan.witness(network));
+            let spec = format!("region: {region}, podsMax: 10, reach: pods, witness: 'https://{witness}'{snapshots}");
+            format!("apiVersion: tidegate/v1\nkind: Cluster\nname: {}\nspec: {{ {spec} }}\n---\n", plan.name)
+        });
+        let (key, schedule, (bucket, region), lease) =
+            (self.workload.key(), self.schedule, self.bucket, LEASE.as_secs());
+        let location = format!("{{ name: {LOCATION_NAME}, bucket: {bucket}, regions: [{region}] }}");
+        format!(
+            "{}apiVersion: tidegate/v1\nkind: Placement\nname: payroll/{APP}\nspec:\n  \
+             target: {{ namespace: payroll, {key}: {APP}, service: {APP} }}\n  \
+             perPod: 100 rps\n  scaledBy: tidegate\n  replicas: 1\n  \
+             volumes: {{ backupLocation: {location}, {schedule}, lease: {lease}s }}\n",
+            clusters.concat()
+        )
+    }
+}
+
+/// The reason why this machine cannot run the volume scenarios, if there is one.
+#[must_use]
+pub fn unsupported() -> Option<String> {
+    real_node::unsupported().or_else(|| s3::program().err().map(|error| error.to_string()))
+}
+
+/// Runs `wanted`, and fails if this machine cannot. With `untimed`, a missed time target is only printed.
+pub(crate) async fn run(
+    wanted: &[VolumeScenario],
+    options: &DeploymentOptions,
+    untimed: bool,
+    timeline: &Timeline,
+) -> Result<()> {
+    let (faults, stories): (Vec<_>, Vec<_>) = wanted.iter().partition(|scenario| **scenario == VolumeScenario::Faults);
+    for (setup, folder, own) in [(TWO_PROVIDERS, "two-providers", stories), (ONE_PROVIDER, "one-provider", faults)] {
+        let Some(first) = own.first().map(|scenario: &VolumeScenario| scenario.name()) else { continue };
+        let on_loopback = options.loopback.then(|| "real pods need network namespaces".to_owned());
+        if let Some(reason) = on_loopback.or_else(unsupported) {
+            bail!("{first} cannot run here: {reason}");
+        }
+        timeline
+            .title("Tidegate", "Kubernetes, the pods, the proxy and S3 are real. Velero and the CSI driver are fakes.");
+        let runs = options.runs.join(FOLDER).join(folder);
+        let mut testbed = Testbed::start(setup, DeploymentOptions { runs, ..options.clone() }, timeline).await?;
+        for scenario in own {
+            timeline.title(scenario.name(), scenario.headline());
+            let mut row = testbed.run(scenario, untimed).await;
+            row.name = scenario.name().to_owned();
+            crate::raw::write_json(Some(&scenario.file(&options.runs)), &row)?;
+        }
+        testbed.close().await;
+    }
+    Ok(())
+}
+
+impl Testbed<'_> {
+    async fn run(&mut self, scenario: VolumeScenario, untimed: bool) -> ScenarioRow {
+        let result = match scenario {
+            VolumeScenario::Move => self.planned_move(untimed).await,
+            VolumeScenario::Failover => self.failover().await,
+            VolumeScenario::Faults => self.faults().await,
+        };
+        let mut row = ScenarioRow { violations: self.tidegate.unexpected_exits(&[]), ..ScenarioRow::default() };
+        match result {
+            Ok(measures) => row.measures.volumes = Some(measures),
+            Err(error) => {
+                let state = self.cli(&["volumes"]).await.unwrap_or_default();
+                let logs = self.tidegate.paths.file("logs");
+                self.timeline.log(Icon::Failed, &format!("{error:#}\n{state}Logs are in {}", logs.display()));
+                row.violations.push(format!("{error:#}"));
+            }
+        }
+        row.violations.extend(self.take_violations());
+        row
+    }
+}
+
+/// One row per scenario that has a file under `runs`.
+pub(crate) fn rows(runs: &Path) -> Result<Vec<ScenarioRow>> {
+    let read =
+        |path: PathBuf| serde_json::from_slice(&std::fs::read(&path)?).with_context(|| path.display().to_string());
+    VolumeScenario::ALL.into_iter().map(|scenario| scenario.file(runs)).filter(|path| path.exists()).map(read).collect()
+}

@@ -1,0 +1,175 @@
+//! The scenario `volume-failover`.
+
+use super::app::Client;
+use super::evidence::{CopyKind, History};
+use super::objects::{BACKUP, EVENT, name, text};
+use super::testbed::{S3_ADDRESS, Testbed};
+use super::{BACKUP_EVERY, FORBIDDEN_BUCKET, FORBIDDEN_REGION, LEASE, LOCATION_NAME, Setup, TIMEOUT};
+use crate::clock::{ms_between, now_ns};
+use crate::databases::until;
+use crate::schema::{FailoverLoss, VolumeMeasures};
+use crate::timeline::Icon;
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use std::path::Path;
+use tidegate_api::VolumeLine;
+
+impl Testbed<'_> {
+    pub(super) async fn failover(&mut self) -> Result<VolumeMeasures> {
+        let ((from, to), client) = (self.holder_and_other().await?, self.client("failover")?);
+        let (source, target) = (self.setup.clusters[from], self.setup.clusters[to]);
+        client.await_writes(source.name).await?;
+        self.refuse_forbidden_bucket(from).await?;
+        self.outlast_the_server(&client, from).await?;
+        let (old, epoch) = (self.clusters[from].volume().await?, self.await_backup().await?);
+        let local = self.client_of("local", self.clusters[from].ready_pod().await?)?;
+
+        let cut_ns = now_ns();
+        self.timeline.zero(cut_ns);
+        self.tidegate.network.isolate_node(source.last, Some(S3_ADDRESS))?;
+        let text = "is cut off from all but the bucket and a local client, and keeps running";
+        self.timeline.log(Icon::Fault, &format!("{} {text}", source.name));
+        local.await_writes(source.name).await?;
+        let early = self.back_up_by_hand(from, "during-partition").await?;
+        let status = self.await_serving(to).await?;
+        client.await_writes(target.name).await?;
+        self.show(&["volumes"]).await?;
+        self.check(&format!("the epoch rose from {epoch} to {}", status.epoch), status.epoch > epoch);
+
+        self.tidegate.network.isolate_node(source.last, None)?;
+        self.timeline.log(Icon::Act, "the partition heals");
+        self.scale_up_by_hand(from).await?;
+        let late = self.back_up_by_hand(from, "after-partition").await?;
+        client.await_writes(target.name).await?;
+        let restores = self.log.since(CopyKind::Restore, cut_ns);
+        let [restore] = &restores[..] else { anyhow::bail!("expected one restore: {restores:?}") };
+        let claim =
+            format!("{} restored {}, and neither of {}'s newer backups", target.name, restore.name, source.name);
+        let is_older = self.log.find(CopyKind::Backup, &restore.name)?.began_ns < cut_ns;
+        self.check(&claim, is_older && early < restore.began_ns && late > restore.ended_ns);
+        let stored = self.s3.bucket(FORBIDDEN_BUCKET)?.list("").await?;
+        self.check(&format!("the bucket in {FORBIDDEN_REGION} is empty"), stored.is_empty());
+        self.check_kept(from, &old).await?;
+        let bound_ms = status.last.and_then(|last| last.loss_ms).context("Tidegate states no bound on the loss")?;
+        self.check_one_history([&client, &local], &old, to, bound_ms).await
+    }
+
+    /// Tries to send backups to a forbidden region: by the configuration, and by repointing the holder's location.
+    async fn refuse_forbidden_bucket(&self, holder: usize) -> Result<()> {
+        self.timeline.log(Icon::Fault, &format!("the configuration names a bucket in {FORBIDDEN_REGION}"));
+        let forbidden = Setup { bucket: (FORBIDDEN_BUCKET, FORBIDDEN_REGION), ..self.setup };
+        let expected = format!("backups would be stored in `{FORBIDDEN_REGION}`");
+        self.check_error(self.reload(forbidden).await.map(|()| String::new()), &[&expected]);
+
+        let point_at = async |bucket: &str| {
+            let patch = json!({ "spec": { "objectStorage": { "bucket": bucket } } }).to_string();
+            let command =
+                ["patch", "-n", "velero", "backupstoragelocation", LOCATION_NAME, "--type=merge", "-p", &patch];
+            self.clusters[holder].kubectl(&command).await
+        };
+        // Just after a backup, so that none is between the agent's check of the location and Velero's use of it.
+        self.await_backup().await?;
+        point_at(FORBIDDEN_BUCKET).await?;
+        self.timeline.log(Icon::Fault, "someone points Velero's BackupStorageLocation at that bucket");
+        self.await_status("a backup is refused", |status| {
+            status.risks.iter().any(|risk| risk.contains(FORBIDDEN_BUCKET))
+        })
+        .await?;
+        let is_late =
+            |status: &VolumeLine| status.recovery_point_age_ms > Some(BACKUP_EVERY.as_millis() as u64 + 1_000);
+        self.await_status("a scheduled backup is left out", is_late).await?;
+        self.show(&["volumes"]).await?;
+        point_at(self.setup.bucket.0).await.map(drop)
+    }
+
+    /// Waits until Tidegate has recorded a backup that finished after this call. Returns the epoch.
+    async fn await_backup(&self) -> Result<u64> {
+        let since_ns = now_ns();
+        let is_new = |name: &str| self.log.since(CopyKind::Backup, since_ns).iter().any(|event| event.name == name);
+        Ok(self.await_status("a new backup", |status| status.backup.as_deref().is_some_and(is_new)).await?.epoch)
+    }
+
+    async fn outlast_the_server(&mut self, client: &Client, holder: usize) -> Result<()> {
+        self.kill_server().await;
+        let (killed_ns, seconds) = (now_ns(), LEASE.as_secs());
+        self.timeline.log(Icon::Fault, &format!("the only server is killed for two leases of {seconds} s"));
+        let has_outlasted = || async {
+            let last = client.acknowledged().pop().context("no write")?;
+            ensure!(last.written_ns > killed_ns + 2 * seconds * 1_000_000_000, "the last write was {last:?}");
+            Ok(())
+        };
+        until("writes go on without a server", TIMEOUT, has_outlasted).await?;
+        let pods = self.clusters[holder].pods().await?;
+        let restarts: Vec<_> = pods.iter().map(|pod| &pod["status"]["containerStatuses"][0]["restartCount"]).collect();
+        self.check("writes went on, because the other cluster's agent confirmed the lease", restarts == [&json!(0)]);
+        self.restart_server()
+    }
+
+    /// Repeats the newest of Tidegate's Backups in cluster `i` under another name. Returns when the other cluster saw it.
+    async fn back_up_by_hand(&self, i: usize, new_name: &str) -> Result<u64> {
+        let (own, cluster) = (&self.clusters[i], self.setup.clusters[i].name);
+        let newest = self.log.since(CopyKind::Backup, 0).into_iter().rfind(|event| event.cluster == cluster);
+        let newest = own.objects.get(BACKUP, &newest.context("no backup to repeat")?.name).await?;
+        let metadata = &newest["metadata"];
+        let metadata =
+            json!({ "name": new_name, "labels": metadata["labels"], "annotations": metadata["annotations"] });
+        let backup = own.objects.create(BACKUP, json!({ "metadata": metadata, "spec": newest["spec"] })).await?;
+        let synced = || async { self.log.find(CopyKind::Sync, name(&backup)) };
+        let synced = until("the other cluster sees the backup", TIMEOUT, synced).await?;
+        ensure!(synced.phase == "Completed", "{synced:?}");
+        self.timeline
+            .log(Icon::Fault, &format!("{cluster} makes the backup `{new_name}`, and {} sees it", synced.cluster));
+        Ok(synced.ended_ns)
+    }
+
+    /// Scales the old holder up with its agent dead, so that only `csi-gate` stands in the way.
+    async fn scale_up_by_hand(&mut self, i: usize) -> Result<()> {
+        let cluster = self.setup.clusters[i].name;
+        let is_empty = || async { self.clusters[i].pods().await?.is_empty().then_some(()).context("it has a pod") };
+        until("the old cluster is scaled down", TIMEOUT, is_empty).await?;
+        let agent = [format!("agent {cluster}")];
+        self.tidegate.kill(&agent).await;
+        self.clusters[i].scale(1).await?;
+        self.timeline
+            .log(Icon::Fault, &format!("someone kills the agent of {cluster}, and scales the workload up there"));
+        let refusal = until("the kubelet reports the gate's refusal", TIMEOUT, || async {
+            let pod = self.clusters[i].pods().await?.pop().context("no pod")?;
+            let mut events = self.clusters[i].objects.list(EVENT, "").await?;
+            events.retain(|event| event["involvedObject"]["uid"] == pod["metadata"]["uid"]);
+            let mut messages = events.iter().map(|event| text(event, "/message"));
+            Ok(messages.find(|message| message.contains("FailedPrecondition")).context("none yet")?.to_owned())
+        });
+        self.check(&format!("its pod cannot mount the volume: {}", refusal.await?), true);
+        self.tidegate.restart(&agent)
+    }
+
+    /// Compares the old holder's volume with that of cluster `to`.
+    async fn check_one_history(
+        &self,
+        clients: [&Client; 2],
+        old: &Path,
+        to: usize,
+        bound_ms: u64,
+    ) -> Result<VolumeMeasures> {
+        let acknowledged = clients.map(Client::acknowledged).concat();
+        let (old, new) = (History::read(old)?, History::read(&self.clusters[to].volume().await?)?);
+        let (abandoned, continued, holder) = (old.beyond(&new), new.beyond(&old), self.setup.clusters[to].name);
+        let (last, first) = (old.records.last().context("no old record")?, continued.first().context("no new record")?);
+        let shared = new.records.len() - continued.len();
+        let claim = format!("there is one history: {shared} restored records, and then only those of {holder}");
+        self.check(&claim, shared > 0 && continued.iter().all(|record| record.cluster == holder));
+        let gap_ms = ms_between(last.written_ns, first.written_ns);
+        self.check(&format!("the old writer's last write was {gap_ms} ms before the new writer's first"), gap_ms > 0);
+        let lost = new.missing(&acknowledged);
+        let lost_ms = abandoned.first().map_or(0, |oldest| ms_between(oldest.written_ns, last.written_ns));
+        let claim =
+            format!("{} acknowledged records were lost: {lost_ms} ms of writes, of at most {bound_ms} ms", lost.len());
+        self.check(&claim, lost_ms.unsigned_abs() <= bound_ms);
+        self.check(
+            "every lost record is still in the old volume",
+            lost.iter().all(|record| abandoned.iter().any(|kept| kept.id == record.id)),
+        );
+        let failover = Some(FailoverLoss { lost_ms, bound_ms, writer_gap_ms: gap_ms });
+        Ok(VolumeMeasures { acknowledged_records: acknowledged.len(), lost_records: lost.len(), failover, pause: None })
+    }
+}

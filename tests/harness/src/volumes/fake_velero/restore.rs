@@ -1,0 +1,140 @@
+//! The fake Velero's Restores and DataDownloads.
+
+use super::{
+    BACKUP_LABEL, FakeVelero, SavedClaim, bucket, claims_key, data_prefix, duration, failed, finalizing,
+    includes_claims, invalid, outcome, portable,
+};
+use crate::clock::now_ns;
+use crate::kubernetes::Cluster;
+use crate::volumes::evidence::CopyKind;
+use crate::volumes::fake_storage::{Files, SELECTED_NODE};
+use crate::volumes::objects::{BACKUP, CLAIM, DOWNLOAD, POLL, RESTORE, name, text, timestamp};
+use crate::volumes::s3::Bucket;
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+const RESTORE_LABEL: &str = "velero.io/restore-name";
+const DROPPED_ANNOTATIONS: [&str; 5] = [
+    "pv.kubernetes.io/bind-completed",
+    "pv.kubernetes.io/bound-by-controller",
+    "volume.kubernetes.io/storage-provisioner",
+    "volume.beta.kubernetes.io/storage-provisioner",
+    SELECTED_NODE,
+];
+
+/// A Restore that has passed validation.
+struct Job<'a> {
+    restore: &'a Value,
+    backup: Value,
+    bucket: Bucket,
+    /// Time spent waiting for a pod to select a node for a claim.
+    idle_ns: u64,
+}
+
+impl FakeVelero {
+    pub(super) async fn restore(self, restore: Value) -> Result<()> {
+        let (objects, began_ns, wanted) = (&self.storage.objects, now_ns(), text(&restore, "/spec/backupName"));
+        let validate = async {
+            let backup = objects.get(BACKUP, wanted).await.context("Error retrieving backup")?;
+            let bucket = bucket(&self.location_of(&backup).await?)?;
+            anyhow::Ok(Job { restore: &restore, backup, bucket, idle_ns: 0 })
+        };
+        let (status, idle_ns) = match validate.await {
+            Ok(mut job) => (self.run_restore(&mut job).await.unwrap_or_else(|error| failed(&error)), job.idle_ns),
+            Err(error) => (invalid(&error), 0),
+        };
+        let phase = text(&status, "/phase").to_owned();
+        objects.set_status(RESTORE, name(&restore), status).await?;
+        self.storage.log.record(CopyKind::Restore, wanted, &phase, began_ns, idle_ns);
+        Ok(())
+    }
+
+    async fn run_restore(&self, job: &mut Job<'_>) -> Result<Value> {
+        let (objects, own) = (&self.storage.objects, name(job.restore));
+        objects.set_status(RESTORE, own, json!({ "phase": "InProgress", "startTimestamp": timestamp() })).await?;
+        let saved = job.bucket.get(&claims_key(name(&job.backup))).await.context("error downloading backup")?;
+        let mut saved: Vec<SavedClaim> = serde_json::from_slice(&saved).context("error parsing backup contents")?;
+        saved.retain(|_| includes_claims(&job.restore["spec"]));
+        let (mut downloads, mut warnings) = (Vec::new(), 0);
+        for SavedClaim { claim, checksums } in &saved {
+            if objects.find(CLAIM, name(claim)).await?.is_some() {
+                warnings += 1;
+                continue;
+            }
+            // Without data, the claim gets an empty volume and the restore still succeeds.
+            let checksums = checksums.as_ref().filter(|_| job.restore["spec"]["restorePVs"] != false);
+            if let Some(checksums) = checksums {
+                let spec = json!({
+                    "backupStorageLocation": job.backup["spec"]["storageLocation"],
+                    "operationTimeout": job.backup["spec"]["csiSnapshotTimeout"].as_str().unwrap_or("10m0s"),
+                    "snapshotID": name(&job.backup),
+                    "sourceNamespace": Cluster::NAMESPACE,
+                    "targetVolume": { "namespace": Cluster::NAMESPACE, "pvc": name(claim), "pv": "" },
+                });
+                downloads.push((self.create_transfer(DOWNLOAD, job.restore, RESTORE_LABEL, spec).await?, checksums));
+            }
+            objects.create(CLAIM, restored_claim(claim, job, checksums.is_some())).await?;
+        }
+        self.set_phase(RESTORE, own, "WaitingForPluginOperations").await?;
+        let mut errors = 0;
+        for (download, checksums) in &downloads {
+            let result = self.download(job, download, checksums).await;
+            errors += u32::from(!self.finish_transfer(DOWNLOAD, download, result).await?);
+        }
+        self.set_phase(RESTORE, own, finalizing(errors)).await?;
+        let mut status = outcome("restore", downloads.len().try_into()?, errors);
+        status["warnings"] = json!((warnings > 0).then_some(warnings));
+        status["progress"] = json!({ "totalItems": saved.len(), "itemsRestored": saved.len() });
+        Ok(status)
+    }
+
+    /// Fills a new volume and binds it to the claim. Returns the number of bytes.
+    async fn download(&self, job: &mut Job<'_>, own: &str, checksums: &BTreeMap<String, String>) -> Result<usize> {
+        let (objects, began) = (&self.storage.objects, Instant::now());
+        let claim = loop {
+            let (download, asked_ns) = (objects.get(DOWNLOAD, own).await?, now_ns());
+            ensure!(download["spec"]["cancel"] != true, "canceled");
+            let claim = objects.get(CLAIM, text(&download, "/spec/targetVolume/pvc")).await?;
+            if self.storage.has_consumer(&claim).await.context("error to expose snapshot")? {
+                break claim;
+            }
+            let is_early = began.elapsed() < duration(&download, "operationTimeout", 600);
+            ensure!(is_early, "error to expose snapshot: error to wait target PVC consumed");
+            tokio::time::sleep(POLL).await;
+            job.idle_ns += now_ns() - asked_ns;
+        };
+        drop(self.downloads.read().await);
+        self.begin_transfer(DOWNLOAD, own).await?;
+        let mut files = Files::new();
+        for (file, checksum) in checksums {
+            let key = format!("{}{}/{file}", data_prefix(name(&job.backup)), name(&claim));
+            let bytes = job.bucket.get(&key).await.context("data path restore failed")?;
+            ensure!(crate::sha256_hex(&bytes) == *checksum, "data path restore failed: invalid checksum of {file}");
+            files.insert(file.clone(), bytes.into());
+        }
+        self.storage.create_volume(&claim, &files).await?;
+        let is_bound = || async {
+            ensure!(objects.get(CLAIM, name(&claim)).await?["status"]["phase"] == "Bound", "not bound");
+            Ok(())
+        };
+        crate::databases::until("error to wait restore PV bound", POLL * 1_200, is_bound).await?;
+        Ok(files.values().map(Vec::len).sum())
+    }
+}
+
+/// The claim to create. With `has_data`, a selector keeps provisioners away until the data mover has a volume for it.
+fn restored_claim(saved: &Value, job: &Job<'_>, has_data: bool) -> Value {
+    let (mut metadata, mut spec) = (portable(saved), saved["spec"].clone());
+    metadata["labels"][BACKUP_LABEL] = name(&job.backup).into();
+    metadata["labels"][RESTORE_LABEL] = name(job.restore).into();
+    if let Some(annotations) = metadata["annotations"].as_object_mut() {
+        annotations.retain(|key, _| !DROPPED_ANNOTATIONS.contains(&key.as_str()));
+    }
+    spec["volumeName"] = Value::Null;
+    if has_data {
+        spec["selector"]["matchLabels"]["velero.io/dynamic-pv-restore"] = crate::random_hex(8).into();
+    }
+    json!({ "metadata": metadata, "spec": spec })
+}

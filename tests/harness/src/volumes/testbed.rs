@@ -1,0 +1,201 @@
+//! Two clusters, an S3 server and Tidegate, with the steps and checks that the volume scenarios share.
+
+use super::app::Client;
+use super::cluster::VolumeCluster;
+use super::evidence::{CopyLog, History};
+use super::objects::{VOLUME, text};
+use super::s3::S3Server;
+use super::{APP, BUCKET, FORBIDDEN_BUCKET, Setup, TIMEOUT};
+use crate::databases::until;
+use crate::deployment::{DeploymentOptions, TestDeployment};
+use crate::fleet_dir;
+use crate::schema::VolumeMeasures;
+use crate::timeline::{Icon, Timeline};
+use anyhow::{Context, Result, ensure};
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::path::Path;
+use tidegate_api::{Document, VolumeLine, Volumes};
+use tokio::process::Command;
+
+/// The last octet of the S3 server's address.
+pub(super) const S3_ADDRESS: u8 = 230;
+/// A file of random bytes beside the records.
+pub(super) const ARCHIVE: &str = "archive";
+const KUBERNETES_FILE: &str = "kubernetes.yaml";
+
+pub(super) struct Testbed<'a> {
+    pub setup: Setup,
+    pub timeline: &'a Timeline,
+    pub log: CopyLog,
+    violations: RefCell<Vec<String>>,
+    pub clusters: [VolumeCluster; 2],
+    pub s3: S3Server,
+    pub tidegate: TestDeployment,
+}
+
+impl<'a> Testbed<'a> {
+    /// Returns once the workload runs in the first cluster, and Tidegate has taken it over and backed it up.
+    pub(super) async fn start(setup: Setup, options: DeploymentOptions, timeline: &'a Timeline) -> Result<Self> {
+        let options = DeploymentOptions { runs: options.runs, subscribers: 0, ..DeploymentOptions::default() };
+        let mut tidegate = TestDeployment::prepare(options, setup.fleet()?, timeline)?;
+        ensure!(tidegate.network.name() != "loopback", "real pods need network namespaces, which could not be created");
+        tidegate.topology.proxies.retain(|proxy| proxy.name == "edge");
+        // With TLS, the edge accepts only a loopback admin address. It has a network namespace of its own.
+        tidegate.topology.proxies[0].admin.set_ip([127, 0, 0, 1].into());
+        tidegate.policy.push((KUBERNETES_FILE.to_owned(), setup.documents(&tidegate.network)));
+        tidegate.secure(&setup.clusters.map(|plan| plan.name)).await?;
+        let log = CopyLog::create(&tidegate.options.runs.join("copies.jsonl"))?;
+        let s3 =
+            S3Server::start(tidegate.cluster_host("s3", S3_ADDRESS)?, &tidegate.paths, &[BUCKET, FORBIDDEN_BUCKET]);
+        let s3 = s3.await?;
+        let [first, second] = setup.clusters.map(|plan| VolumeCluster::start(&tidegate, &setup, plan, &s3.url, &log));
+        let clusters: [VolumeCluster; 2] = tokio::try_join!(first, second)?.into();
+        clusters[0].scale(1).await?;
+        clusters[0].ready_pod().await?;
+        let archive: Vec<u8> = (0..1 << 18).flat_map(|_| rand::random::<u64>().to_le_bytes()).collect();
+        std::fs::write(clusters[0].volume().await?.join(ARCHIVE), archive)?;
+        timeline.note(&format!("`{APP}` runs in {}, before Tidegate starts", setup.clusters[0].name));
+        for own in &clusters {
+            tidegate.attach_with_witness(&own.cluster, own.plan.witness(&tidegate.network))?;
+        }
+        tidegate.start_without_load(timeline).await?;
+        let this = Self { setup, timeline, log, violations: RefCell::default(), clusters, s3, tidegate };
+        this.await_status("the first backup", |status| status.backup.is_some()).await?;
+        Ok(this)
+    }
+
+    pub(super) async fn close(self) {
+        self.tidegate.close().await;
+    }
+
+    pub(super) fn check(&self, claim: &str, holds: bool) {
+        self.timeline.log(if holds { Icon::Passed } else { Icon::Failed }, claim);
+        if !holds {
+            self.violations.borrow_mut().push(format!("not true: {claim}"));
+        }
+    }
+
+    pub(super) fn take_violations(&self) -> Vec<String> {
+        self.violations.take()
+    }
+
+    /// Starts a client whose requests go through the edge proxy.
+    pub(super) fn client(&self, name: &str) -> Result<Client> {
+        self.client_of(name, self.tidegate.topology.proxy("edge").context("no edge")?.address)
+    }
+
+    pub(super) fn client_of(&self, name: &str, to: SocketAddr) -> Result<Client> {
+        Client::start(name, to, &self.tidegate.topology.host, APP)
+    }
+
+    /// Runs `tidegate`. If it fails, the error has all its output.
+    pub(super) async fn cli(&self, args: &[&str]) -> Result<String> {
+        let (paths, mut command) = (&self.tidegate.paths, Command::new(self.tidegate.paths.program("tidegate")?));
+        command.args(args).env("TIDEGATE_SERVER", format!("https://{}", self.tidegate.topology.servers[0].api));
+        command
+            .env("TIDEGATE_TOKEN_FILE", &self.tidegate.secrets.token_file)
+            .envs(paths.ca().map(|ca| ("TIDEGATE_TLS_CA", ca)));
+        let done =
+            tokio::time::timeout(TIMEOUT, command.kill_on_drop(true).output()).await.context("`tidegate` hangs")??;
+        let printed = String::from_utf8_lossy(&[done.stderr, done.stdout].concat()).into_owned();
+        // A dry run that would change something exits with 3.
+        ensure!(done.status.code() == Some(if args.contains(&"--dry-run") { 3 } else { 0 }), "{printed}");
+        Ok(printed)
+    }
+
+    /// Runs `tidegate`, and prints the command and its output.
+    pub(super) async fn show(&self, args: &[&str]) -> Result<String> {
+        self.timeline.log(Icon::Act, &format!("tidegate {}", args.join(" ")));
+        let result = self.cli(args).await;
+        self.timeline.block(&result.as_ref().map_or_else(ToString::to_string, Clone::clone));
+        result
+    }
+
+    pub(super) async fn migrate(&self, to: usize, flags: &[&str]) -> Result<String> {
+        let (workload, to) = (format!("payroll/{APP}"), self.setup.clusters[to].name);
+        self.show(&[&["migrate", &workload, "--to", to, "--reason", "demo"], flags].concat()).await
+    }
+
+    pub(super) async fn status(&self) -> Result<VolumeLine> {
+        self.tidegate.server.get::<Volumes>("/v1/volumes").await?.volumes.pop().context("no workload has volumes")
+    }
+
+    pub(super) async fn await_status(&self, what: &str, holds: impl Fn(&VolumeLine) -> bool) -> Result<VolumeLine> {
+        until(what, TIMEOUT, || async {
+            let status = self.status().await?;
+            ensure!(holds(&status), "{status:?}");
+            Ok(status)
+        })
+        .await
+    }
+
+    /// Waits until cluster `i` is the holder and no move is under way.
+    pub(super) async fn await_serving(&self, i: usize) -> Result<VolumeLine> {
+        self.await_status(&format!("{} serves", self.setup.clusters[i].name), |status| self.is_serving(status, i)).await
+    }
+
+    pub(super) fn is_serving(&self, status: &VolumeLine, i: usize) -> bool {
+        status.phase == "serving" && status.holder.as_deref() == Some(self.setup.clusters[i].name)
+    }
+
+    /// The index of the holder, and that of the other cluster.
+    pub(super) async fn holder_and_other(&self) -> Result<(usize, usize)> {
+        let is_first = self.status().await?.holder.as_deref() == Some(self.setup.clusters[0].name);
+        Ok(if is_first { (0, 1) } else { (1, 0) })
+    }
+
+    /// Submits the configuration of `setup`.
+    pub(super) async fn reload(&self, setup: Setup) -> Result<()> {
+        let mut policy = self.tidegate.policy.clone();
+        policy.retain(|(path, _)| path != KUBERNETES_FILE);
+        policy.push((KUBERNETES_FILE.to_owned(), setup.documents(&self.tidegate.network)));
+        let documents = fleet_dir::documents(&self.tidegate.fleet, &policy)?;
+        let documents = documents.into_iter().map(|(name, text)| Document { name, text }).collect();
+        self.tidegate.server.reload(documents, "demo").await.map(drop)
+    }
+
+    pub(super) async fn kill_server(&mut self) {
+        self.tidegate.kill(&[self.tidegate.topology.servers[0].name.clone()]).await;
+    }
+
+    pub(super) fn restart_server(&mut self) -> Result<()> {
+        self.tidegate.restart(&[self.tidegate.topology.servers[0].name.clone()])
+    }
+
+    /// Waits until cluster `i` takes the client's writes, and checks that its volume has every acknowledged record.
+    pub(super) async fn check_nothing_lost(&self, client: &Client, i: usize) -> Result<VolumeMeasures> {
+        let name = self.setup.clusters[i].name;
+        client.await_writes(name).await?;
+        let acknowledged = client.acknowledged();
+        let lost = History::read(&self.clusters[i].volume().await?)?.missing(&acknowledged).len();
+        let (all, found) = (acknowledged.len(), acknowledged.len() - lost);
+        self.check(&format!("{found} of {all} acknowledged records are in {name}'s volume"), lost == 0);
+        Ok(VolumeMeasures { acknowledged_records: all, lost_records: lost, ..VolumeMeasures::default() })
+    }
+
+    /// Checks that the volume `new` begins with all that `old` has.
+    pub(super) fn check_checksums(&self, old: &Path, new: &Path) -> Result<()> {
+        for file in [super::app::RECORDS, ARCHIVE] {
+            let (before, mut after) = (std::fs::read(old.join(file))?, std::fs::read(new.join(file))?);
+            after.truncate(before.len());
+            let ([was, is], bytes) = ([&before, &after].map(|bytes| crate::sha256_hex(bytes)), before.len());
+            let claim =
+                format!("SHA-256 of the {bytes} bytes of `{file}`: {was:.12} at the source, {is:.12} at the target");
+            self.check(&claim, was == is && old != new);
+        }
+        Ok(())
+    }
+
+    /// Checks that cluster `i` still has the volume in `dir`, and is not about to delete it.
+    pub(super) async fn check_kept(&self, i: usize, dir: &Path) -> Result<()> {
+        let volumes = self.clusters[i].objects.list(VOLUME, "").await?;
+        let volume = volumes.iter().find(|volume| dir.ends_with(text(volume, "/spec/csi/volumeHandle")));
+        let is_safe = volume.is_some_and(|volume| {
+            volume["status"]["phase"] == "Bound" || volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+        });
+        let claim = format!("{} still has its old volume", self.setup.clusters[i].name);
+        self.check(&claim, is_safe && dir.join(ARCHIVE).exists());
+        Ok(())
+    }
+}
