@@ -230,8 +230,9 @@ async fn check_agent_permissions(plane: &ControlPlane) -> Result<()> {
     let documents = files.map(|file| fs::read_to_string(format!("{MANIFESTS}/{file}.yaml")));
     let plain = documents.collect::<Result<Vec<_>, _>>()?.join("---\n").replace("  namespace: velero\n", "");
     let rename = |text: &str| {
-        let text = text.replace("tidegate-cluster-agent", "cluster-agent").replace("tidegate-", "cluster-agent-");
-        text.replace("cluster-agent", "tidegate-agent")
+        let role = |text: String, role| text.replace(&format!("tidegate-{role}"), &format!("cluster-agent-{role}"));
+        let text = ["workloads", "gateway", "volumes", "velero"].into_iter().fold(text.to_owned(), role);
+        text.replace("tidegate-cluster-agent", "cluster-agent").replace("cluster-agent", "tidegate-agent")
     };
     let run = async |verb: &[&str], input: &str| {
         plane.kubectl_with_input(&[verb, &["-n", NAMESPACE, "--output=json", "-f", "-"]].concat(), input).await
