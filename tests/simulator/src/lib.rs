@@ -42,6 +42,7 @@ mod tests;
 mod trace;
 mod traffic_reduction;
 pub mod units;
+mod volumes;
 mod world;
 
 pub use trace::LEGEND;

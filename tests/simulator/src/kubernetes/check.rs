@@ -16,7 +16,7 @@ fn permitted(fleet: &Fleet, classes: &[ClassIx], region: RegionIx) -> bool {
 }
 
 impl World {
-    fn violate(&mut self, what: &str) {
+    pub(super) fn violate(&mut self, what: &str) {
         self.record(&format!("BROKEN {what}"));
         self.violations.push(format!("at {} s: {what}", self.now / 1_000));
     }
@@ -91,6 +91,8 @@ impl World {
             // When everything is down, the weights fail open to where they were before.
             let verdict = spec.endpoint.and_then(|e| state.endpoints.get(e.at()));
             let exempt = verdict.is_some_and(|v| v.health == Health::Down) || self.demand_percent > 100;
+            // The holder of managed volumes gets the traffic at once, since no other cluster can serve it.
+            let exempt = exempt || placement.volumes.is_some();
             let capacity = placement.per_pod().filter(|_| alone && !exempt).map(|each| u64::from(ready) * each.0);
             if capacity.is_some_and(|capacity| new > old.max(capacity) * 101 / 100) {
                 self.violate(&format!("{name} is given {} rps with {ready} ready pods", new / 1_000));

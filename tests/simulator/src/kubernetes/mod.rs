@@ -9,6 +9,7 @@ mod cluster;
 mod scenarios;
 #[cfg(test)]
 mod tests;
+mod volumes;
 mod world;
 
 pub use scenarios::{Outcome, SCENARIOS, Scenario};

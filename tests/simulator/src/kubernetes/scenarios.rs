@@ -20,7 +20,7 @@ pub struct Scenario {
 }
 
 /// All workload scenarios.
-pub const SCENARIOS: [Scenario; 2] = [
+pub const SCENARIOS: [Scenario; 3] = [
     Scenario {
         name: "workloads",
         about: "Outages, silent agents, drains, broken images, restarts and a stricter policy hit Kubernetes workloads",
@@ -32,6 +32,12 @@ pub const SCENARIOS: [Scenario; 2] = [
         about: "A provider with 12,000 pods dies; they start elsewhere at declared rates (simulated, not measured)",
         seeded: false,
         play: cold_start,
+    },
+    Scenario {
+        name: "volumes",
+        about: "Moves, partitions, failed copies, stray pods, restarts and store restores hit a workload's volumes",
+        seeded: true,
+        play: super::volumes::random_faults,
     },
 ];
 

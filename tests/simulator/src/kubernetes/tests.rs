@@ -11,7 +11,7 @@ use tidegate_store::record::read_input;
 const EU: &str = "scaledBy: tidegate # eu";
 
 /// Prints the journal when a test fails, and fails the test if an invariant was violated.
-struct Checked(World);
+pub(super) struct Checked(pub(super) World);
 
 /// A world in which nothing has run yet.
 fn fresh(edits: &[(&str, &str)]) -> Checked {
@@ -163,15 +163,20 @@ fn cheaper_region_gets_pods_before_traffic() {
     assert_eq!(world.rps(0, AZURE), 400);
 }
 
-/// Prices the class `eu`: an instance serves 10 rps, and costs $1 an hour at AWS and $2 elsewhere.
-fn priced(edit: (&str, &str)) -> Checked {
+/// The replacement for `kind: Rules` that prices the class `eu`. An instance serves 10 rps.
+pub(super) fn prices() -> String {
     let document = |kind: &str, name: &str, spec: &str| {
         format!("kind: {kind}\nname: {name}\nspec: {{ {spec} }}\n---\napiVersion: tidegate/v1\n")
     };
     let pools = [AWS, AZURE, GCP].map(|region| document("Pool", region, "listPrice: $5, spotShare: 100 %")).concat();
     let economics =
         document("Economics", "economics", "tariffs: 2026-12") + &document("Workload", "shop/eu", "perMachine: 10 rps");
-    let mut checked = settled(&[edit, ("kind: Rules", &format!("{pools}{economics}kind: Rules"))]);
+    format!("{pools}{economics}kind: Rules")
+}
+
+/// A priced world in which an instance costs $1 an hour at AWS and $2 elsewhere.
+fn priced(edit: (&str, &str)) -> Checked {
+    let mut checked = settled(&[edit, ("kind: Rules", &prices())]);
     [(AWS, 100), (AZURE, 200), (GCP, 200)].into_iter().for_each(|(region, cents)| checked.0.quote(region, cents));
     checked.0.run(120);
     checked

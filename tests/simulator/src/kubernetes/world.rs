@@ -1,6 +1,7 @@
 //! The event loop: clusters, probers and one proxy per client group feed the controller, and follow its plans.
 
 use super::cluster::{FakeCluster, FakeDeployment};
+use super::volumes::Volumes;
 use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub(super) struct World {
     pub(super) events: Vec<String>,
     /// Broken invariants.
     pub(super) violations: Vec<String>,
+    /// The managed volumes of `shop/eu`, if it has any.
+    pub(super) volumes: Option<Volumes>,
     candidate: Candidate,
     controller: Controller,
     answer: Option<Result<CommandReply, Denial>>,
@@ -66,6 +69,7 @@ impl World {
             applied: None,
             events: Vec::new(),
             violations: Vec::new(),
+            volumes: None,
             candidate,
             controller: Controller::new(),
             answer: None,
@@ -178,6 +182,7 @@ impl World {
         self.applied.clone_from(&self.published);
         let model = self.model();
         let mut inputs = vec![Input::Progress { generation: model.generation, acked: 1, outstanding: Vec::new() }];
+        inputs.extend(self.run_volumes(&model));
         inputs.extend(self.run_agents(&model.fleet));
         if self.now.is_multiple_of(500) {
             inputs.extend(self.probe(&model));
@@ -292,9 +297,13 @@ impl World {
         fleet.groups.iter().enumerate().map(report).collect()
     }
 
+    pub(super) fn clock(&self) -> Now {
+        Now { mono: Mono(1 << 50) + Millis(self.now), wall: Wall(1_800_000_000_000) + Millis(self.now) }
+    }
+
     /// Gives the controller the inputs, and carries out its effects until it has none.
     fn feed(&mut self, inputs: Vec<Input>) {
-        let now = Now { mono: Mono(1 << 50) + Millis(self.now), wall: Wall(1_800_000_000_000) + Millis(self.now) };
+        let now = self.clock();
         let mut inputs = VecDeque::from(inputs);
         while !inputs.is_empty() {
             let mut effects: Vec<Effect> =
