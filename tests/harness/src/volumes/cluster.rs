@@ -58,7 +58,7 @@ impl VolumeCluster {
         cluster.add_real_node(plan.last + 1..=plan.last + 50).await?;
         let objects = Objects(cluster.control_plane.client());
         let storage = FakeStorage { objects: objects.clone(), disks, log: log.of(name) };
-        let (velero, mut fakes) = (FakeVelero { storage: storage.clone(), downloads: Arc::default() }, JoinSet::new());
+        let (velero, mut fakes) = (FakeVelero { storage: storage.clone(), transfers: Arc::default() }, JoinSet::new());
         fakes.spawn(storage.run());
         fakes.spawn(velero.clone().run());
         let this = Self { plan, objects, velero, workload: setup.workload, _fakes: fakes, cluster };

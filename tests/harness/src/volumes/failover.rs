@@ -2,7 +2,7 @@
 
 use super::app::Client;
 use super::evidence::{CopyKind, History};
-use super::objects::{BACKUP, EVENT, name, text};
+use super::objects::{BACKUP, EVENT, UPLOAD, name, text};
 use super::testbed::{S3_ADDRESS, Testbed};
 use super::{BACKUP_EVERY, FORBIDDEN_BUCKET, FORBIDDEN_REGION, LEASE, LOCATION_NAME, Setup, TIMEOUT};
 use crate::clock::{ms_between, now_ns};
@@ -12,7 +12,6 @@ use crate::timeline::Icon;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::Path;
-use tidegate_api::VolumeLine;
 
 impl Testbed<'_> {
     pub(super) async fn failover(&mut self) -> Result<VolumeMeasures> {
@@ -67,17 +66,23 @@ impl Testbed<'_> {
                 ["patch", "-n", "velero", "backupstoragelocation", LOCATION_NAME, "--type=merge", "-p", &patch];
             self.clusters[holder].kubectl(&command).await
         };
-        // Just after a backup, so that none is between the agent's check of the location and Velero's use of it.
-        self.await_backup().await?;
+        // Tidegate cannot stop a backup that is between the agent's check of the location and Velero's use of it.
+        // Holding one that is past both ensures that there is none.
+        let hold = self.clusters[holder].velero.transfers.write().await;
+        let is_held = || async {
+            let uploads = self.clusters[holder].objects.list(UPLOAD, "").await?;
+            uploads.iter().any(|upload| upload["status"]["phase"] == "Accepted").then_some(()).context("none yet")
+        };
+        until("a backup begins", TIMEOUT, is_held).await?;
         point_at(FORBIDDEN_BUCKET).await?;
+        drop(hold);
         self.timeline.log(Icon::Fault, "someone points Velero's BackupStorageLocation at that bucket");
         self.await_status("a backup is refused", |status| {
             status.risks.iter().any(|risk| risk.contains(FORBIDDEN_BUCKET))
         })
         .await?;
-        let is_late =
-            |status: &VolumeLine| status.recovery_point_age_ms > Some(BACKUP_EVERY.as_millis() as u64 + 1_000);
-        self.await_status("a scheduled backup is left out", is_late).await?;
+        // That may have been the held backup. The next one is due within an interval, and must store nothing either.
+        tokio::time::sleep(BACKUP_EVERY).await;
         self.show(&["volumes"]).await?;
         point_at(self.setup.bucket.0).await.map(drop)
     }

@@ -40,8 +40,8 @@ fn claims_key(backup: &str) -> String {
 #[derive(Clone)]
 pub(super) struct FakeVelero {
     pub storage: FakeStorage,
-    /// No download begins while a scenario holds this for writing.
-    pub downloads: Arc<tokio::sync::RwLock<()>>,
+    /// No upload or download gets past `Accepted` while a scenario holds this for writing.
+    pub transfers: Arc<tokio::sync::RwLock<()>>,
 }
 
 impl FakeVelero {
@@ -202,6 +202,7 @@ impl FakeVelero {
     }
 
     async fn begin_transfer(&self, kind: Kind, own: &str) -> Result<()> {
+        let _allowed = self.transfers.read().await;
         self.set_phase(kind, own, "Prepared").await?;
         let status = json!({ "phase": "InProgress", "startTimestamp": timestamp() });
         let transfer = self.storage.objects.set_status(kind, own, status).await?;

@@ -12,6 +12,7 @@ use crate::databases::until;
 use crate::schema::VolumeMeasures;
 use crate::timeline::Icon;
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -99,7 +100,7 @@ impl Testbed<'_> {
 
     async fn corrupt_backup(&self, client: &Client) -> Result<()> {
         let (target, bucket) = (&self.clusters[1], self.s3.bucket(BUCKET)?);
-        let hold = target.velero.downloads.write().await;
+        let hold = target.velero.transfers.write().await;
         let corrupt = async {
             let begun = || async { target.objects.list(DOWNLOAD, "").await?.pop().context("no DataDownload") };
             let download = until("the restore begins", TIMEOUT, begun).await?;
@@ -140,7 +141,7 @@ impl Testbed<'_> {
 
     /// Kills and restarts the server whenever it reports one of the phases that are `left`.
     async fn kill_until_moved(&mut self, to: usize, left: &mut BTreeSet<&str>) -> Result<()> {
-        let mut progressed = Instant::now();
+        let (mut progressed, edge) = (Instant::now(), ["edge".to_owned()]);
         loop {
             let status = self.status().await;
             ensure!(progressed.elapsed() < TIMEOUT, "the move does not resume: {status:?}");
@@ -150,11 +151,20 @@ impl Testbed<'_> {
                     self.timeline
                         .log(Icon::Fault, &format!("the leader is killed in `{}`, and restarts", status.phase));
                     self.restart_server()?;
+                    self.tidegate.signal(&edge, Signal::SIGCONT);
                     progressed = Instant::now();
                 }
-                Ok(status) if self.is_serving(&status, to) => return Ok(()),
-                _ => tokio::time::sleep(std::time::Duration::from_millis(2)).await,
+                // `routing` is over at once unless a proxy is slow to acknowledge the new route.
+                Ok(status) if status.phase == "restoring" && left.iter().eq(&["routing"]) => {
+                    self.tidegate.signal(&edge, Signal::SIGSTOP);
+                }
+                Ok(status) if self.is_serving(&status, to) => {
+                    self.tidegate.signal(&edge, Signal::SIGCONT);
+                    return Ok(());
+                }
+                _ => {}
             }
+            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
     }
 

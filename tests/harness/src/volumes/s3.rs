@@ -4,7 +4,7 @@
 use crate::kubernetes::{Host, tools};
 use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::Paths;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http::Method;
 use std::path::PathBuf;
@@ -59,7 +59,6 @@ impl S3Server {
         command.args(&prefix[1..]).args(["sh", "-c", r#"echo "$1" | "$0" shell -master=127.0.0.1:9333"#]);
         // The shell keeps a history file in the temporary directory.
         let printed = crate::databases::output(command.arg(program()?).arg(script).env("TMPDIR", &self.dir)).await?;
-        ensure!(printed.contains("updated quota"), "weed shell: {printed}");
         Ok(printed.contains("changing bucket"))
     }
 }

@@ -105,7 +105,6 @@ impl FakeVelero {
             tokio::time::sleep(POLL).await;
             job.idle_ns += now_ns() - asked_ns;
         };
-        drop(self.downloads.read().await);
         self.begin_transfer(DOWNLOAD, own).await?;
         let mut files = Files::new();
         for (file, checksum) in checksums {
