@@ -64,7 +64,8 @@ fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String
 fn cli_page_is_current() -> Result<()> {
     let mut blocks =
         vec!["The help of every program. A subcommand's section omits options listed for its parent.".into()];
-    for name in ["tidegate", "xds-server", "health-prober", "edge-proxy", "replica-agent", "cluster-agent"] {
+    for name in ["tidegate", "xds-server", "health-prober", "edge-proxy", "replica-agent", "cluster-agent", "csi-gate"]
+    {
         add_help(name, &BTreeSet::new(), &mut blocks)?;
     }
     compare("cli.md", "Command-line reference", &blocks)
@@ -162,7 +163,7 @@ fn configuration_keys_page_is_current() -> Result<()> {
 }
 
 /// Sections of the metrics page: the title, the prefix of the names, and the files that define the metrics.
-const METRIC_SOURCES: [(&str, &str, &[&str]); 9] = [
+const METRIC_SOURCES: [(&str, &str, &[&str]); 11] = [
     (
         "xds-server",
         "tidegate_",
@@ -170,10 +171,12 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 9] = [
     ),
     ("xds-server: cost", "tidegate_cost_", &["xds-server/src/cost/metrics.rs"]),
     ("xds-server: databases", "tidegate_databases_", &["xds-server/src/databases/metrics.rs"]),
+    ("xds-server: volumes", "tidegate_volumes_", &["xds-server/src/volumes/metrics.rs"]),
     ("health-prober", "tidegate_", &["health-prober/src/metrics.rs"]),
     ("edge-proxy", "tidegate_edge_", &["edge-proxy/src/metrics.rs"]),
     ("replica-agent", "tidegate_database_", &["replica-agent/src/metrics.rs", "replica-agent/src/postgres.rs"]),
     ("cluster-agent", "tidegate_cluster_agent_", &["cluster-agent/src/metrics.rs"]),
+    ("csi-gate", "tidegate_csi_gate_", &["csi-gate/src/metrics.rs"]),
     ("Gossip: servers and probers", "tidegate_", &["crates/detector/src/gossip/counters.rs"]),
     ("Certificates", "tidegate_", &["crates/identity/src/identity.rs"]),
 ];

@@ -10,7 +10,9 @@ pub(crate) async fn locks(client: &Client, out: Output) -> Result<u8, Failure> {
     let found: Locks = client.get("/v1/locks").await?;
     show(out, &found, |found| {
         if found.locks.is_empty() {
-            return out!("no locks: servers take one for each database when they run with --global-store");
+            return out!(
+                "no locks: servers take one for each database when they run with --global-store, and one for each workload with volumes"
+            );
         }
         out!("{}", table(&["LOCK", "OWNER", "TOKEN", "BLOCKED BY"], found.locks.iter().map(row)));
     })

@@ -82,7 +82,7 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
     let component = ComponentId::new(args.role, &args.name).map_err(|error| Failure::usage(error.to_string(), ""))?;
     if !component.role.accepts_connections() && !args.san.is_empty() {
         return Err(Failure::usage(
-            "--san is only for servers and agents: other components accept no connections",
+            "--san is only for servers and agents: other components are not checked by host name",
             "omit --san",
         ));
     }

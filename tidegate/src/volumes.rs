@@ -3,7 +3,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
-use crate::ui::{age, out, print_if_changed, print_marked, show, state, table};
+use crate::ui::{age, lines, out, print_if_changed, print_marked, show, state, table};
 use clap::Args;
 use std::time::Duration;
 use tidegate_api::{Code, MigrateAction, MigrateAnswer, MigrateRequest, MigrationLine, VolumeLine, Volumes};
@@ -132,10 +132,10 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
     let mut answer: MigrateAnswer = client.post(&format!("/v1/volumes/{}/migrate", line.workload), &request).await?;
     if !args.wait {
         let next = if args.dry_run { "nothing was changed" } else { "watch it with `tidegate volumes -w`" };
-        show(out, &answer, |answer| out!("{}\n{next}", summary(&line.name, answer)))?;
+        show(out, &answer, |answer| out!("{}\n{next}", lines(&summary(&line.name, answer))))?;
         return Ok(if args.dry_run { PENDING } else { 0 });
     }
-    eprintln!("{}", summary(&line.name, &answer));
+    eprintln!("{}", lines(&summary(&line.name, &answer)));
     let (ended, limit) = (wait(client, &line.workload, answer.migration.began_ms), args.timeout.unwrap_or(u64::MAX));
     answer.migration = tokio::time::timeout(Duration::from_millis(limit), ended).await.map_err(|_| {
         let why = format!("the move has not ended after {}", age(limit));
@@ -144,7 +144,7 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
     let outcome = describe(&answer.migration, "");
     match answer.migration.error {
         Some(_) => Err(refused(&outcome, "no write was lost, and the source still holds the volumes")),
-        None => show(out, &answer, |_| out!("{} {outcome}", state("done"))),
+        None => show(out, &answer, |_| out!("{} {outcome}", state("ok"))),
     }
 }
 
@@ -152,27 +152,24 @@ fn refused(what: &str, next: &str) -> Failure {
     Failure::new(format!("{} {what}", Code::MigrationRefused.text()), next).with_code(Code::MigrationRefused.exit())
 }
 
-fn summary(name: &str, answer: &MigrateAnswer) -> String {
+fn summary(name: &str, answer: &MigrateAnswer) -> Vec<String> {
     let MigrationLine { kind, method, from, to, .. } = &answer.migration;
     let Some(estimate) = &answer.estimate else {
-        return format!("{name}: abort of the {kind} to {to}; {from} keeps the volumes");
+        return vec![format!("{name}: abort of the {kind} to {to}; {from} keeps the volumes")];
     };
+    let method = if method == "velero" { "Velero" } else { "volume snapshots" };
+    let cost = estimate.cost.as_ref().map_or("unknown: the fleet has no prices".to_owned(), |c| format!("about {c}"));
     let at_risk = match estimate.loss_ms {
         0 => "none".to_owned(),
         loss => format!("up to the last {} of writes", Millis(loss)),
     };
-    format!(
-        "{name}: {kind} of {} from {from} to {to}, by {}\n  \
-         time:          about {}, plus the time to stop and start pods\n  \
-         write pause:   about {} of that\n  \
-         cost:          {}\n  \
-         data at risk:  {at_risk}",
-        size(estimate.bytes),
-        if method == "velero" { "Velero" } else { "volume snapshots" },
-        Millis(estimate.duration_ms),
-        Millis(estimate.write_pause_ms),
-        estimate.cost.as_ref().map_or("unknown: the fleet has no prices".to_owned(), |cost| format!("about {cost}")),
-    )
+    vec![
+        format!("{name}: {kind} of {} from {from} to {to}, by {method}", size(estimate.bytes)),
+        format!("  time:          about {}, plus the time to stop and start pods", Millis(estimate.duration_ms)),
+        format!("  write pause:   about {} of that", Millis(estimate.write_pause_ms)),
+        format!("  cost:          {cost}"),
+        format!("  data at risk:  {at_risk}"),
+    ]
 }
 
 /// Waits for the end of the migration that began at `began_ms`, across restarts and changes of leader.

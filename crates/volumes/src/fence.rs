@@ -91,7 +91,7 @@ impl VolumeRecord {
             let witnesses = self.fence.witnesses.clone().into_iter().collect();
             return Ok((LeaseGrant { lease_ms: self.fence.lease_ms, witnesses }, next));
         };
-        Err(LeaseError::Denied(format!("{why}. See `tidegate volumes`")))
+        Err(LeaseError::Denied(why))
     }
 
     /// The record without this session, or `None` if it has no such session.

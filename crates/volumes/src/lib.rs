@@ -7,6 +7,7 @@
 mod adopt;
 mod checks;
 mod coordinator;
+mod draft;
 mod facts;
 mod fence;
 pub mod marks;

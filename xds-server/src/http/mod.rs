@@ -229,7 +229,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
             cell_problems: &model.map(|model| crate::cells::problems::all(&app, model)).unwrap_or_default(),
         })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
-        .map(|page| page + &crate::volumes::render::page(&app, model))
+        .map(|page| page + &crate::volumes::metrics::page(&app, model))
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 

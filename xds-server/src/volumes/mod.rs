@@ -2,6 +2,7 @@
 //! leader also changes the record, under the workload's migration lock.
 
 mod leases;
+pub(crate) mod metrics;
 pub(crate) mod render;
 mod worker;
 

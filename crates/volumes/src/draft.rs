@@ -1,0 +1,263 @@
+//! The changes that a coordinator can make to a record.
+
+use crate::checks::{self, Request};
+use crate::coordinator::Step;
+use crate::facts::Facts;
+use crate::fence::Fence;
+use crate::record::{Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
+use tidegate_domain::{Millis, Wall};
+use tidegate_proto::v1::task_report::State;
+
+/// Recovery points that are remembered. A failover tries the older ones if the newest cannot be restored.
+const BACKUPS_MAX: usize = 3;
+/// A failed scheduled backup is repeated after at most this long.
+const BACKUP_RETRY: Millis = Millis(60_000);
+
+/// The next record while it is being changed.
+pub(crate) struct Draft<'a> {
+    pub(crate) next: VolumeRecord,
+    pub(crate) facts: &'a Facts,
+    pub(crate) event: Option<String>,
+    pub(crate) blocked: Option<String>,
+}
+
+impl<'a> Draft<'a> {
+    /// Starts from `record`, with the holder's current claims and nodes.
+    pub(crate) fn new(record: &VolumeRecord, facts: &'a Facts) -> Self {
+        let mut next = record.clone();
+        if record.holder_epoch == record.epoch {
+            next.fence.configure(facts, &record.holder);
+            let current = facts.report(&record.holder).filter(|(_, volumes)| volumes.epoch == record.epoch);
+            if let Some((report, volumes)) = current.filter(|_| record.phase != Phase::Stopping) {
+                next.claims = report.claims.iter().map(Claim::from).collect();
+                next.fence.observe(&volumes.writer_nodes);
+            } else if record.claims.is_empty() {
+                let claims = facts.report(&record.holder).into_iter().flat_map(|(report, _)| &report.claims);
+                next.claims = claims.map(Claim::from).collect();
+            }
+        }
+        Self { next, facts, event: None, blocked: None }
+    }
+
+    pub(crate) fn finish(mut self, before: Option<&VolumeRecord>) -> Step {
+        let changed = before != Some(&self.next);
+        self.next.revision += 1;
+        let event = self.event.map(|event| format!("epoch {}: {event}", self.next.epoch));
+        Step { record: changed.then_some(self.next), event, blocked: self.blocked }
+    }
+
+    pub(crate) fn migration(&mut self, change: impl FnOnce(&mut Migration)) {
+        if let Some(migration) = &mut self.next.migration {
+            change(migration);
+        }
+    }
+
+    /// Tries the advised cluster and then, unless cost is the cause, the others.
+    pub(crate) fn follow(&mut self, advised: &str, cause: &Cause) -> Result<(), String> {
+        let request = |to: &str| match (to.to_owned(), cause.clone()) {
+            (to, cause @ Cause::Outage) => Request::Failover { to, cause, accept_loss: None },
+            (to, cause) => Request::Move { to, cause },
+        };
+        let mut others = self.facts.clusters.keys().filter(|_| *cause != Cause::Cost);
+        self.request(&request(advised)).or_else(|why| others.find_map(|to| self.request(&request(to)).ok()).ok_or(why))
+    }
+
+    pub(crate) fn request(&mut self, request: &Request) -> Result<(), String> {
+        let migration = match request {
+            Request::Move { to, cause } => checks::planned(&self.next, self.facts, to, cause)?,
+            Request::Failover { to, cause, accept_loss } => {
+                checks::failover(&self.next, self.facts, to, cause, *accept_loss)?
+            }
+            Request::Abort { cause } => {
+                return match self.next.phase {
+                    Phase::Serving => Err("no move is in progress".to_owned()),
+                    Phase::Starting | Phase::Routing => Err(format!(
+                        "{} may already have written, so the source cannot be restarted; move the volumes back instead",
+                        self.next.holder
+                    )),
+                    _ => {
+                        self.abandon(format!("aborted by {}", cause.describe()));
+                        Ok(())
+                    }
+                };
+            }
+        };
+        let Migration { from, to, cause, loss_max_ms, .. } = self.next.migration.insert(migration).clone();
+        match loss_max_ms {
+            Some(_) => self.stop_source(Phase::Fencing),
+            // The pods of a forbidden cluster are stopped already.
+            None if !self.facts.permits(&from) => self.stop_source(Phase::Stopping),
+            None => self.begin_task(Phase::Copying, String::new()),
+        }
+        let kind = loss_max_ms.map_or("move".to_owned(), |ms| format!("failover that may lose {}", Millis(ms)));
+        self.event = Some(format!("beginning a {kind} from {from} to {to} ({})", cause.describe()));
+        Ok(())
+    }
+
+    /// Enters [`Phase::Stopping`] or [`Phase::Fencing`]. Any running backup is forgotten (rule 10).
+    pub(crate) fn stop_source(&mut self, phase: Phase) {
+        let now = self.facts.wall;
+        self.migration(|m| m.stopped_ms = m.stopped_ms.or(Some(now.0)));
+        self.next.enter(phase, now);
+        self.next.epoch += u64::from(phase == Phase::Fencing);
+        self.event = Some(format!("{} the writers in {}", phase.as_str(), self.next.holder));
+    }
+
+    pub(crate) fn begin_task(&mut self, phase: Phase, event: String) {
+        self.next.enter(phase, self.facts.wall);
+        (self.next.task, self.event) = (Some(self.new_task()), Some(event));
+    }
+
+    fn new_task(&self) -> Task {
+        let Facts { workload, settings, wall, .. } = self.facts;
+        // Velero keeps the backups of all namespaces in one. The hash (FNV-1a) tells shortened names apart.
+        let hash = workload.bytes().fold(0x811c_9dc5_u32, |hash, b| (hash ^ u32::from(b)).wrapping_mul(0x0100_0193));
+        let short: String =
+            workload.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(20).collect();
+        let name = format!("{short}-{hash:08x}-{}-{}", wall.0 / 1_000, self.next.revision + 1);
+        Task { name, bucket: settings.backup_location.bucket.clone(), since_ms: wall.0 }
+    }
+
+    /// The claims that the task in `cluster` has copied, once it is done and includes all of `expected`.
+    fn finished_task(&self, cluster: &str, what: &str, expected: &[Claim]) -> Result<Option<Vec<Claim>>, String> {
+        let Some(task) = &self.next.task else { return Ok(None) };
+        let report = self.facts.report(cluster).and_then(|(_, report)| report.task.as_ref());
+        let (report, failed) = (report.filter(|r| r.name == task.name), format!("{what} {} in {cluster}", task.name));
+        match report.map(|report| (report.state(), report)) {
+            Some((State::Failed, report)) => Err(format!("{failed} failed: {}", report.message)),
+            Some((State::Done, report)) => {
+                let is_copied = |wanted: &&Claim| report.claims.iter().any(|claim| claim.name == wanted.name);
+                match expected.iter().find(|claim| !is_copied(claim)) {
+                    Some(missing) => Err(format!("{failed} lacks claim {}", missing.name)),
+                    None => Ok(Some(report.claims.iter().map(Claim::from).collect())),
+                }
+            }
+            _ if self.facts.wall - Wall(task.since_ms) > self.facts.settings.copy_timeout => {
+                let state = report.map_or("the agent did not report it", |report| &report.message);
+                Err(format!("{failed} did not finish within `copyTimeout`: {state}"))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) fn finished_backup(&self) -> Result<Option<Backup>, String> {
+        let holder = &self.next.holder;
+        // A claim may have been created after the record was last updated.
+        let reported = self.facts.report(holder).into_iter().flat_map(|(report, _)| &report.claims);
+        let expected: Vec<Claim> = reported.map(Claim::from).chain(self.next.claims.clone()).collect();
+        let done = self.finished_task(holder, "backup", &expected)?.zip(self.next.task.clone());
+        Ok(done.map(|(claims, Task { name, bucket, since_ms })| Backup { name, bucket, point_ms: since_ms, claims }))
+    }
+
+    pub(crate) fn finished_restore(&self, migration: &Migration) -> Result<Option<Vec<Claim>>, String> {
+        self.finished_task(&migration.to, "restore", migration.source.as_ref().map_or(&[], |source| &source.claims))
+    }
+
+    /// Records a recovery point. Snapshots are none, because they fail together with their provider.
+    pub(crate) fn keep(&mut self, backup: Backup, snapshots: bool) {
+        if !snapshots {
+            self.next.next_backup_ms = (Wall(backup.point_ms) + self.facts.settings.backup_every).0;
+            self.next.backups.insert(0, backup);
+            self.next.backups.truncate(BACKUPS_MAX);
+            self.next.backup_error = None;
+        }
+    }
+
+    /// Runs the scheduled backups.
+    pub(crate) fn back_up(&mut self) {
+        let (facts, holder) = (self.facts, self.next.holder.clone());
+        let forbidden = checks::forbidden(facts, &holder, false);
+        let has_data = !self.next.claims.is_empty() && self.next.claims.iter().all(|c| c.bound && c.pinned.is_empty());
+        let result = match (&self.next.task, forbidden) {
+            (_, Some(why)) if self.next.task.is_some() || self.next.backup_error.as_ref() != Some(&why) => Err(why),
+            (Some(_), _) => self.finished_backup(),
+            (None, None) if has_data && facts.wall.0 >= self.next.next_backup_ms && facts.report(&holder).is_some() => {
+                self.next.task = Some(self.new_task());
+                return;
+            }
+            (None, _) => return,
+        };
+        match result {
+            Ok(None) => return,
+            Ok(Some(backup)) => {
+                self.event = self.next.backup_error.is_some().then(|| "backups succeed again".to_owned());
+                self.keep(backup, false);
+            }
+            Err(why) => {
+                self.event = Some(why.clone()).filter(|_| self.next.backup_error.is_none());
+                self.next.backup_error = Some(why);
+                self.next.next_backup_ms = (facts.wall + facts.settings.backup_every.min(BACKUP_RETRY)).0;
+            }
+        }
+        self.next.task = None;
+    }
+
+    /// Restores the newest recovery point or, after an `error`, the next older one (rule 11).
+    pub(crate) fn restore_recovery_point(&mut self, error: Option<String>) -> Result<(), String> {
+        let Some(Migration { source: tried, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone() else {
+            return Ok(());
+        };
+        let all = self.next.backups_in(&self.facts.settings.backup_location.bucket);
+        let is_newer = |backup: &&Backup| tried.as_ref().is_some_and(|tried| tried != *backup);
+        let next = all.skip_while(is_newer).nth(usize::from(tried.is_some())).cloned();
+        let Some(backup) = next else { return Err(error.unwrap_or_else(|| "there is no backup".to_owned())) };
+        let (loss, allowed) = (Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms), loss_max_ms.unwrap_or(0));
+        let cause = error.map(|error| format!("{error}. With an older backup, ")).unwrap_or_default();
+        if loss.0 > allowed {
+            return Err(format!("{cause}{}", checks::too_much_loss(loss, Millis(allowed))));
+        }
+        let event = format!("{cause}at most {loss} of writes is lost; restoring backup {}", backup.name);
+        self.migration(|m| m.loss_ms = Some(loss.0));
+        self.restore(backup);
+        self.event = Some(event);
+        Ok(())
+    }
+
+    pub(crate) fn restore(&mut self, backup: Backup) {
+        let event = format!("restoring backup {}", backup.name);
+        self.migration(|m| m.source = Some(backup));
+        self.begin_task(Phase::Restoring, event);
+    }
+
+    /// Makes the target the holder. Its history begins with the restored backup, and the source's backups are void.
+    pub(crate) fn hand_over(&mut self, migration: &Migration, claims: Vec<Claim>) {
+        let (now, next) = (self.facts.wall, &mut self.next);
+        (next.holder, next.holder_epoch, next.moved_ms) = (migration.to.clone(), next.epoch, Some(now.0));
+        (next.claims, next.backups, next.next_backup_ms, next.fence) = (claims, Vec::new(), 0, Fence::default());
+        next.fence.configure(self.facts, &migration.to);
+        if let Some(source) = migration.source.clone() {
+            self.keep(Backup { point_ms: now.0, ..source }, migration.snapshots);
+        }
+        self.migration(|m| m.copy_ms = (now - Wall(m.fenced_ms.unwrap_or(now.0))).0);
+        self.next.enter(Phase::Starting, now);
+        self.event = Some(format!("the restored claims are verified; starting the pods in {}", migration.to));
+    }
+
+    pub(crate) fn await_pods(&mut self, cluster: &str, is_overdue: bool) {
+        let report = self.facts.report(cluster).filter(|(_, volumes)| volumes.holder_epoch == self.next.epoch);
+        if report.is_some_and(|(pods, _)| pods.ready >= self.facts.settings.replicas) {
+            self.next.enter(Phase::Routing, self.facts.wall);
+            self.event = Some(format!("the pods in {cluster} are ready"));
+        } else if is_overdue {
+            self.blocked = Some(format!(
+                "the pods in {cluster} are not ready. They may have written, so the source stays stopped; fix them, or move the volumes again"
+            ));
+        }
+    }
+
+    /// Gives the current epoch to the source. It needs no fence, and its earlier sessions stay on record (rule 9).
+    pub(crate) fn abandon(&mut self, why: String) {
+        self.next.holder_epoch = self.next.epoch;
+        self.end(Some(why));
+    }
+
+    pub(crate) fn end(&mut self, error: Option<String>) {
+        let (now, holder) = (self.facts.wall, &self.next.holder);
+        self.event = Some(match &error {
+            Some(why) => format!("the move is abandoned, and {holder} keeps the volumes: {why}"),
+            None => format!("the volumes have moved to {holder}"),
+        });
+        self.next.last = self.next.migration.take().map(|migration| Outcome { migration, ended_ms: now.0, error });
+        self.next.enter(Phase::Serving, now);
+    }
+}

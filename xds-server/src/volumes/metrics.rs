@@ -1,0 +1,37 @@
+//! Prometheus metrics for managed volumes.
+
+use super::render::lines;
+use crate::app::App;
+use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
+use tidegate_api as api;
+use tidegate_controller::Model;
+
+/// The metrics in Prometheus text format.
+pub(crate) fn page(app: &App, model: Option<&Model>) -> String {
+    let lines = model.map(|model| lines(app, model)).unwrap_or_default();
+    metrics(&lines).unwrap_or_else(|error| format!("# volumes: {error}\n"))
+}
+
+fn metrics(lines: &[api::VolumeLine]) -> prometheus::Result<String> {
+    let registry = Registry::new_custom(Some("tidegate_volumes".to_owned()), None)?;
+    let gauge = |name: &str, help: &str, labels: &[&str]| {
+        let made = GaugeVec::new(Opts::new(name, help), labels)?;
+        registry.register(Box::new(made.clone())).map(|()| made)
+    };
+    let count = |name, help| gauge(name, help, &[]).map(|made| made.with_label_values::<&str>(&[]));
+    let blocked = count("blocked", "Workloads whose volumes cannot get to where they are needed.")?;
+    let at_risk =
+        count("at_risk", "Workloads whose volumes could not fail over, or have a copy in a forbidden place.")?;
+    let phase =
+        gauge("phase", "1 for the holder of a workload's volumes and their phase.", &["workload", "holder", "phase"])?;
+    let age = gauge("recovery_point_age_seconds", "Age of the data in the newest usable backup.", &["workload"])?;
+    for line in lines {
+        blocked.add(f64::from(line.blocked.is_some()));
+        at_risk.add(f64::from(!line.risks.is_empty()));
+        phase.with_label_values(&[&line.name, line.holder.as_deref().unwrap_or_default(), &line.phase]).set(1.0);
+        if let Some(ms) = line.recovery_point_age_ms {
+            age.with_label_values(&[&line.name]).set(ms as f64 / 1000.0);
+        }
+    }
+    TextEncoder::new().encode_to_string(&registry.gather())
+}
