@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{LeaseTimes, Millis};
 use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
 
-/// Stands for sessions whose names are not known. Nobody releases it, so only waiting proves the fence.
+/// Represents sessions whose names are not known. Nobody releases it, so only waiting proves the fence.
 pub(crate) const UNKNOWN_SESSIONS: &str = "*";
 /// Beyond this many, sessions are replaced by [`UNKNOWN_SESSIONS`].
 const SESSIONS_MAX: usize = 256;
 
-/// Everything under which the holder's nodes may be writing. It starts anew only with another holder.
+/// Everything under which the holder's nodes may be writing. It is reset only with another holder.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Fence {
     /// The sessions that were granted a lease and have not been released, as `NODE/ID`.

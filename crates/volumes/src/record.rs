@@ -154,7 +154,7 @@ pub struct Migration {
     /// Uses VolumeSnapshots instead of Velero.
     pub snapshots: bool,
     pub began_ms: i64,
-    /// When the source was told to stop, or fenced.
+    /// When the source was ordered to stop, or fenced.
     pub stopped_ms: Option<i64>,
     /// When the fence was proven.
     pub fenced_ms: Option<i64>,

@@ -127,7 +127,7 @@ impl Testbed<'_> {
         Ok(synced.ended_ns)
     }
 
-    /// Scales the old holder up with its agent dead, so that only `csi-gate` stands in the way.
+    /// Scales the old holder up with its agent dead, so that only `csi-gate` blocks it.
     async fn scale_up_by_hand(&mut self, i: usize) -> Result<()> {
         let cluster = self.setup.clusters[i].name;
         let is_empty = || async { self.clusters[i].pods().await?.is_empty().then_some(()).context("it has a pod") };

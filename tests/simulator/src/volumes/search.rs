@@ -52,7 +52,7 @@ fn settings() -> VolumeSettings {
     }
 }
 
-/// The wall clock stands still, so that timeouts are left to `Event::Abort`.
+/// The wall clock is fixed, so that timeouts are left to `Event::Abort`.
 fn facts(model: &Model) -> Facts {
     let cluster = |name: &str| {
         let report = Some(model.report(name));
