@@ -188,13 +188,15 @@ impl Gate {
     /// Prepares an unpublish, which is forwarded whatever happens here.
     pub(crate) async fn unpublishing(&self, target: &Target) {
         self.leave(target, Phase::Unpublishing);
-        if self.state.borrow().mounts.get(target).is_some_and(|mount| mount.session.is_some()) {
+        let session = self.state.borrow().mounts.get(target).and_then(|mount| mount.session.clone());
+        if let Some(id) = session {
             // The final backup may follow the release at once, before the unstage writes out the page cache.
             let path = target.path().to_owned();
             let flush = spawn_blocking(move || io::Result::Ok(nix::unistd::syncfs(fs::File::open(path)?)?));
             let result = timeout(FLUSH_TIMEOUT, flush).await;
             if !matches!(result, Ok(Ok(Ok(())))) {
                 tracing::warn!(path = %target.path().display(), ?result, "cannot flush the volume");
+                let _ = self.update(|state| state.sessions.get_mut(&id).map(|session| session.unflushed = true));
             }
         }
     }

@@ -29,7 +29,7 @@ pub(crate) async fn run(gate: Arc<Gate>, peers: Arc<Peers>) {
                     workload: token.workload,
                     epoch: token.epoch,
                     session: id,
-                    unprotected: false,
+                    ..LeaseRequest::default()
                 };
                 tasks.spawn(Task { gate: Arc::clone(&gate), peers: Arc::clone(&peers), request }.run());
             }
@@ -77,6 +77,10 @@ impl Task {
             let _ = timeout_at(started + pause, changes.wait_for(ended)).await;
         }
         let _ = changes.wait_for(|state| state.sessions.get(id).is_none_or(|session| session.stopped)).await;
+        if self.session().is_some_and(|session| session.unflushed) {
+            // The final backup may follow the release at once. A covered volume has no path, so flush everything.
+            let _ = tokio::task::spawn_blocking(nix::unistd::sync).await;
+        }
         let mut delay = RETRY;
         while self.session().is_some_and(|session| !session.released) {
             match self.peers.release(&self.request, CALL_TIMEOUT_MAX).await {
@@ -100,7 +104,8 @@ impl Task {
         // A quarter of the lease for the servers leaves time for the witnesses.
         let limit = if valid { Duration::from_millis(before.lease_ms / 4) } else { CALL_TIMEOUT_MAX };
         let (limit, sent) = (limit.min(CALL_TIMEOUT_MAX), now());
-        match self.peers.renew(&LeaseRequest { unprotected, ..self.request.clone() }, limit).await {
+        let request = LeaseRequest { unprotected, witness_version: before.witness_version, ..self.request.clone() };
+        match self.peers.renew(&request, limit).await {
             Ok(grant) => {
                 if !valid || !before.error.is_empty() {
                     tracing::info!(workload, epoch, session = id, grant.lease_ms, "lease granted");
@@ -108,6 +113,7 @@ impl Task {
                 self.update(|session| {
                     (session.renewed_ns, session.lease_ms) = (Some(sent.0), grant.lease_ms);
                     session.witnesses = grant.witnesses.into_iter().collect();
+                    session.witness_version = grant.witness_version;
                     session.error.clear();
                 });
             }

@@ -33,12 +33,15 @@ pub(crate) struct Session {
     pub(crate) lease_ms: u64,
     /// URLs by cluster name.
     pub(crate) witnesses: BTreeMap<String, String>,
+    pub(crate) witness_version: u64,
     /// Final: the session is never renewed again, and its writers must stop.
     pub(crate) ended: bool,
     /// A server's reason, if it ended the session.
     pub(crate) denial: Option<String>,
     /// The session has ended, and nothing can write under it.
     pub(crate) stopped: bool,
+    /// The page cache may hold its writes, because it ended with a volume mounted or a flush failed.
+    pub(crate) unflushed: bool,
     pub(crate) released: bool,
     /// Keeps a session without mounts, for a call that waits for it and from a stage to its publish.
     #[serde(skip)]
@@ -144,6 +147,7 @@ impl State {
             let held = now < session.held_until;
             session.ended |= !(used || awaited || held);
             session.stopped |= session.ended && !used;
+            session.unflushed |= session.ended && used;
             !session.released || used || held
         });
     }
@@ -193,5 +197,28 @@ impl StateDir {
     pub(crate) fn watchdog_is_alive(&self) -> bool {
         let written = fs::read_to_string(self.0.join("heartbeat")).ok().and_then(|text| text.parse().ok());
         written.is_some_and(|at| (Mono(at)..Mono(at) + HEARTBEAT_AGE_MAX).contains(&now()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_needs_a_flush_only_if_it_ends_with_a_mounted_volume() {
+        let path = format!("/pods/{}/volumes/kubernetes.io~csi/data/mount", "a".repeat(32));
+        let (target, mut state) = (Target::try_from(path).unwrap(), State::default());
+        let mount =
+            Mount { volume_id: "v".into(), phase: Phase::Published, classified: false, token: None, session: None };
+        state.mounts.insert(target.clone(), mount);
+        state.classify(&target, Some(Token { workload: "shop/db".into(), epoch: 1 }), "n1");
+        let unflushed = |mut state: State| {
+            state.sessions.values_mut().for_each(|session| session.ended = true);
+            state.settle(now());
+            state.sessions.values().all(|session| session.unflushed)
+        };
+        assert!(unflushed(state.clone()));
+        state.mounts.clear();
+        assert!(!unflushed(state));
     }
 }

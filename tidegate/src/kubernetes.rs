@@ -98,7 +98,7 @@ pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<
 
 fn print_explanation(workload: &WorkloadLine) {
     let WorkloadLine { name, namespace, deployment, scaled_by, sizing, .. } = workload;
-    out!("workload {name}: Deployment {namespace}/{deployment}, scaled by {scaled_by}");
+    out!("workload {name}: {namespace}/{deployment}, scaled by {scaled_by}");
     out!("  {sizing}; follows the residency rules of {}", workload.classes.join(", "));
     print_each("  waiting: ", &workload.waits);
     out!("\n{}\n", table(&POOL_HEADER, workload.clusters.iter().map(pool_row)));

@@ -120,7 +120,10 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
     let by_name = known.volumes.iter().find(|line| line.name == args.workload);
     let Some(line) = by_name.or_else(|| known.volumes.iter().find(|line| line.workload == args.workload)) else {
         let what = format!("the volumes of `{}` are not managed", args.workload.escape_debug());
-        return Err(Failure::usage(what, "`tidegate volumes` lists the workloads"));
+        let names = Vec::from_iter(known.volumes.iter().map(|line| line.name.as_str())).join(", ");
+        let next =
+            if names.is_empty() { "add `volumes` to its Placement".into() } else { format!("use one of {names}") };
+        return Err(Failure::usage(what, next));
     };
     let action = match args.to.clone() {
         None => MigrateAction::Abort,
@@ -132,10 +135,10 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
     let mut answer: MigrateAnswer = client.post(&format!("/v1/volumes/{}/migrate", line.workload), &request).await?;
     if !args.wait {
         let next = if args.dry_run { "nothing was changed" } else { "watch it with `tidegate volumes -w`" };
-        show(out, &answer, |answer| out!("{}\n{next}", lines(&summary(&line.name, answer))))?;
+        show(out, &answer, |answer| out!("{}\n{next}", lines(summary(&line.name, answer))))?;
         return Ok(if args.dry_run { PENDING } else { 0 });
     }
-    eprintln!("{}", lines(&summary(&line.name, &answer)));
+    eprintln!("{}", lines(summary(&line.name, &answer)));
     let (ended, limit) = (wait(client, &line.workload, answer.migration.began_ms), args.timeout.unwrap_or(u64::MAX));
     answer.migration = tokio::time::timeout(Duration::from_millis(limit), ended).await.map_err(|_| {
         let why = format!("the move has not ended after {}", age(limit));

@@ -122,11 +122,7 @@ impl Controller {
             Input::Nacked { node, resource_type, generation, message } => {
                 self.nacked(node, resource_type, generation, message, now);
             }
-            Input::Members(reachable) => {
-                let empty = Fleet::default();
-                let fleet = self.current.fleet().unwrap_or(&empty);
-                self.schedule.dirty |= self.observed.members.update(fleet, reachable, now.mono);
-            }
+            Input::Members(reachable) => self.on_members(reachable, now),
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.on_progress(generation, acked, &outstanding, &mut self.out, now)
             }
@@ -141,6 +137,12 @@ impl Controller {
             Input::Tick => {}
         }
         self.out.take()
+    }
+
+    fn on_members(&mut self, reachable: Vec<String>, now: Now) {
+        let empty = Fleet::default();
+        let fleet = self.current.fleet().unwrap_or(&empty);
+        self.schedule.dirty |= self.observed.members.update(fleet, reachable, now.mono);
     }
 
     /// Runs one decision and returns its effects. Decides nothing while a write is in flight.

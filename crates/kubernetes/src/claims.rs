@@ -234,7 +234,7 @@ impl Storage {
 
     pub(crate) fn class_names(&self) -> Vec<String> {
         let mut names = Vec::new();
-        self.classes.for_each(|class| names.push(class.name.clone()));
+        self.classes.for_each(|class| names.extend(class.provisions.then(|| class.name.clone())));
         names.sort();
         names
     }

@@ -45,6 +45,13 @@ struct Metadata {
     resource_version: String,
     labels: Labels,
     annotations: Labels,
+    owner_references: Vec<Owner>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct Owner {
+    kind: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -96,7 +103,10 @@ impl Projection for Claim {
     const KIND: Kind = Kind::new("", "v1", "persistentvolumeclaims");
 
     fn project(Raw { metadata, spec }: Raw) -> Entry<Self> {
-        let marks = metadata.labels.get(WORKLOAD_LABEL).map_or(VolumeMarks::Unmanaged, |name| VolumeMarks::Managed {
+        // Velero downloads into a temporary claim, to which it copies the labels of the claim that it restores.
+        let is_download = metadata.owner_references.iter().any(|owner| owner.kind == "DataDownload");
+        let workload = metadata.labels.get(WORKLOAD_LABEL).filter(|_| !is_download);
+        let marks = workload.map_or(VolumeMarks::Unmanaged, |name| VolumeMarks::Managed {
             workload: format!("{}/{name}", metadata.namespace),
             epoch: metadata.annotations.get(EPOCH_ANNOTATION).and_then(|text| text.parse().ok()).unwrap_or(0),
         });

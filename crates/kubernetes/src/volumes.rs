@@ -180,11 +180,20 @@ impl Context {
         Ok(all.iter().map(Claim::of).filter(|claim| mounts.contains(&claim.name)).collect())
     }
 
-    /// Labels the claims, gives them their epoch and retains their volumes.
+    /// Labels exactly the mounted claims, gives them their epoch and retains their volumes.
     async fn mark(&self, order: &VolumeOrder, mounts: &Mounts) -> Result<()> {
         let holds = order.holder == self.settings.cluster && !matches!(order.task, Some(Task::Restore(_)));
         let least = if holds { order.holder_epoch } else { 0 };
-        for claim in self.read_claims(mounts).await?.iter().filter(|claim| !claim.deleting) {
+        let all: Vec<Claim> = self.claims_api().list("").await?.iter().map(Claim::of).collect();
+        for claim in all.iter().filter(|claim| !claim.deleting) {
+            if !mounts.contains(&claim.name) {
+                // Backups select by the label. The claims of a missing workload stay fenced.
+                if !mounts.is_empty() && claim.has_label(WORKLOAD_LABEL, &self.name) {
+                    let metadata = json!({"resourceVersion": claim.version, "labels": {WORKLOAD_LABEL: null}});
+                    self.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
+                }
+                continue;
+            }
             if let Some(other) = claim.other_workload(&self.name) {
                 let fix = format!("give each workload its own claims, or remove the label {WORKLOAD_LABEL}");
                 return fail(format!("claim {} is managed for workload {other}: {fix}", claim.name));
@@ -308,7 +317,9 @@ impl Executor {
         let step = match (task, &input.mounts) {
             (_, None) => fail(format!("{context} does not exist in this cluster: deploy it")),
             (Task::Backup(task), Some(mounts)) => context.back_up(order, task, mounts).await,
-            (Task::Restore(task), Some(mounts)) => context.restore(order, task, mounts, input.stopped).await,
+            (Task::Restore(task), Some(mounts)) => {
+                context.restore(order, task, mounts, input.stopped, self.task.1.elapsed()).await
+            }
         };
         self.record(step)
     }

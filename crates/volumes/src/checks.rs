@@ -137,7 +137,9 @@ fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snaps
     };
     if let Some(claim) = claims.iter().find(|claim| !report.storage_classes.contains(&claim.storage_class)) {
         let (name, class) = (&claim.name, &claim.storage_class);
-        return Err(format!("cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there"));
+        return Err(format!(
+            "cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there, with a CSI provisioner"
+        ));
     }
     let pinned = workload.claims.iter().find(|claim| !claim.pinned.is_empty());
     let pinned = pinned.map(|claim| format!("claim {} {}", claim.name, claim.pinned));

@@ -94,8 +94,11 @@ impl Coordinator {
             draft.blocked = is_lost.then(|| why.to_owned());
             return draft.back_up();
         };
-        let is_outage = advice.cause == Cause::Outage;
-        let pause = if is_outage { facts.settings.failover_after } else { Millis(facts.ready_timeout.0 * 2) };
+        let pause = match advice.cause {
+            Cause::Outage => facts.settings.failover_after,
+            Cause::Cost => facts.min_dwell.max(Millis(facts.ready_timeout.0 * 2)),
+            _ => Millis(facts.ready_timeout.0 * 2),
+        };
         let last = record.last.as_ref().filter(|last| facts.wall < Wall(last.ended_ms) + pause);
         let dwells = record.moved_ms.is_some_and(|at| facts.wall < Wall(at) + facts.min_dwell);
         let is_optional = advice.cause == Cause::Cost;
@@ -153,7 +156,13 @@ impl Coordinator {
                 Err(why) if is_failover => draft.restore_recovery_point(Some(why))?,
                 Err(why) => return Err(why),
             },
-            Phase::Starting => draft.await_pods(to, is_overdue),
+            Phase::Starting => {
+                if let Some(why) = draft.await_pods(to, is_overdue) {
+                    // Some pods may be writing, so they need backups and failover.
+                    self.serve(draft);
+                    draft.blocked.get_or_insert(why);
+                }
+            }
             Phase::Routing if facts.routed_to.as_deref() == Some(to) || waited > ROUTE_TIMEOUT => draft.end(None),
             Phase::Serving | Phase::Fencing | Phase::Routing => {}
         }

@@ -168,6 +168,9 @@ impl<'a> Draft<'a> {
         let (facts, holder) = (self.facts, self.next.holder.clone());
         let forbidden = checks::forbidden(facts, &holder, false);
         let has_data = !self.next.claims.is_empty() && self.next.claims.iter().all(|c| c.bound && c.pinned.is_empty());
+        // A new claim is unbound for a moment.
+        let is_overdue = facts.wall > Wall(self.next.next_backup_ms.max(self.next.since_ms)) + facts.ready_timeout;
+        let unbound = self.next.claims.iter().find(|claim| !claim.bound).filter(|_| is_overdue);
         let result = match (&self.next.task, forbidden) {
             (_, Some(why)) if self.next.task.is_some() || self.next.backup_error.as_ref() != Some(&why) => Err(why),
             (Some(_), _) => self.finished_backup(),
@@ -175,6 +178,9 @@ impl<'a> Draft<'a> {
                 self.next.task = Some(self.new_task());
                 return;
             }
+            (None, None) => unbound.map_or(Ok(None), |Claim { name, .. }| {
+                Err(format!("claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"))
+            }),
             (None, _) => return,
         };
         match result {
@@ -233,16 +239,17 @@ impl<'a> Draft<'a> {
         self.event = Some(format!("the restored claims are verified; starting the pods in {}", migration.to));
     }
 
-    pub(crate) fn await_pods(&mut self, cluster: &str, is_overdue: bool) {
+    /// Continues once the pods are ready. Returns why the move is blocked, if they are overdue.
+    pub(crate) fn await_pods(&mut self, cluster: &str, is_overdue: bool) -> Option<String> {
         let report = self.facts.report(cluster).filter(|(_, volumes)| volumes.holder_epoch == self.next.epoch);
         if report.is_some_and(|(pods, _)| pods.ready >= self.facts.settings.replicas) {
             self.next.enter(Phase::Routing, self.facts.wall);
             self.event = Some(format!("the pods in {cluster} are ready"));
-        } else if is_overdue {
-            self.blocked = Some(format!(
-                "the pods in {cluster} are not ready. They may have written, so the source stays stopped; fix them, or move the volumes again"
-            ));
+            return None;
         }
+        is_overdue.then(|| format!(
+                "the pods in {cluster} are not ready. They may have written, so the source stays stopped; fix them, or move the volumes again"
+            ))
     }
 
     /// Gives the current epoch to the source. It needs no fence, and its earlier sessions stay on record (rule 9).

@@ -15,6 +15,8 @@ mod node;
 mod order;
 mod record;
 mod store;
+#[cfg(test)]
+mod tests;
 
 pub use checks::{Estimate, Request, estimate, failover_outlook};
 pub use coordinator::{Coordinator, Step};

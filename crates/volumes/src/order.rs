@@ -28,7 +28,8 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
 
 fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
     let (name, timeout_ms) = (record.task.as_ref()?.name.clone(), settings.copy_timeout.0);
-    let snapshots = record.migration.as_ref().is_some_and(|migration| migration.snapshots);
+    let snapshots =
+        record.migration.as_ref().is_some_and(|migration| migration.snapshots) && record.phase < Phase::Starting;
     if record.phase != Phase::Restoring {
         let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms };
         return (record.holder == cluster).then_some(Task::Backup(backup));

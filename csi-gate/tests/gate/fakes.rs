@@ -68,6 +68,9 @@ impl Fakes {
 
 fn object(is_claim: bool, name: &str, epoch: Option<u64>) -> Value {
     let mut metadata = json!({"name": name, "namespace": "payroll", "resourceVersion": "1"});
+    if name == "velero-restore" {
+        metadata["ownerReferences"] = json!([{"apiVersion": "velero.io/v2alpha1", "kind": "DataDownload"}]);
+    }
     if !is_claim {
         return json!({"metadata": metadata, "spec": {"csi": {"volumeHandle": name}, "claimRef": metadata}});
     }
@@ -111,7 +114,7 @@ impl VolumeLeases for Fakes {
         } else if (request.workload.as_str(), request.epoch) != ("payroll/ledger", world.epoch) {
             Err(Status::failed_precondition("that epoch has ended"))
         } else {
-            Ok(LeaseGrant { lease_ms: world.lease_ms, witnesses: world.witnesses.clone() }.into())
+            Ok(LeaseGrant { lease_ms: world.lease_ms, witnesses: world.witnesses.clone(), witness_version: 1 }.into())
         }
     }
 

@@ -66,6 +66,10 @@ async fn managed_volume_needs_a_watchdog_the_current_token_and_a_lease() {
     assert_refused(node.call("Publish", POD, "new").await, Code::FailedPrecondition, "no server grants a lease");
     assert!(node.world().calls.iter().all(|(method, _)| method == "GetPluginInfo"));
 
+    // Velero restores into a temporary claim, to which it copies the labels of the real one.
+    node.world().claims.insert("velero-restore", Some(0));
+    node.call("Publish", OTHER_POD, "velero-restore").await.unwrap();
+
     // The cache has seen neither the new token nor the new volume.
     node.world().servers_down = false;
     node.world().claims.insert("ledger", Some(2));

@@ -310,8 +310,15 @@ async fn backup_succeeds_only_with_the_data_of_every_claim(cluster: &Cluster) ->
 async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) -> Result<()> {
     let mut f = Fixture::start(cluster, "restore").await?;
     let claims = f.claims.clone();
+    let named = |name: &str| {
+        let mut claim = claim(&json!({"tidegate/workload": "db"}));
+        claim["metadata"]["name"] = json!(name);
+        claim
+    };
+    f.ns.create(&[named("data-db-7"), named("unmounted")]).await?;
     f.next(|order| order.replicas = Some(1));
     f.server.until("db", |w| w.report.running == 1).await?;
+    ensure!(f.ns.get("pvc/unmounted").await?["metadata"]["labels"].is_null());
     f.order.holder = "other".into();
     let fast = [VolumeClaim { storage_class: "fast".into(), ..claims[0].clone() }];
     f.run(restore("classless", false, &fast), State::Failed, "no StorageClass `fast`").await?;
@@ -322,6 +329,7 @@ async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) ->
     f.until_task(State::Running, "has no pods").await?;
     f.next(|order| order.replicas = Some(0));
     f.until_task(State::Running, "until Velero starts").await?;
+    ensure!(f.ns.get("pvc/data-db-7").await.is_err(), "an old claim that the backup lacks was kept");
     let retired = f.ns.get("pv/restore").await?;
     ensure!(retired["spec"]["persistentVolumeReclaimPolicy"] == "Retain");
     ensure!(retired["metadata"]["annotations"]["tidegate/retired"] == "skipped");

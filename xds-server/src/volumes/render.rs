@@ -66,6 +66,10 @@ fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
         let outlook = failover_outlook(record, facts).err().filter(|why| !all.contains(why));
         all.extend(outlook.map(|why| format!("it could not fail over: {why}")));
     }
+    let (copy, limit) = (facts.settings.copy_time(record.bytes()), facts.settings.copy_timeout);
+    if copy > limit {
+        all.push(format!("copying full claims at `copyRate` takes {copy}, but `copyTimeout` is {limit}; raise it"));
+    }
     for (name, cluster) in &facts.clusters {
         let Some((report, volumes)) = facts.report(name) else { continue };
         if !cluster.permitted && *name != record.holder && report.claims.iter().any(|claim| claim.bound) {

@@ -146,6 +146,7 @@ impl Worker {
                 let remedy = "try again, or send the request to the server that `tidegate locks` names";
                 return Err(ApiError::new(Code::MigrationRefused, why, remedy).retryable().into());
             }
+            #[expect(clippy::disallowed_methods, reason = "runs on a blocking thread")]
             std::thread::sleep(URGENT);
         }
     }

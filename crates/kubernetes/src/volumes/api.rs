@@ -18,7 +18,7 @@ pub(crate) enum StepError {
     Outdated,
     #[error("the Kubernetes API is unavailable: {0}")]
     Unavailable(String),
-    /// RBAC, validation or admission refuses the request.
+    /// RBAC, validation, admission or a controller refuses the request. It is final only if it persists.
     #[error("{0}")]
     Refused(String),
     /// Another attempt would not help.

@@ -4,6 +4,7 @@ use super::api::{Result, StepError, fail};
 use super::{Context, done, running};
 use crate::claims::{Claim, Mounts, SELECTED_NODE};
 use serde_json::json;
+use std::time::Duration;
 use tidegate_proto::v1::{RestoreTask, TaskReport, VolumeClaim, VolumeOrder};
 
 /// An annotation on a volume whose claim was replaced: the name of that restore.
@@ -16,6 +17,8 @@ pub(super) struct Restore<'a> {
     pub(super) task: &'a RestoreTask,
     mounts: &'a Mounts,
     stopped: bool,
+    /// The time since this agent received the task.
+    pub(super) age: Duration,
 }
 
 impl Context {
@@ -25,6 +28,7 @@ impl Context {
         task: &RestoreTask,
         mounts: &Mounts,
         stopped: bool,
+        age: Duration,
     ) -> Result<TaskReport> {
         if task.claims.is_empty() {
             return fail(format!("backup {} lists no claims: take a new backup", task.backup));
@@ -36,7 +40,7 @@ impl Context {
                 return fail(format!("this cluster has no StorageClass `{storage_class}` for claim {name}: create it"));
             }
         }
-        let restore = Restore { context: self, order, task, mounts, stopped };
+        let restore = Restore { context: self, order, task, mounts, stopped, age };
         if task.snapshots { restore.with_snapshots().await } else { restore.with_velero().await }
     }
 }
@@ -46,10 +50,10 @@ impl Restore<'_> {
         self.task.claims.iter().any(|wanted| wanted.name == claim)
     }
 
-    /// The existing claims with the backup's names: those whose `label` names this restore, and the others.
+    /// The workload's claims: those whose `label` names this restore, and the others. The others have old data, also
+    /// if the backup has no claim of their name.
     pub(super) async fn claims(&self, label: &str) -> Result<(Vec<Claim>, Vec<Claim>)> {
-        let claims =
-            self.context.read_claims(self.mounts).await?.into_iter().filter(|claim| self.includes(&claim.name));
+        let claims = self.context.read_claims(self.mounts).await?.into_iter();
         Ok(claims.partition(|claim| claim.has_label(label, &self.task.name)))
     }
 

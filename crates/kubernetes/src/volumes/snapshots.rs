@@ -22,7 +22,10 @@ fn ready_content(snapshot: &Value) -> Result<Option<&str>> {
     }
     // The snapshot controller also records its own write conflicts here, and retries them.
     match status["error"]["message"].as_str().filter(|error| !error.contains("the object has been modified")) {
-        Some(error) => fail(format!("VolumeSnapshot {name} failed; check its class and the CSI driver: {error}")),
+        // It retries other errors too, so the task fails only if one persists.
+        Some(error) => Err(StepError::Refused(format!(
+            "VolumeSnapshot {name} failed; check its class and the CSI driver: {error}"
+        ))),
         None => Ok(None),
     }
 }

@@ -7,6 +7,7 @@ use super::restore::Restore;
 use super::{Context, done, running};
 use crate::object::{Kind, items, text};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tidegate_proto::v1::{BackupTask, TaskReport, VolumeClaim, VolumeOrder};
 use tidegate_volumes::marks::WORKLOAD_LABEL;
 
@@ -18,6 +19,8 @@ const DOWNLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datadownloads");
 /// Velero shortens values beyond 63 characters, but a task's name is a DNS label.
 const BACKUP_LABEL: &str = "velero.io/backup-name";
 const RESTORE_LABEL: &str = "velero.io/restore-name";
+/// Writes are paused while the target waits to see a backup. By default, Velero syncs every minute.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 const RESOURCES: [&str; 2] = ["persistentvolumeclaims", "persistentvolumes"];
 
 fn phase(object: &Value) -> &str {
@@ -46,6 +49,8 @@ fn location_problem(location: Option<&Value>, bucket: &str, write: bool) -> Opti
     } else if phase(location) != "Available" {
         // Its message holds request IDs, which would change the report at each of Velero's checks.
         Some("is not Available: see its `status.message`, and check that Velero runs".to_owned())
+    } else if matches!(location["spec"]["backupSyncPeriod"].as_str(), Some("0" | "0s")) {
+        Some("does not sync backups from other clusters: set its `backupSyncPeriod` to a few seconds".to_owned())
     } else if write && location["spec"]["accessMode"] == "ReadOnly" {
         Some("is read-only: set its `accessMode` to ReadWrite".to_owned())
     } else {
@@ -142,7 +147,7 @@ impl Restore<'_> {
         let Some(restore) = context.velero(RESTORES).get(name).await? else { return self.start_velero().await };
         let downloads = context.velero(DOWNLOADS).list(&format!("{RESTORE_LABEL}={name}")).await?;
         let (created, others) = self.claims(RESTORE_LABEL).await?;
-        if let Some(claim) = others.first() {
+        if let Some(claim) = others.iter().find(|claim| self.includes(&claim.name)) {
             return fail(format!(
                 "claim {} was created by something other than Restore {name}, so Velero skips it: stop GitOps tools \
                  from re-creating the claim, and move again",
@@ -167,6 +172,9 @@ impl Restore<'_> {
         let state = phase(&backup);
         if state.contains("Failed") || state == "Deleting" {
             return fail(format!("Backup {name} is {state}, so it cannot be restored: take a new backup"));
+        } else if state != "Completed" && self.age > SYNC_TIMEOUT {
+            let fix = "check that it is still in the bucket, and the location's `prefix` and `backupSyncPeriod`";
+            return fail(format!("Velero has not synced Backup {name} into this cluster: {fix}"));
         } else if state != "Completed" {
             let fix = "a shorter `backupSyncPeriod` of the location speeds this up";
             return Ok(running(format!("waiting until Velero has synced Backup {name} into this cluster; {fix}")));
@@ -237,6 +245,8 @@ mod tests {
         assert_eq!(location_problem(Some(&location), "eu", false), None);
         assert!(location_problem(Some(&location), "eu", true).unwrap().contains("read-only"));
         assert!(location_problem(Some(&location), "us", false).unwrap().contains("bucket `eu`"));
+        location["spec"]["backupSyncPeriod"] = json!("0s");
+        assert!(location_problem(Some(&location), "eu", false).unwrap().contains("does not sync"));
         location["status"]["phase"] = json!("Unavailable");
         assert!(location_problem(Some(&location), "eu", false).unwrap().contains("not Available"));
     }

@@ -131,12 +131,11 @@ impl Event {
             }
             EventKind::AlarmRaised { alarm } => format!("Alarm: {alarm}"),
             EventKind::AlarmCleared { alarm } => format!("Alarm over: {alarm}"),
-            EventKind::VerdictChanged { subject, from, to, evidence } if from == to => {
-                format!("{subject} is {} ({evidence})", health_label(*to))
-            }
-            EventKind::VerdictChanged { subject, from, to, evidence } => {
-                format!("{subject} went from {} to {} ({evidence})", health_label(*from), health_label(*to))
-            }
+            EventKind::VerdictChanged { subject, from, to, evidence } => match (health_label(*from), health_label(*to))
+            {
+                (_, health) if from == to => format!("{subject} is {health} ({evidence})"),
+                (before, after) => format!("{subject} went from {before} to {after} ({evidence})"),
+            },
             EventKind::FindingChanged { about, finding, active: true, evidence } => {
                 format!("{about} is {finding} ({evidence})")
             }

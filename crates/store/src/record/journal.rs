@@ -484,8 +484,7 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         }
         EventKind::AutomationResumed { kind } => Kind::AutomationResumed(kind.to_wire()),
         EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-            let (from, to) = (from.0.to_vec(), to.0.to_vec());
-            let (yes_remove, accept_gap) = (*yes_remove, *accept_gap);
+            let (from, to, yes_remove, accept_gap) = (from.0.to_vec(), to.0.to_vec(), *yes_remove, *accept_gap);
             Kind::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
         }
         EventKind::Refused { request, why } => Kind::Refused(w::Refused { request: request.clone(), why: why.clone() }),
@@ -523,11 +522,10 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         EventKind::RampsPaused => Kind::RampsPaused(w::Nothing {}),
         EventKind::RampsResumed => Kind::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => Kind::RampsAborted(w::Nothing {}),
-        EventKind::ApiOverrideSet { provider, impaired, until } => Kind::ApiOverrideSet(w::ApiOverrideSet {
-            provider: provider.to_string(),
-            impaired: *impaired,
-            until: until.0,
-        }),
+        EventKind::ApiOverrideSet { provider, impaired, until } => {
+            let (provider, impaired, until) = (provider.to_string(), *impaired, until.0);
+            Kind::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until })
+        }
         EventKind::ApiOverrideEnded { provider } => Kind::ApiOverrideEnded(provider.to_string()),
         EventKind::RolloutMoved { id, to, edge, stage, message } => {
             let (to, edge, message) = (to.0.to_vec(), edge.clone(), message.clone());

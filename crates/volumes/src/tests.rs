@@ -1,0 +1,129 @@
+//! Cases that the model check leaves out: changes of configuration, and claims or pods that never become ready.
+
+use crate::*;
+use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
+use tidegate_proto::v1::volume_order::Task;
+use tidegate_proto::v1::{LeaseRequest, VolumeClaim, VolumeReport};
+
+const MINUTE: Millis = Millis(60_000);
+
+/// Cluster `a` holds the volumes, and `b` is its witness.
+struct World {
+    facts: Facts,
+    record: VolumeRecord,
+}
+
+fn cluster(name: &str) -> (String, ClusterFacts) {
+    let claim = VolumeClaim { name: "data".into(), bound: true, ..VolumeClaim::default() };
+    let volumes = VolumeReport { storage_classes: vec![String::new()], ..VolumeReport::default() };
+    let replicas = u32::from(name == "a");
+    let report = Some(WorkloadReport { replicas, claims: vec![claim], volumes: Some(volumes), ..Default::default() });
+    (name.to_owned(), ClusterFacts { report, permitted: true, witness: name.to_owned(), ..ClusterFacts::default() })
+}
+
+impl World {
+    fn new() -> Self {
+        let settings = VolumeSettings {
+            replicas: 1,
+            backup_location: BackupLocation { name: "eu".into(), bucket: "eu".into(), regions: Vec::new() },
+            backup_every: MINUTE,
+            keep_for: MINUTE,
+            loss_max: MINUTE,
+            failover_after: MINUTE,
+            lease: MINUTE,
+            copy_rate: 1,
+            copy_timeout: MINUTE,
+        };
+        let facts = Facts {
+            workload: "shop/db".into(),
+            settings,
+            ready_timeout: MINUTE,
+            min_dwell: MINUTE,
+            clusters: ["a", "b"].map(cluster).into(),
+            bucket_forbidden: None,
+            advice: None,
+            routed_to: None,
+            incarnation: 0,
+            wall: Wall(0),
+            now: Mono(0),
+        };
+        let mut world = Self { record: Coordinator::default().step(None, &facts).record.unwrap(), facts };
+        world.holder().volumes.as_mut().unwrap().epoch = 1;
+        world
+    }
+
+    fn holder(&mut self) -> &mut WorkloadReport {
+        self.facts.clusters.get_mut("a").unwrap().report.as_mut().unwrap()
+    }
+
+    fn step(&mut self) -> Option<String> {
+        let step = Coordinator::default().step(Some(&self.record), &self.facts);
+        self.record = step.record.unwrap_or(self.record.clone());
+        step.blocked
+    }
+
+    /// Returns the grant's witness version.
+    fn renew(&mut self, witness_version: u64) -> u64 {
+        let (grant, next) = self.record.renew(0, &LeaseRequest { witness_version, ..request() }).unwrap();
+        self.record = next.unwrap_or(self.record.clone());
+        self.step();
+        grant.witness_version
+    }
+
+    fn witnesses(&self) -> (String, String) {
+        (self.record.fence.witnesses.keys().cloned().collect(), self.record.fence.counted.iter().cloned().collect())
+    }
+}
+
+fn request() -> LeaseRequest {
+    LeaseRequest { cluster: "a".into(), epoch: 1, session: "n1/1".into(), ..LeaseRequest::default() }
+}
+
+#[test]
+fn new_witness_counts_only_after_every_session_has_received_it() {
+    let mut world = World::new();
+    let old = world.renew(0);
+    world.facts.clusters.remove("b");
+    world.facts.clusters.extend([cluster("c")]);
+    world.step();
+    let new = world.renew(old);
+    world.renew(old);
+    assert_eq!(world.witnesses(), ("bc".into(), "b".into()), "the grant may have been lost");
+    world.renew(new);
+    assert_eq!(world.witnesses(), ("c".into(), "c".into()));
+}
+
+#[test]
+fn node_is_unfenced_only_if_it_has_had_no_session() {
+    let mut world = World::new();
+    world.holder().volumes.as_mut().unwrap().writer_nodes = vec!["n1".into(), "n2".into()];
+    world.renew(0);
+    world.record = world.record.release(&request()).unwrap();
+    world.step();
+    assert_eq!(world.record.fence.unfenced, ["n2"]);
+}
+
+#[test]
+fn claim_that_stays_unbound_is_a_backup_error() {
+    let mut world = World::new();
+    world.holder().claims[0].bound = false;
+    world.step();
+    assert_eq!(world.record.backup_error, None);
+    world.facts.wall = Wall(0) + MINUTE + MINUTE;
+    world.step();
+    assert!(world.record.backup_error.unwrap().starts_with("claim data is not bound"));
+}
+
+#[test]
+fn holder_whose_pods_are_overdue_is_backed_up_to_the_bucket() {
+    let mut world = World::new();
+    world.step();
+    let request = Request::Move { to: "b".into(), cause: Cause::Drain };
+    world.record = Coordinator::request(&world.record, &world.facts, &request).unwrap().record.unwrap();
+    world.record.migration.as_mut().unwrap().snapshots = true;
+    world.record.enter(Phase::Starting, Wall(0));
+    world.facts.wall = Wall(0) + MINUTE + MINUTE;
+    assert!(world.step().unwrap().contains("are not ready"));
+    let task = order(Some(&world.record), &world.facts.settings, "a", false).task;
+    assert!(matches!(task, Some(Task::Backup(backup)) if !backup.snapshots));
+}
