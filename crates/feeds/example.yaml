@@ -4,8 +4,8 @@ kind: Signals
 name: production
 spec:
   feeds:
+    # Without `keyFile`, AWS and Google feeds use the provider's standard credentials, such as the instance's role.
     - kind: aws-spot
-      keyFile: aws-spot.key
       subjects:
         - { region: aws/us-east-1, machine: m5.large }
         - { region: aws/eu-central-1, machine: m5.large, zones: [euc1-az2, euc1-az3] }

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::lock;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use reqwest::Url;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl HealthQueryFlags {
             url.scheme() == "https" || is_plaintext_allowed,
             "--health-query-url {url}: use https://, or http:// with --insecure-plaintext on a trusted network"
         );
-        HealthQuery::new(url, query, self.health_query_key.clone()).map(Some).context("--health-query-url")
+        Ok(Some(HealthQuery::new(url, query, self.health_query_key.clone())))
     }
 }
 

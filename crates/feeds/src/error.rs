@@ -19,6 +19,10 @@ pub enum FeedErrorKind {
     Malformed,
     /// A valid response that lacks the value.
     Missing,
+    /// A query result that may lack some of its input.
+    Partial,
+    /// A history request that exceeds a limit of the store.
+    TooLarge,
     /// A value that is out of range or in another unit.
     Implausible,
     /// A value that is already stale on arrival.
@@ -40,6 +44,8 @@ impl FeedErrorKind {
             Self::Refused => "refused",
             Self::Malformed => "malformed",
             Self::Missing => "missing",
+            Self::Partial => "partial",
+            Self::TooLarge => "too_large",
             Self::Implausible => "implausible",
             Self::Frozen => "frozen",
             Self::Disk => "disk",
@@ -51,8 +57,8 @@ impl FeedErrorKind {
     }
 }
 
-/// A feed or history error. It never quotes a key, or a response, which might echo one. The exception is
-/// Prometheus's reason for rejecting a health query, from which the key is removed.
+/// A feed or history error. It never quotes a key, or a response, which might echo one. The exceptions are
+/// Prometheus's errors and warnings, from which the key is removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {fix}")]
 pub struct FeedError {

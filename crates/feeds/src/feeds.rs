@@ -14,6 +14,9 @@ use tidegate_domain::{FeedReading, Millis, Wall};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+/// How often a missing or rejected key file is checked for a change.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Readings from one poll of one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadingBatch {
@@ -33,6 +36,8 @@ pub struct FeedStatus {
     pub last_error: Option<(Wall, FeedError)>,
     /// Subjects whose last poll failed.
     pub failing: BTreeMap<String, FeedError>,
+    /// Subjects whose last poll gave a value, but found something that the operator should check.
+    pub warnings: BTreeMap<String, String>,
     /// Total polls, successful or not.
     pub polls: u64,
     /// Failed polls, by cause.
@@ -56,8 +61,9 @@ impl Feeds {
     /// Starts polling immediately on the current tokio runtime. The channel holds 256 batches, and pollers wait while
     /// it is full. If there are no feeds, it is closed.
     ///
-    /// Fails only if TLS cannot be set up; provider failures appear in [`status`](Self::status).
-    pub fn start(feeds: &[Feed]) -> Result<(Self, mpsc::Receiver<ReadingBatch>), FeedError> {
+    /// Reads no file and opens no connection. Every failure appears in [`status`](Self::status).
+    #[must_use]
+    pub fn start(feeds: &[Feed]) -> (Self, mpsc::Receiver<ReadingBatch>) {
         let (out, batches) = mpsc::channel(256);
         let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
         for feed in feeds.iter().cloned().map(Arc::new) {
@@ -67,6 +73,7 @@ impl Feeds {
                 last_success: None,
                 last_error: None,
                 failing: BTreeMap::new(),
+                warnings: BTreeMap::new(),
                 polls: 0,
                 failures: BTreeMap::new(),
                 readings: 0,
@@ -79,7 +86,7 @@ impl Feeds {
                 // Each instance has its own metadata service, with its own rate limits.
                 let provider = match shared.take().filter(|_| !feed.kind.is_notices()) {
                     Some(provider) => provider,
-                    None => Arc::new(Provider::new(&feed, &subjects[0].url)?),
+                    None => Arc::new(Provider::new(&feed)),
                 };
                 shared = Some(provider.clone());
                 let poller = Poller { feed: feed.clone(), status: status.clone(), out: out.clone() };
@@ -87,7 +94,7 @@ impl Feeds {
             }
             all.push(status);
         }
-        Ok((Self { status: all, _tasks: tasks }, batches))
+        (Self { status: all, _tasks: tasks }, batches)
     }
 
     /// Status of every feed, in the order of the settings file.
@@ -108,7 +115,10 @@ impl Poller {
         let mut validators: Vec<ReadingValidator> = subjects.iter().map(|_| ReadingValidator::default()).collect();
         let mut failures = 0u32;
         while !self.out.is_closed() {
+            let key = client.key().await;
             let found = client.poll(&self.feed, &subjects).await;
+            let needs_key = found.iter().any(|found| found.as_ref().is_err_and(|e| e.cause == FeedErrorKind::Key));
+            self.record_warning(&subjects[0].name, client.take_warning());
             let times = client.times(clock::now(), Millis(self.feed.fresh_for.as_millis() as u64));
             failures = failures.saturating_add(1);
             for ((subject, validator), found) in subjects.iter().zip(&mut validators).zip(found) {
@@ -118,6 +128,9 @@ impl Poller {
                     let _ = self.out.send(ReadingBatch { feed: self.feed.name.clone(), readings }).await;
                 }
             }
+            if client.is_long_polling() {
+                continue;
+            }
             let every = self.feed.every;
             // A notice lasts 30 s: backing off would miss it.
             let wait = if failures == 0 || self.feed.kind.is_notices() {
@@ -126,7 +139,27 @@ impl Poller {
                 let longest = (every * 4).min(self.feed.fresh_for / 2).max(every);
                 back_off(failures, every.min(Duration::from_secs(5)), longest)
             };
-            tokio::time::sleep(wait).await;
+            // A new key ends the backoff, which can last hours.
+            let key_changed = async {
+                while client.key().await == key {
+                    tokio::time::sleep(KEY_CHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                () = key_changed, if needs_key => {}
+            }
+        }
+    }
+
+    fn record_warning(&self, subject: &str, warning: Option<String>) {
+        let mut status = lock(&self.status);
+        let before = status.warnings.remove(subject);
+        if let Some(warning) = warning {
+            if before.as_ref() != Some(&warning) {
+                tracing::warn!(feed = self.feed.name, subject, "{warning}");
+            }
+            status.warnings.insert(subject.into(), warning);
         }
     }
 

@@ -2,13 +2,11 @@
 
 use crate::error::{FeedError, FeedErrorKind};
 use crate::http::{ProviderAccess, ProviderResponse, RateLimitedClient, join_url};
-use crate::providers::prometheus::{result, result_type};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use crate::providers::prometheus::{NO_PARTIAL_RESPONSE, QUERY_HINT, ensure_complete, result, result_type};
 use reqwest::{Method, Url};
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_process::terminal::escape;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_MAX: usize = 4 << 20;
@@ -36,18 +34,13 @@ struct Series {
     metric: FailingSeries,
 }
 
-/// The body of Prometheus's response to a query that it cannot parse or run.
-#[derive(Deserialize)]
-struct Rejection {
-    error: String,
-}
-
 impl HealthQuery {
     /// `key_file` holds a bearer token or `user:password`, and is read for each request.
-    pub fn new(prometheus: &Url, query: &str, key_file: Option<PathBuf>) -> Result<Self, FeedError> {
+    #[must_use]
+    pub fn new(prometheus: &Url, query: &str, key_file: Option<PathBuf>) -> Self {
         let access = ProviderAccess { key_file, tenant: None, timeout: TIMEOUT, per_minute: 60 };
-        let client = RateLimitedClient::new(prometheus, &access, BODY_MAX, PAUSE_MAX)?;
-        Ok(Self { client, url: join_url(prometheus, "api/v1/query", &[("query", query)]) })
+        let client = RateLimitedClient::new(&access, BODY_MAX, PAUSE_MAX);
+        Self { client, url: join_url(prometheus, "api/v1/query", &[("query", query), NO_PARTIAL_RESPONSE]) }
     }
 
     /// Runs the query, at most once a second. Returns the series, sorted.
@@ -56,20 +49,13 @@ impl HealthQuery {
     }
 
     async fn query(&self) -> Result<Vec<FailingSeries>, FeedError> {
-        let request = self.client.prometheus(Method::GET, self.url.clone()).await?;
-        let key = self.client.key()?;
+        let (request, key) = self.client.prometheus(Method::GET, self.url.clone()).await?;
         parse(self.client.send(request).await?, &key)
     }
 }
 
 fn parse(response: ProviderResponse, key: &str) -> Result<Vec<FailingSeries>, FeedError> {
-    if matches!(response.status.as_u16(), 400 | 422)
-        && let Ok(Rejection { error }) = response.json()
-    {
-        let what = format!("Prometheus rejected the query ({})", printable(error, key));
-        return Err(FeedErrorKind::Refused.error(what, "correct --health-query"));
-    }
-    let response = response.ensure_success()?;
+    let response = ensure_complete(response, key)?;
     if result_type(&response)? != "vector" {
         let fix = "make --health-query return an instant vector, such as rate(errors[1m]) > 1";
         return Err(FeedErrorKind::Malformed.error("the query returns a range, a scalar or a string", fix));
@@ -80,21 +66,16 @@ fn parse(response: ProviderResponse, key: &str) -> Result<Vec<FailingSeries>, Fe
     Ok(failing)
 }
 
-/// Shortens and escapes `text`, and removes the key in case a gateway has echoed it.
-fn printable(text: String, key: &str) -> String {
-    let (basic, password) = (BASE64_STANDARD.encode(key), key.split_once(':').map_or(key, |(_, password)| password));
-    let secrets = [basic.as_str(), key, password].into_iter().filter(|secret| !secret.is_empty());
-    escape(&format!("{:.300}", secrets.fold(text, |text, secret| text.replace(secret, "[key]"))))
-}
-
 /// Replaces the HTTP client's hints that name feed settings, which a health query does not have.
 fn with_flag_hint(error: FeedError) -> FeedError {
     let fix = if error.cause == FeedErrorKind::Slow {
         format!("if it persists, check the network path, or make --health-query finish within {TIMEOUT:?}")
     } else if error.cause == FeedErrorKind::Throttled {
         "if it persists, allow one query a second from each server".to_owned()
+    } else if error.fix == QUERY_HINT {
+        "correct --health-query".to_owned()
     } else {
-        error.fix.replace("`keyFile`", "--health-query-key")
+        error.fix.replace("`keyFile`", "--health-query-key").replace("`tenant`", "X-Scope-OrgID in a gateway")
     };
     FeedError { fix, ..error }
 }
@@ -120,11 +101,18 @@ mod tests {
     #[test]
     fn rejection_is_quoted_escaped_and_without_the_key() {
         let body = r#"{"status":"error","error":"parse error\n\u001b s3cret YW5uYTpzM2NyZXQ="}"#;
-        for status in [400, 422] {
+        for status in [200, 400, 422, 503] {
             let error = outcome(status, body).unwrap_err();
             assert!(error.contains(r"(parse error\n\u001b [key] [key])"), "{error}");
         }
-        assert!(!outcome(500, body).unwrap_err().contains("parse error"));
+        assert!(outcome(400, body).unwrap_err().ends_with("correct --health-query"));
+        assert!(!outcome(500, "headers of the request").unwrap_err().contains("headers"));
+    }
+
+    #[test]
+    fn partial_result_is_not_read_as_healthy() {
+        let body = r#"{"data":{"resultType":"vector","result":[]},"warnings":["remote read failed"]}"#;
+        assert!(outcome(200, body).unwrap_err().contains("partial (remote read failed)"));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::focus::CostRecord;
 use crate::http::back_off;
 use crate::settings::{HistoryLocation, HistorySettings};
 use remote::PrometheusHistory;
-use ring::Ring;
+use ring::LazyRing;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -21,10 +21,10 @@ use tokio::sync::{mpsc, watch};
 
 /// Queue capacity. Records beyond it are dropped and counted.
 const QUEUE: usize = 500_000;
-/// Maximum records per write.
+/// Maximum records per write. It is halved each time that the receiver finds a request too large.
 const BATCH: usize = 1000;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Entry {
     Reading(FeedReading),
     Cost(CostRecord),
@@ -47,7 +47,7 @@ pub struct HistoryStatus {
 
 #[derive(Debug, Clone)]
 enum HistoryBackend {
-    Disk(Arc<Mutex<Ring>>, RingReader),
+    Disk(Arc<Mutex<LazyRing>>),
     Remote(Arc<PrometheusHistory>),
 }
 
@@ -62,20 +62,23 @@ pub struct History {
 impl History {
     /// Opens the history and starts its writer on the current tokio runtime. `directory` is the default for the on-disk
     /// ring, which allows only one writer. `server` distinguishes this writer's series from its peers' in Prometheus.
-    pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, FeedError> {
+    ///
+    /// Does no I/O. While the store is unusable, records wait and [`status`](Self::status) has the cause.
+    #[must_use]
+    pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Self {
         let backend = match &settings.0 {
             HistoryLocation::Disk { directory: named, bytes } => {
                 let directory = named.as_deref().unwrap_or(directory);
-                HistoryBackend::Disk(Arc::new(Mutex::new(Ring::open(directory, *bytes)?)), RingReader::new(directory))
+                HistoryBackend::Disk(Arc::new(Mutex::new(LazyRing::new(directory, *bytes))))
             }
             HistoryLocation::Prometheus(prometheus) => {
-                HistoryBackend::Remote(Arc::new(PrometheusHistory::new(prometheus, server)?))
+                HistoryBackend::Remote(Arc::new(PrometheusHistory::new(prometheus, server)))
             }
         };
         let (queue, entries) = mpsc::channel(QUEUE);
         let status = watch::Sender::new(HistoryStatus::default());
         tokio::spawn(write(backend.clone(), entries, status.clone()));
-        Ok(Self { backend, queue, status })
+        Self { backend, queue, status }
     }
 
     /// Queues readings and returns at once.
@@ -122,7 +125,7 @@ impl History {
     /// days.
     pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         match self.backend.clone() {
-            HistoryBackend::Disk(_, reader) => run_blocking(move || reader.readings(from, to)).await,
+            HistoryBackend::Disk(ring) => read_ring(ring, move |reader| reader.readings(from, to)).await,
             HistoryBackend::Remote(remote) => remote.readings(from, to).await,
         }
     }
@@ -130,7 +133,7 @@ impl History {
     /// The written cost records with `from < end <= to`, sorted. Adjacent ranges count each record once.
     pub async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
         match self.backend.clone() {
-            HistoryBackend::Disk(_, reader) => run_blocking(move || reader.costs(from, to)).await,
+            HistoryBackend::Disk(ring) => read_ring(ring, move |reader| reader.costs(from, to)).await,
             HistoryBackend::Remote(remote) => remote.costs(from, to).await,
         }
     }
@@ -144,23 +147,40 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|e| FeedErrorKind::Disk.error(format!("history: {e}"), "try again"))?
 }
 
+async fn read_ring<T: Send + 'static>(
+    ring: Arc<Mutex<LazyRing>>,
+    read: impl FnOnce(RingReader) -> Result<T, FeedError> + Send + 'static,
+) -> Result<T, FeedError> {
+    run_blocking(move || {
+        // Release the lock before reading, so that the writer does not wait.
+        let reader = lock(&ring).reader()?;
+        read(reader)
+    })
+    .await
+}
+
+/// Writes the queue in order, because Prometheus rejects a sample that is older than the last of its series.
 async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
-    let mut batch = Vec::new();
-    while queue.recv_many(&mut batch, BATCH).await > 0 {
-        let entries = Arc::new(std::mem::take(&mut batch));
-        for failures in 1.. {
-            let (count, entries) = (entries.len() as u64, entries.clone());
-            let result = match backend.clone() {
-                HistoryBackend::Disk(ring, _) => run_blocking(move || lock(&ring).append(&entries)).await,
-                HistoryBackend::Remote(remote) => remote.append(&entries).await,
-            };
-            let again =
-                result.as_ref().is_err_and(|failure| failure.cause != FeedErrorKind::Refused) && !queue.is_closed();
-            status.send_modify(|status| status.record_write(result, if again { 0 } else { count }));
-            if !again {
-                break;
+    let (mut pending, mut batch_max, mut failures) = (Vec::new(), BATCH, 0u32);
+    while !pending.is_empty() || queue.recv_many(&mut pending, batch_max).await > 0 {
+        let count = pending.len().min(batch_max);
+        let batch = pending[..count].to_vec();
+        let result = match backend.clone() {
+            HistoryBackend::Disk(ring) => run_blocking(move || lock(&ring).open()?.append(&batch)).await,
+            HistoryBackend::Remote(remote) => remote.append(&batch).await,
+        };
+        match result.as_ref().map_err(|error| error.cause) {
+            Err(FeedErrorKind::TooLarge) if count > 1 => batch_max = count / 2,
+            Err(cause) if !matches!(cause, FeedErrorKind::Refused | FeedErrorKind::TooLarge) && !queue.is_closed() => {
+                status.send_modify(|status| status.record_write(result, 0));
+                failures = failures.saturating_add(1);
+                tokio::time::sleep(back_off(failures, Duration::from_millis(200), Duration::from_secs(30))).await;
             }
-            tokio::time::sleep(back_off(failures, Duration::from_millis(200), Duration::from_secs(30))).await;
+            _ => {
+                status.send_modify(|status| status.record_write(result, count as u64));
+                pending.drain(..count);
+                failures = 0;
+            }
         }
     }
 }

@@ -2,10 +2,11 @@
 //! would leak the key.
 
 use crate::error::{FeedError, FeedErrorKind, lock, malformed};
-use crate::{clock, secret};
-use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
+use crate::transport::{Transport, read_body, request_error};
+use crate::{clock, decimal, secret};
+use reqwest::header::HeaderMap;
+use reqwest::{Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
-use std::error::Error;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -25,7 +26,7 @@ pub(crate) struct ProviderAccess {
 /// Shared by all pollers that count against one rate limit.
 #[derive(Debug)]
 pub(crate) struct RateLimitedClient {
-    client: Client,
+    transport: Transport,
     access: ProviderAccess,
     body_max: usize,
     pause_max: Duration,
@@ -38,6 +39,7 @@ pub(crate) struct ProviderResponse {
     pub(crate) status: StatusCode,
     pub(crate) date: Option<Wall>,
     pub(crate) age: Millis,
+    pub(crate) etag: Option<String>,
     /// When the response headers arrived.
     pub(crate) received_at: Wall,
     pub(crate) body: Vec<u8>,
@@ -63,50 +65,31 @@ pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Durati
     first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most) * fastrand::u32(500..=1000) / 1000
 }
 
-fn failed(error: reqwest::Error) -> FeedError {
-    if error.is_timeout() {
-        let fix = "if it persists, check the network path, or raise `timeout`";
-        return FeedErrorKind::Slow.error("no complete response arrived in time", fix);
-    }
-    if error.is_body() || error.is_decode() {
-        return malformed("the response was truncated");
-    }
-    let host = error.url().map_or("the provider", Url::authority).to_owned();
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-    let root = causes.last().unwrap_or(&error);
-    FeedErrorKind::Unreachable
-        .error(format!("{host} is unreachable ({root})"), "check the URL, DNS and outbound connectivity")
+/// The longest delay in `Retry-After` or in Azure's `x-ms-ratelimit-…-retry-after`, as seconds or as a date.
+fn retry_after(headers: &HeaderMap, now: Wall) -> Option<Millis> {
+    let delay = |text: &str| {
+        let seconds = decimal::parse(text).and_then(decimal::thousandths).map(Millis);
+        seconds.or_else(|| Some(clock::from_http(text)? - now))
+    };
+    let values = headers.iter().filter(|(name, _)| name.as_str().ends_with("retry-after"));
+    values.filter_map(|(_, value)| delay(value.to_str().ok()?)).max()
 }
 
 impl RateLimitedClient {
-    /// Creates a client for the origin of `url`. `pause_max` caps the delay that `Retry-After` can impose.
-    pub(crate) fn new(
-        url: &Url,
-        access: &ProviderAccess,
-        body_max: usize,
-        pause_max: Duration,
-    ) -> Result<Self, FeedError> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = Client::builder()
-            .redirect(reqwest::redirect::Policy::none())
-            .timeout(access.timeout)
-            .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
-        if url.scheme() == "http" {
-            // A proxy could read the key, or respond with its own instance's metadata.
-            builder = builder.no_proxy().tls_certs_only([]);
-        }
-        let fix = "install the system's root certificates, or set SSL_CERT_FILE";
-        let client = builder
-            .build()
-            .map_err(|e| FeedErrorKind::Unreachable.error(format!("TLS cannot be set up ({e})"), fix))?;
-        let next = Mutex::new(Instant::now());
-        Ok(Self { client, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) })
+    /// `pause_max` caps the delay that `Retry-After` can impose.
+    pub(crate) fn new(access: &ProviderAccess, body_max: usize, pause_max: Duration) -> Self {
+        let (transport, next) = (Transport::new(access.timeout), Mutex::new(Instant::now()));
+        Self { transport, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) }
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.access.timeout
     }
 
     /// Reads the key. Empty if no key file is configured.
-    pub(crate) fn key(&self) -> Result<String, FeedError> {
-        self.access.key_file.as_deref().map_or(Ok(String::new()), secret::read)
+    pub(crate) async fn key(&self) -> Result<String, FeedError> {
+        let Some(path) = self.access.key_file.clone() else { return Ok(String::new()) };
+        self.transport.run_blocking("the key file", move || secret::read(&path)).await?
     }
 
     /// Waits for the rate limiter before building the request, so that its signature is fresh when sent.
@@ -117,7 +100,7 @@ impl RateLimitedClient {
                 let (mut next, now) = (lock(&self.next), Instant::now());
                 if *next <= now {
                     *next = now + Duration::from_secs(60) / self.access.per_minute;
-                    return self.client.request(method, url);
+                    return self.transport.request(method, url);
                 }
                 *next
             };
@@ -125,42 +108,38 @@ impl RateLimitedClient {
         }
     }
 
-    /// Builds a request with the Cortex and Thanos tenant headers, and `user:password` or bearer authentication.
-    pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<RequestBuilder, FeedError> {
+    /// Builds a request with the tenant headers of Cortex, Mimir and Thanos, and `user:password` or bearer
+    /// authentication. Also returns the key, for removal from error messages.
+    pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<(RequestBuilder, String), FeedError> {
         let mut request = self.request(method, url).await;
         if let Some(tenant) = &self.access.tenant {
             request = request.header("x-scope-orgid", tenant).header("thanos-tenant", tenant);
         }
-        let key = self.key()?;
-        Ok(match key.split_once(':') {
+        let key = self.key().await?;
+        let request = match key.split_once(':') {
             Some((user, password)) => request.basic_auth(user, Some(password)),
             None if key.is_empty() => request,
             None => request.header("authorization", secret::header(&format!("Bearer {key}"))?),
-        })
+        };
+        Ok((request, key))
     }
 
     /// Sends the request and returns the response, whatever its status.
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<ProviderResponse, FeedError> {
-        let mut response = request.send().await.map_err(failed)?;
+        let response = self.transport.execute(request.build().map_err(|error| request_error(&error))?).await?;
         let (status, received_at) = (response.status(), clock::now());
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = |text: &str| text.parse::<u64>().ok().map(|s| Millis(s.saturating_mul(1000)));
         let date = header("date").and_then(clock::from_http);
+        let etag = header("etag").map(str::to_owned);
         let age = header("age").and_then(seconds).unwrap_or_default();
-        let pause = header("retry-after")
-            .and_then(|t| seconds(t).or_else(|| Some(clock::from_http(t)? - date.unwrap_or(received_at))));
+        let pause = retry_after(response.headers(), date.unwrap_or(received_at));
         if let Some(pause) = pause.filter(|_| !status.is_success()) {
             let mut next = lock(&self.next);
             *next = (*next).max(Instant::now() + Duration::from_millis(pause.0).min(self.pause_max));
         }
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            if body.len() + chunk.len() > self.body_max {
-                return Err(malformed(format!("the response is larger than {} MiB", self.body_max >> 20)));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok(ProviderResponse { status, date, age, received_at, body })
+        let body = read_body(response, self.body_max).await?;
+        Ok(ProviderResponse { status, date, age, etag, received_at, body })
     }
 }
 
@@ -187,6 +166,7 @@ impl ProviderResponse {
             code if code == 401 || code == 403 || names(&keys) => {
                 (FeedErrorKind::Key, "check the key in `keyFile` and its permissions")
             }
+            408 => (FeedErrorKind::Slow, "it will be retried; if it persists, check the network path"),
             300..400 => (FeedErrorKind::Refused, "redirects are not followed; use the final URL"),
             500.. => (FeedErrorKind::Server, "it will be retried; if it persists, see the provider's status"),
             _ => (FeedErrorKind::Refused, "check the URL, and the names or the query that are sent"),
@@ -206,6 +186,18 @@ impl ProviderResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn longest_retry_header_wins_in_every_format() {
+        let delay = |headers: &[(&str, &str)]| {
+            let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+            retry_after(&headers.collect(), Wall(0)).map(|delay| delay.0)
+        };
+        assert_eq!(delay(&[("retry-after", "1"), ("x-ms-ratelimit-retailPrices-retry-after", "60")]), Some(60_000));
+        assert_eq!(delay(&[("retry-after", "1.5")]), Some(1500));
+        assert_eq!(delay(&[("retry-after", "Thu, 01 Jan 1970 00:02:00 GMT")]), Some(120_000));
+        assert_eq!(delay(&[("retry-after", "soon"), ("age", "5")]), None);
+    }
 
     #[test]
     fn backoff_doubles_up_to_the_cap_with_jitter() {

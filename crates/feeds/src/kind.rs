@@ -91,6 +91,11 @@ impl FeedKind {
         !self.is_notices() && self != Self::AzurePrices
     }
 
+    /// Whether the provider's standard credentials are used when there is no key file.
+    pub(crate) fn has_default_credentials(self) -> bool {
+        matches!(self, Self::AwsSpot | Self::AwsOnDemand | Self::GcpPrices)
+    }
+
     pub(crate) fn defaults(self) -> FeedDefaults {
         let (url, seconds, per_minute) = match self {
             Self::AwsSpot => (Some("https://ec2.{region}.amazonaws.com"), [300, 1800, 20], 120),

@@ -6,6 +6,7 @@
 //! planner validates each reading again.
 
 mod clock;
+mod credentials;
 mod decimal;
 mod error;
 pub mod fake;
@@ -18,8 +19,8 @@ mod kind;
 mod providers;
 mod secret;
 mod settings;
-mod sigv4;
 mod trace;
+mod transport;
 mod validate;
 
 pub use error::{FeedError, FeedErrorKind};

@@ -8,6 +8,8 @@ mod notices;
 pub(crate) mod prometheus;
 
 use crate::clock::{self, ProviderClock};
+use crate::credentials::SdkThread;
+use crate::credentials::aws::CredentialCache;
 use crate::decimal;
 use crate::error::{FeedError, FeedErrorKind, malformed};
 use crate::http::{ProviderResponse, RateLimitedClient};
@@ -16,6 +18,7 @@ use crate::settings::{Feed, FeedSubject};
 use crate::trace::Measure;
 use crate::validate::{PollTimes, ProviderValue, ValueTime};
 use reqwest::{Method, RequestBuilder, Url};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Millis, Wall};
@@ -32,14 +35,17 @@ pub(crate) struct Provider {
     http: RateLimitedClient,
     /// The login token, and when to stop using it.
     session: tokio::sync::Mutex<Option<(String, Instant)>>,
+    sdk: SdkThread,
+    aws_credentials: CredentialCache,
 }
 
 impl Provider {
-    pub(crate) fn new(feed: &Feed, url: &Url) -> Result<Self, FeedError> {
+    pub(crate) fn new(feed: &Feed) -> Self {
         let body_max = if feed.kind == FeedKind::GcpPrices { 32 << 20 } else { 4 << 20 };
         let pause_max = Duration::from_secs(if feed.kind.is_notices() { 5 } else { 3600 });
-        let http = RateLimitedClient::new(url, &feed.access, body_max, pause_max)?;
-        Ok(Self { http, session: tokio::sync::Mutex::new(None) })
+        let http = RateLimitedClient::new(&feed.access, body_max, pause_max);
+        let (session, sdk, aws_credentials) = Default::default();
+        Self { http, session, sdk, aws_credentials }
     }
 
     /// Returns the cached token, or a new one from `login`. WattTime's tokens last 30 minutes.
@@ -60,11 +66,20 @@ pub(crate) struct ProviderClient {
     generated_at: Wall,
     /// Clock skew seen in the last 4xx response, in milliseconds. AWS rejects requests signed with a wrong time.
     rejection_skew_ms: i64,
+    warning: Option<String>,
+    notices: notices::NoticeState,
 }
 
 impl ProviderClient {
     pub(crate) fn new(provider: Arc<Provider>) -> Self {
-        Self { provider, clock: ProviderClock::default(), generated_at: Wall(i64::MAX), rejection_skew_ms: 0 }
+        Self {
+            provider,
+            clock: ProviderClock::default(),
+            generated_at: Wall(i64::MAX),
+            rejection_skew_ms: 0,
+            warning: None,
+            notices: notices::NoticeState::default(),
+        }
     }
 
     /// One poll; a result for each subject.
@@ -80,9 +95,9 @@ impl ProviderClient {
             FeedKind::AzurePrices => azure::prices(self, subject).await,
             FeedKind::ElectricityMaps => carbon::electricity_maps(self, subject, feed.direct).await,
             FeedKind::WattTime => carbon::watttime(self, subject).await,
-            FeedKind::AwsNotices => notices::aws(self, &subject.url).await,
-            FeedKind::AzureNotices => notices::azure(self, &subject.url).await,
-            FeedKind::GcpNotices => notices::gcp(self, &subject.url).await,
+            FeedKind::AwsNotices | FeedKind::AzureNotices | FeedKind::GcpNotices => {
+                notices::poll(self, feed, &subject.url).await
+            }
             FeedKind::PrometheusDemand => prometheus::instant(self, subject, Measure::Demand).await,
             FeedKind::PrometheusAvailability => prometheus::instant(self, subject, Measure::Available).await,
         }]
@@ -90,6 +105,20 @@ impl ProviderClient {
 
     pub(crate) fn times(&self, now: Wall, fresh_for: Millis) -> PollTimes {
         PollTimes { now, generated_at: self.generated_at.min(now), skew: self.clock.skew(), fresh_for }
+    }
+
+    pub(crate) async fn key(&self) -> Result<String, FeedError> {
+        self.http().key().await
+    }
+
+    /// The warning of the last poll.
+    pub(crate) fn take_warning(&mut self) -> Option<String> {
+        self.warning.take()
+    }
+
+    /// Reports something that does not invalidate this poll's value.
+    fn warn(&mut self, warning: String) {
+        self.warning = Some(warning);
     }
 
     fn http(&self) -> &RateLimitedClient {
@@ -133,6 +162,25 @@ fn expect(field: &str, actual: &str, wanted: &str) -> Result<(), FeedError> {
     let fix = "check the URL and the key's permissions";
     let wrong = || FeedErrorKind::Implausible.error(format!("the response's {field} is not {wanted}"), fix);
     if actual == wanted { Ok(()) } else { Err(wrong()) }
+}
+
+/// The one price among the matching entries of a price list. Entries at $0 are placeholders if there is another.
+fn single_price(prices: impl IntoIterator<Item = i128>) -> Result<Option<i128>, FeedError> {
+    let prices: BTreeSet<i128> = prices.into_iter().collect();
+    let paid: Vec<_> = prices.iter().filter(|price| **price != 0).collect();
+    if let [first, .., last] = paid[..] {
+        let (first, last) = (decimal::show(*first), decimal::show(*last));
+        let what = format!("the price list has {} prices for this instance type, from ${first} to ${last}", paid.len());
+        return Err(
+            FeedErrorKind::Implausible.error(what, "compare with the provider's console, and report it as a bug")
+        );
+    }
+    Ok(paid.first().map(|price| **price).or(prices.first().copied()))
+}
+
+/// Replaces the hint of an error that the key caused.
+fn with_key_hint(error: FeedError, fix: &str) -> FeedError {
+    if error.cause == FeedErrorKind::Key { FeedError { fix: fix.to_owned(), ..error } } else { error }
 }
 
 /// The listed prices. An instance type must have at least one of the two.

@@ -2,12 +2,19 @@
 //! `Debug`.
 
 use crate::error::{FeedError, FeedErrorKind};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::header::HeaderValue;
 use std::path::Path;
 use tidegate_process::secret::{self, SecretError};
 
 pub(crate) fn read(path: &Path) -> Result<String, FeedError> {
     let shown = path.display();
+    // Opening a pipe would block until something writes to it.
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(
+            FeedErrorKind::Key.error(format!("{shown} is not a regular file"), "name a file that holds the key")
+        );
+    }
     let text = secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error: e, .. } => {
             FeedErrorKind::Key.error(format!("{shown} cannot be read ({e})"), "put the key there, with mode 600")
@@ -28,4 +35,12 @@ pub(crate) fn header(text: &str) -> Result<HeaderValue, FeedError> {
         .map_err(|_| FeedErrorKind::Key.error("the key is not one line of text", "leave nothing else in `keyFile`"))?;
     value.set_sensitive(true);
     Ok(value)
+}
+
+/// Shortens and escapes a server's message, and removes the key in case a gateway has echoed it.
+pub(crate) fn redact(text: &str, key: &str) -> String {
+    let (basic, password) = (BASE64_STANDARD.encode(key), key.split_once(':').map_or(key, |(_, password)| password));
+    let secrets = [basic.as_str(), key, password].into_iter().filter(|secret| !secret.is_empty());
+    let redacted = secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "[key]"));
+    tidegate_process::terminal::escape(&format!("{redacted:.300}"))
 }

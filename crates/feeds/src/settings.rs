@@ -1,8 +1,8 @@
 //! The file that declares a server's feeds and history.
 
+use crate::decimal;
 use crate::http::{ProviderAccess, is_loopback};
 use crate::kind::{FeedDefaults, FeedKind};
-use crate::{decimal, secret};
 use reqwest::Url;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
@@ -84,8 +84,8 @@ struct ValueError(String);
 pub struct SettingsError(pub Vec<String>);
 
 impl Settings {
-    /// Reads and validates a settings file. Paths in it are relative to its directory. Key files must exist and must
-    /// not be readable by others.
+    /// Reads and validates a settings file. Paths in it are relative to its directory. Key files are not read,
+    /// because a missing key must not stop the server.
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
         let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
         let text =
@@ -251,10 +251,8 @@ impl SettingsValidator<'_> {
         read(&text.value).map_err(|what| self.report(text, field, &what.0)).ok()
     }
 
-    fn key_file(&mut self, text: Option<&Text>) -> Option<PathBuf> {
-        let path = self.file.with_file_name(&text?.value);
-        self.take(text, "keyFile", |_| secret::read(&path).map_err(|e| ValueError(e.to_string())));
-        Some(path)
+    fn key_file(&self, text: Option<&Text>) -> Option<PathBuf> {
+        Some(self.file.with_file_name(&text?.value))
     }
 
     fn all(&mut self, raw: &RawFile) -> Settings {
@@ -279,8 +277,9 @@ impl SettingsValidator<'_> {
                     format!("{} carbon cannot be compared with {}: keep one method", method.as_str(), first.as_str());
                 self.report(&raw.kind, "kind", &what);
             }
+            let with_key = raw.key_file.is_some() || feed.kind.has_default_credentials();
             let url = self.take(&raw.url, "url", |text| {
-                address(&text.replace("{region}", "region"), raw.key_file.is_some()).map(|_| text.to_owned())
+                address(&text.replace("{region}", "region"), with_key).map(|_| text.to_owned())
             });
             for (nth, subject) in raw.subjects.iter().enumerate() {
                 self.key_path = format!("spec.feeds[{at}].subjects[{nth}].");
@@ -316,7 +315,12 @@ impl SettingsValidator<'_> {
         })?;
         let defaults = kind.defaults();
         for (text, field, may, must) in [
-            (&raw.key_file, "keyFile", kind.takes_key(), kind.takes_key() && !kind.is_prometheus()),
+            (
+                &raw.key_file,
+                "keyFile",
+                kind.takes_key(),
+                matches!(kind, FeedKind::ElectricityMaps | FeedKind::WattTime),
+            ),
             (&raw.url, "url", true, defaults.url.is_none()),
             (&raw.tenant, "tenant", kind.is_prometheus(), false),
             (&raw.method, "method", kind == FeedKind::ElectricityMaps, false),
@@ -344,7 +348,7 @@ impl SettingsValidator<'_> {
         };
         let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
-            tenant: self.take(&raw.tenant, "tenant", plain_token),
+            tenant: self.take(&raw.tenant, "tenant", tenant),
             timeout: self.take(&raw.timeout, "timeout", parse_duration).unwrap_or(defaults.timeout),
             per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(defaults.per_minute),
         };
@@ -411,7 +415,7 @@ impl SettingsValidator<'_> {
         self.key_path.push_str("prometheus.");
         let access = ProviderAccess {
             key_file: self.key_file(remote.key_file.as_ref()),
-            tenant: self.take(&remote.tenant, "tenant", plain_token),
+            tenant: self.take(&remote.tenant, "tenant", tenant),
             timeout: Duration::from_secs(30),
             per_minute: 6000,
         };
@@ -432,6 +436,14 @@ fn plain_token(text: &str) -> Result<String, ValueError> {
     plain
         .then(|| text.to_owned())
         .ok_or_else(|| ValueError(format!("`{text}` is not one word: use letters, digits and -_./:@[]")))
+}
+
+/// Accepts any one word, since stores differ in what they allow. Mimir and Cortex query several tenants as `a|b`.
+fn tenant(text: &str) -> Result<String, ValueError> {
+    let is_word = !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic());
+    is_word
+        .then(|| text.to_owned())
+        .ok_or_else(|| ValueError(format!("{text:?} is not one word: use ASCII without spaces")))
 }
 
 fn amount(text: &str) -> Result<u64, ValueError> {

@@ -28,6 +28,8 @@ pub(crate) enum ValueTime {
     MeasuredAt(Wall),
     /// An event due this long after the response.
     DueIn(Millis),
+    /// An event that is no longer announced. Its reading has no duration.
+    Withdrawn,
 }
 
 /// The times of one poll.
@@ -90,6 +92,7 @@ impl ReadingValidator {
         let (at, fresh_until) = match reported.when {
             ValueTime::UntilChanged => (times.generated_at, times.fresh(times.generated_at)?),
             ValueTime::DueIn(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
+            ValueTime::Withdrawn => (times.now, times.now),
             ValueTime::MeasuredAt(provider_time) => {
                 let ours = Wall(provider_time.0.saturating_sub(times.skew));
                 if ours - times.now > FUTURE_TOLERANCE {

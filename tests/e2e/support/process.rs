@@ -51,6 +51,8 @@ impl Process {
     pub fn start_with(program: &Path, args: &[String], env: &[(String, String)], log: &Path) -> Result<Self> {
         let out = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(program);
+        // No cloud SDK may reach a real metadata service. Nothing can listen on port 0.
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("GCE_METADATA_HOST", "127.0.0.1:0");
         command.args(args).envs(env.iter().cloned()).stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
         let child = command.spawn().with_context(|| format!("{} could not be started", program.display()))?;
         Ok(Self { child, log: log.to_owned() })

@@ -49,6 +49,8 @@ impl ProcessSpec {
         argv.push(self.program.display().to_string());
         argv.extend(self.args.iter().cloned());
         let mut command = Command::new(&argv[0]);
+        // No cloud SDK may reach a real metadata service. Nothing can listen on port 0.
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("GCE_METADATA_HOST", "127.0.0.1:0");
         command.args(&argv[1..]).envs(self.env.iter().cloned());
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         let mut child = command.spawn().map_err(|e| anyhow::anyhow!("{}: {e}", self.program.display()))?;

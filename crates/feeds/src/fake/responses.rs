@@ -1,11 +1,12 @@
 //! Each provider's responses.
 
 use super::{Failure, RequestSnapshot, http_date};
-use crate::clock::iso;
+use crate::clock::{from_iso, iso};
+use crate::credentials::aws::SignedPost;
 use crate::decimal::{MILLI, show};
 use crate::kind::FeedKind;
-use crate::sigv4::{Credentials, SignedRequest};
 use crate::trace::Measure;
+use aws_credential_types::Credentials;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use hyper::http::request::Parts;
@@ -51,14 +52,14 @@ impl FakeRequest {
     fn signed(&self, snapshot: &RequestSnapshot, service: &str) -> Option<&str> {
         let given = self.header("authorization");
         let region = given.split('/').nth(2)?;
-        let headers = &between(given, "SignedHeaders=", ",").split(';').map(|name| (name, self.header(name))).collect();
-        let signed = SignedRequest { method: "POST", path: self.head.uri.path(), query: "", headers, body: &self.body };
-        let credentials = Credentials { id: "FAKE", secret: &snapshot.key, session: None };
-        let [early, late] = [-300_000, 300_000].map(|ms| iso(Wall(snapshot.clock.0 + ms)).replace(['-', ':'], ""));
-        let timely = (early.as_str()..late.as_str()).contains(headers.get("x-amz-date")?);
-        let whole =
-            headers.contains_key("host") && *headers.get("x-amz-security-token")? == format!("{}=", snapshot.key);
-        (timely && whole && given == signed.authorization(&credentials, region, service)).then_some(region)
+        let names = between(given, "SignedHeaders=", ",").split(';');
+        let headers = &names.map(|name| (name, self.header(name))).collect::<Vec<_>>();
+        let at = from_iso(self.header("x-amz-date")).filter(|at| at.0.abs_diff(snapshot.clock.0) < 300_000)?;
+        let url = &format!("http://{}{}", self.header("host"), self.head.uri.path());
+        let credentials = Credentials::new("FAKE", &snapshot.key, Some(format!("{}=", snapshot.key)), None, "fake");
+        let expected =
+            SignedPost { url, region, service, headers, body: &self.body, at }.signature_headers(credentials);
+        expected.ok()?.iter().all(|(name, value)| self.header(name) == value).then_some(region)
     }
 }
 

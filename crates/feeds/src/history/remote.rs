@@ -21,8 +21,18 @@ const READING: [&str; 3] =
     ["tidegate_history_reading", "tidegate_history_reading_at_ms", "tidegate_history_reading_fresh_until_ms"];
 const COST: [&str; 2] = ["tidegate_history_cost_dollars", "tidegate_history_cost_start_ms"];
 const DAY: i64 = 86_400_000;
-/// Time range of one query.
-const WINDOW: i64 = DAY / 4;
+/// Time range of one query. It is halved, down to the minimum, while the store reports that a limit is exceeded.
+const WINDOW_MAX: i64 = DAY / 4;
+const WINDOW_MIN: i64 = 60_000;
+/// The labels that identify a record. Thanos adds others, which differ between replicas and between a record's series.
+const RECORD_LABELS: [&str; 6] = ["subject", "signal", "term", "service", "class", "region"];
+/// Thanos's deduplication skips samples of irregular series, and its downsampling averages them.
+const RAW_SAMPLES: [(&str, &str); 2] = [("dedup", "false"), ("max_source_resolution", "0s")];
+/// Mimir and Cortex report an oversized write with status 400 and these words. Thanos uses status 413.
+const WRITE_SIZE_ERRORS: [&str; 2] = ["message size", "larger than max"];
+const QUERY_LIMIT_ERRORS: [&str; 2] = ["limit", "too many samples"];
+/// Mimir asks for pauses of up to 96 s.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Message)]
 struct WriteRequest {
@@ -70,11 +80,14 @@ pub(super) struct PrometheusHistory {
     reader: RateLimitedClient,
 }
 
+fn mentions(error: &FeedError, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| error.what.contains(phrase))
+}
+
 impl PrometheusHistory {
-    pub(super) fn new(settings: &PrometheusSettings, server: &str) -> Result<Self, FeedError> {
-        let http = |url| RateLimitedClient::new(url, &settings.access, 128 << 20, Duration::from_secs(60));
-        let (writer, reader) = (http(&settings.write)?, http(&settings.query)?);
-        Ok(Self { settings: settings.clone(), server: server.into(), writer, reader })
+    pub(super) fn new(settings: &PrometheusSettings, server: &str) -> Self {
+        let http = || RateLimitedClient::new(&settings.access, 128 << 20, PAUSE_MAX);
+        Self { settings: settings.clone(), server: server.into(), writer: http(), reader: http() }
     }
 
     /// Sorts labels by name and samples by time, as the protocol requires.
@@ -114,15 +127,44 @@ impl PrometheusHistory {
 
     pub(super) async fn append(&self, entries: &[Entry]) -> Result<(), FeedError> {
         let body = snap::raw::Encoder::new().compress_vec(&self.encode(entries));
-        let request = (self.writer.prometheus(Method::POST, self.settings.write.clone()).await?)
+        let (request, key) = self.writer.prometheus(Method::POST, self.settings.write.clone()).await?;
+        let request = request
             .header("content-type", "application/x-protobuf")
             .header("content-encoding", "snappy")
             .header("x-prometheus-remote-write-version", "0.1.0")
             .body(body.map_err(|e| FeedErrorKind::Refused.error(e.to_string(), "shorten the names"))?);
         let fix = "check `writeUrl`, --web.enable-remote-write-receiver, and the clocks: old samples are refused";
-        match self.writer.send(request).await?.ensure_success() {
-            Err(error) if error.cause == FeedErrorKind::Refused => Err(FeedErrorKind::Refused.error(error.what, fix)),
-            other => other.map(drop),
+        let response = self.writer.send(request).await?;
+        let status = response.status;
+        prometheus::ensure_accepted(response, &key).map(drop).map_err(|error| match error.cause {
+            FeedErrorKind::Refused if status == 413 || mentions(&error, &WRITE_SIZE_ERRORS) => {
+                FeedErrorKind::TooLarge.error(error.what, "raise the receiver's limits on requests")
+            }
+            FeedErrorKind::Refused => FeedErrorKind::Refused.error(error.what, fix),
+            _ => error,
+        })
+    }
+
+    /// This server's series of these names, with at least the samples from `start` to `end`.
+    async fn query(&self, names: &[&str], start: i64, end: i64) -> Result<Vec<Range>, FeedError> {
+        // Add a second at each end, because whether a range includes its start depends on the Prometheus version.
+        let span = (end - start) / 1000 + 3;
+        let (wanted, history, server) = (names.join("|"), &self.settings.name, &self.server);
+        let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
+        let time = (end / 1000 + 1).to_string();
+        let parameters =
+            [&[("query", query.as_str()), ("time", &time), NO_PARTIAL_RESPONSE][..], &RAW_SAMPLES].concat();
+        let url = join_url(&self.settings.query, "api/v1/query", &parameters);
+        let (request, key) = self.reader.prometheus(Method::GET, url).await?;
+        match prometheus::ensure_complete(self.reader.send(request).await?, &key) {
+            Ok(response) => prometheus::result(&response),
+            Err(error) if error.cause != FeedErrorKind::Throttled && mentions(&error, &QUERY_LIMIT_ERRORS) => {
+                Err(FeedErrorKind::TooLarge.error(error.what, "raise that limit for this tenant"))
+            }
+            Err(error) if error.cause == FeedErrorKind::Refused => {
+                Err(error.cause.error(error.what, "check `queryUrl`: with Mimir and Cortex it ends in /prometheus"))
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -139,22 +181,21 @@ impl PrometheusHistory {
             let what = "more than 400 days of history were requested";
             return Err(FeedErrorKind::Refused.error(what, "use a later start time"));
         }
-        let mut all = Vec::new();
-        for start in (from..to).step_by(WINDOW as usize) {
-            let end = to.min(start + WINDOW);
-            // Add a second at each end, because whether a range includes its start depends on the Prometheus version.
-            let span = (end - start) / 1000 + 3;
-            let (wanted, history, server) = (names.join("|"), &self.settings.name, &self.server);
-            let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
-            let time = (end / 1000 + 1).to_string();
-            let parameters = [("query", query.as_str()), ("time", &time), NO_PARTIAL_RESPONSE];
-            let url = join_url(&self.settings.query, "api/v1/query", &parameters);
-            let response = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.ensure_success()?;
-            let mut ranges: Vec<Range> = prometheus::result(&response)?;
+        let (mut all, mut start, mut window) = (Vec::new(), from, WINDOW_MAX);
+        while start < to {
+            let end = to.min(start + window);
+            let mut ranges = match self.query(&names, start, end).await {
+                Err(error) if error.cause == FeedErrorKind::TooLarge && end - start >= 2 * WINDOW_MIN => {
+                    window = (end - start) / 2;
+                    continue;
+                }
+                other => other?,
+            };
             let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
             for Range { metric, values } in &mut ranges {
                 let name = metric.remove("__name__").unwrap_or_default();
                 let Some(part) = names.iter().position(|one| *one == name) else { continue };
+                metric.retain(|label, _| RECORD_LABELS.contains(&label.as_str()));
                 for sample in values.drain(..) {
                     let parts = joined.entry((sample.at()?.0, &*metric)).or_insert([const { String::new() }; N]);
                     parts[part] = sample.1;
@@ -166,6 +207,7 @@ impl PrometheusHistory {
                 let foreign = || malformed(format!("a {} series was not written by Tidegate", names[0]));
                 all.push(read(at, labels, parts).ok_or_else(foreign)?);
             }
+            start = end;
         }
         Ok(all)
     }

@@ -56,6 +56,30 @@ fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, FeedError> {
     Ok(sizes)
 }
 
+/// A ring that is opened on first use. Opening is retried until it succeeds.
+#[derive(Debug)]
+pub(super) struct LazyRing {
+    directory: PathBuf,
+    bytes: u64,
+    ring: Option<Ring>,
+}
+
+impl LazyRing {
+    pub(super) fn new(directory: &Path, bytes: u64) -> Self {
+        Self { directory: directory.into(), bytes, ring: None }
+    }
+
+    pub(super) fn open(&mut self) -> Result<&mut Ring, FeedError> {
+        let ring = self.ring.take().map_or_else(|| Ring::open(&self.directory, self.bytes), Ok)?;
+        Ok(self.ring.insert(ring))
+    }
+
+    pub(super) fn reader(&mut self) -> Result<RingReader, FeedError> {
+        self.open()?;
+        Ok(RingReader::new(&self.directory))
+    }
+}
+
 /// The ring's writer. Readings and costs each get half of the space, so neither evicts the other.
 #[derive(Debug)]
 pub(super) struct Ring {
@@ -71,7 +95,7 @@ struct RingHalf {
 }
 
 impl Ring {
-    pub(super) fn open(directory: &Path, bytes: u64) -> Result<Self, FeedError> {
+    fn open(directory: &Path, bytes: u64) -> Result<Self, FeedError> {
         fs::create_dir_all(directory).map_err(failed(directory))?;
         let lock = File::create(directory.join("lock")).map_err(failed(directory))?;
         lock.try_lock().map_err(|error| match error {

@@ -1,6 +1,6 @@
 //! Electricity Maps v3 `carbon-intensity/latest` and WattTime v3 `forecast`.
 
-use super::{PollResult, ProviderClient, expect, number, timestamp};
+use super::{PollResult, ProviderClient, expect, number, timestamp, with_key_hint};
 use crate::error::{FeedError, FeedErrorKind};
 use crate::http::join_url;
 use crate::secret;
@@ -10,6 +10,8 @@ use crate::validate::{ProviderValue, ValueTime};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tidegate_domain::CarbonMethod;
+
+const KEY_HINT: &str = "check the key in `keyFile`, and that its plan covers this `grid`: a free key covers one";
 
 fn no_value(subject: &FeedSubject) -> FeedError {
     FeedErrorKind::Missing
@@ -23,6 +25,31 @@ struct Latest {
     carbon_intensity: Option<Box<RawValue>>,
     datetime: String,
     emission_factor_type: String,
+    estimation_method: Option<String>,
+    #[serde(rename = "_disclaimer")]
+    disclaimer: Option<String>,
+    unit: Option<String>,
+    temporal_granularity: Option<String>,
+    /// False for the intensity of production, which ignores imports.
+    flow_traced: Option<bool>,
+}
+
+impl Latest {
+    /// Checks that this is the real, current intensity of the subject's consumption.
+    fn check(&self, subject: &FeedSubject, factor: &str) -> Result<(), FeedError> {
+        let mut labels = self.estimation_method.iter().chain(&self.disclaimer);
+        if labels.any(|text| text.to_ascii_lowercase().contains("sandbox")) {
+            let what = "the key is a sandbox key, for which Electricity Maps returns made-up data";
+            return Err(FeedErrorKind::Key.error(what, "put a production key in `keyFile`"));
+        }
+        // For an unknown zone, the API may respond with the caller's own zone.
+        expect("zone", &self.zone, &subject.provider_key).map_err(|e| FeedError { fix: KEY_HINT.into(), ..e })?;
+        expect("emissionFactorType", &self.emission_factor_type, factor)?;
+        expect("flowTraced", &self.flow_traced.unwrap_or(true).to_string(), "true")?;
+        expect("unit", self.unit.as_deref().unwrap_or("gCO2eq/kWh"), "gCO2eq/kWh")?;
+        let period = self.temporal_granularity.as_deref().filter(|period| !period.ends_with("_minutes"));
+        expect("temporalGranularity", period.unwrap_or("hourly"), "hourly")
+    }
 }
 
 pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &FeedSubject, direct: bool) -> PollResult {
@@ -30,11 +57,10 @@ pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &Feed
         if direct { ("direct", CarbonMethod::AverageDirect) } else { ("lifecycle", CarbonMethod::AverageLifecycle) };
     let query = [("zone", subject.provider_key.as_str()), ("emissionFactorType", factor)];
     let url = join_url(&subject.url, "v3/carbon-intensity/latest", &query);
-    let request = client.get(url).await.header("auth-token", secret::header(&client.http().key()?)?);
-    let latest: Latest = client.send(request).await?.ensure_success()?.json()?;
-    // For an unknown zone, the API may respond with the caller's own zone.
-    expect("zone", &latest.zone, &subject.provider_key)?;
-    expect("emissionFactorType", &latest.emission_factor_type, factor)?;
+    let request = client.get(url).await.header("auth-token", secret::header(&client.key().await?)?);
+    let latest: Latest =
+        client.send(request).await?.ensure_success().map_err(|e| with_key_hint(e, KEY_HINT))?.json()?;
+    latest.check(subject, factor)?;
     let value = number(latest.carbon_intensity.ok_or_else(|| no_value(subject))?.get(), "carbonIntensity")?;
     let when = ValueTime::MeasuredAt(timestamp(&latest.datetime, "datetime")?);
     Ok(vec![ProviderValue { measure: Measure::Carbon(method), value, when }])
@@ -65,7 +91,7 @@ struct Meta {
 }
 
 async fn login(client: &ProviderClient, subject: &FeedSubject) -> Result<String, FeedError> {
-    let key = client.http().key()?;
+    let key = client.key().await?;
     let (user, password) = key
         .split_once(':')
         .ok_or_else(|| FeedErrorKind::Key.error("`keyFile` has no colon", "write it as user:password"))?;
@@ -73,18 +99,21 @@ async fn login(client: &ProviderClient, subject: &FeedSubject) -> Result<String,
     Ok(client.http().send(request).await?.ensure_success()?.json::<Login>()?.token)
 }
 
-/// The first point of a forecast is the present.
+/// The earliest point of a forecast is the present.
 pub(super) async fn watttime(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     let bearer = secret::header(&format!("Bearer {}", client.provider.token(login(client, subject)).await?))?;
     let query = [("region", subject.provider_key.as_str()), ("signal_type", "co2_moer"), ("horizon_hours", "0")];
     let request = client.get(join_url(&subject.url, "v3/forecast", &query)).await.header("authorization", bearer);
-    let Forecast { data, meta } = client.send(request).await?.ensure_success()?.json()?;
+    let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, KEY_HINT))?;
+    let Forecast { data, meta } = response.json()?;
     expect("region", &meta.region, &subject.provider_key)?;
     expect("signal_type", &meta.signal_type, "co2_moer")?;
     expect("units", &meta.units, "lbs_co2_per_mwh")?;
-    let point = data.first().ok_or_else(|| no_value(subject))?;
+    let dated = data.iter().map(|point| Ok((timestamp(&point.point_time, "point_time")?, point)));
+    let earliest = dated.collect::<Result<Vec<_>, FeedError>>()?.into_iter().min_by_key(|(at, _)| *at);
+    let (at, point) = earliest.ok_or_else(|| no_value(subject))?;
     // A pound is 453.59237 g by definition.
     let value = number(point.value.get(), "value")?.saturating_mul(45_359_237) / 100_000_000;
-    let when = ValueTime::MeasuredAt(timestamp(&point.point_time, "point_time")?);
+    let when = ValueTime::MeasuredAt(at);
     Ok(vec![ProviderValue { measure: Measure::Carbon(CarbonMethod::Marginal), value, when }])
 }

@@ -1,11 +1,15 @@
 //! Cloud Billing Catalog v1, `services.skus.list`. An instance's price is the sum of its per-core and per-GiB prices.
 
-use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, number, too_many_pages};
+use super::{
+    PAGES_MAX, PollResult, ProviderClient, expect, listed, number, single_price, too_many_pages, with_key_hint,
+};
+use crate::clock;
+use crate::credentials::google;
 use crate::error::{FeedError, FeedErrorKind, malformed};
 use crate::http::join_url;
-use crate::secret;
 use crate::settings::FeedSubject;
 use serde::Deserialize;
+use tidegate_domain::{Millis, Wall};
 
 /// Path of the Compute Engine SKUs.
 const SKUS: &str = "v1/services/6F81-5844-456A/skus";
@@ -36,6 +40,7 @@ struct Category {
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "camelCase")]
 struct Pricing {
+    effective_time: String,
     pricing_expression: Expression,
 }
 
@@ -67,14 +72,28 @@ impl Sku {
         plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.provider_key))
     }
 
-    /// Price of the last tier, since the first may be free.
-    fn price(&self, unit: &str) -> Result<i128, FeedError> {
-        let none = || malformed("a SKU has no rate");
-        let expression = &self.pricing_info.last().ok_or_else(none)?.pricing_expression;
-        let money = &expression.tiered_rates.last().ok_or_else(none)?.unit_price;
-        expect("usageUnit", &expression.usage_unit, unit)?;
-        expect("currencyCode", &money.currency_code, "USD")?;
-        Ok(number(money.units.as_deref().unwrap_or("0"), "units")?.saturating_add(i128::from(money.nanos) * 1000))
+    /// `OnDemand`, `Preemptible` or a commitment. The description wins if it names a spot instance.
+    fn usage(&self) -> &str {
+        let is_spot = ["Spot ", "Preemptible "].iter().any(|prefix| self.description.starts_with(prefix));
+        if is_spot { "Preemptible" } else { &self.category.usage_type }
+    }
+
+    /// The price at `now` of the first tier that is not free. Later tiers are volume discounts.
+    fn price(&self, units: &[&str], now: Wall) -> Result<i128, FeedError> {
+        let none = || malformed("a SKU has no current rate");
+        let has_begun = |pricing: &&Pricing| clock::from_iso(&pricing.effective_time).is_none_or(|time| time <= now);
+        // The list is in chronological order.
+        let expression = &self.pricing_info.iter().rfind(has_begun).ok_or_else(none)?.pricing_expression;
+        if !units.contains(&expression.usage_unit.as_str()) {
+            expect("usageUnit", &expression.usage_unit, units[0])?;
+        }
+        let mut price = None;
+        for Rate { unit_price: money } in &expression.tiered_rates {
+            expect("currencyCode", &money.currency_code, "USD")?;
+            let whole = number(money.units.as_deref().unwrap_or("0"), "units")?;
+            price = price.filter(|paid| *paid != 0).or(Some(whole.saturating_add(i128::from(money.nanos) * 1000)));
+        }
+        price.ok_or_else(none)
     }
 }
 
@@ -83,11 +102,15 @@ pub(super) async fn prices(
     subjects: &[FeedSubject],
 ) -> Result<Vec<PollResult>, FeedError> {
     let (mut token, mut skus) = (String::new(), Vec::new());
+    let authentication = google::headers(client.http(), &client.provider.sdk).await?;
     for _ in 0..PAGES_MAX {
         let url =
             join_url(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
-        let request = client.get(url).await.header("x-goog-api-key", secret::header(&client.http().key()?)?);
-        let response = client.send(request).await?.ensure_success()?;
+        let request = client.get(url).await.headers(authentication.clone());
+        let fix = "check the credentials, and that the Cloud Billing API is enabled in their project";
+        let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, fix))?;
+        // `Date` has whole seconds, and `effectiveTime` may be the time of the request.
+        let now = response.date.unwrap_or(response.received_at) + Millis(60_000);
         // Parse off the async threads, which also serve edges: a page is megabytes.
         let page = tokio::task::spawn_blocking(move || response.json::<Page>());
         let page = page.await.map_err(|_| malformed("parsing the response was interrupted"))??;
@@ -95,7 +118,7 @@ pub(super) async fn prices(
         skus.extend(page.skus.into_iter().filter(is_wanted));
         token = page.next_page_token;
         if token.is_empty() {
-            let price = |subject, usage| instance_price(&skus, subject, usage);
+            let price = |subject, usage| instance_price(&skus, subject, usage, now);
             let both = |subject| listed(subject, price(subject, "OnDemand")?, price(subject, "Preemptible")?);
             return Ok(subjects.iter().map(both).collect());
         }
@@ -103,16 +126,20 @@ pub(super) async fn prices(
     Err(too_many_pages())
 }
 
-fn instance_price(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i128>, FeedError> {
-    let rate = |part: &str, unit| {
-        let prices_part = |sku: &&Sku| sku.description_suffix(subject).is_some_and(|suffix| suffix.starts_with(part));
-        let mut matching = skus.iter().filter(|sku| sku.category.usage_type == usage).filter(prices_part);
-        matching.try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
+fn instance_price(skus: &[Sku], subject: &FeedSubject, usage: &str, now: Wall) -> Result<Option<i128>, FeedError> {
+    let rate = |part: &str, units: &[&str]| {
+        let is_part = |suffix: &str| suffix.to_ascii_lowercase().starts_with(part);
+        let matching =
+            || skus.iter().filter(|sku| sku.usage() == usage && sku.description_suffix(subject).is_some_and(is_part));
+        // A region's own SKU overrides that of its continent.
+        let narrowest = matching().map(|sku| sku.service_regions.len()).min();
+        let prices =
+            matching().filter(|sku| Some(sku.service_regions.len()) == narrowest).map(|sku| sku.price(units, now));
+        single_price(prices.collect::<Result<Vec<_>, _>>()?)
     };
     let [cores, gib] = subject.size.map(i128::from);
     // Some series label the same memory unit as GB.
-    let ram = rate(" Ram running in ", "GiBy.h").or_else(|why| rate(" Ram running in ", "GBy.h").map_err(|_| why))?;
-    match (rate(" Core running in ", "h")?, ram) {
+    match (rate(" core running in ", &["h"])?, rate(" ram running in ", &["GiBy.h", "GBy.h"])?) {
         (None, None) => Ok(None),
         // One part at $0 must not hide in a sum that looks like a bargain.
         (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),

@@ -84,6 +84,19 @@ async fn rotated_key_is_used_unless_readable_by_others() {
 }
 
 #[tokio::test]
+async fn feed_recovers_when_its_key_file_appears() {
+    each(FeedKind::ALL.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices), async |kind| {
+        let mut fixture = FeedFixture::new(kind, &[(".key", ".later"), ("every: 200ms", "every: 5m")]).await;
+        assert!(fixture.fails(FeedErrorKind::Key).await.what.contains(".later cannot be read"));
+        let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o440)).unwrap();
+        std::fs::rename(&file, file.with_extension("later")).unwrap();
+        assert_eq!(facts(&fixture.next().await), expected_facts(kind));
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn subjects_share_one_rate_limit_and_one_login() {
     let start = Instant::now();
     let edits = [("Minute: 60000", "Minute: 240"), ("every: 200ms", "every: 5m")];
@@ -114,11 +127,28 @@ async fn notice_applies_to_its_own_instance_and_outlasts_its_deadline() {
 }
 
 #[tokio::test]
+async fn notice_that_disappears_is_withdrawn() {
+    each(
+        [(FeedKind::AzureNotices, "Preempt", "Freeze"), (FeedKind::GcpNotices, "TRUE", "FALSE")],
+        async |(kind, old, new)| {
+            let mut fixture = FeedFixture::new(kind, &[]).await;
+            let mut reading = fixture.next().await.remove(0);
+            fixture.fake.fail(kind, tidegate_feeds::fake::Failure::Edited(old.into(), new.into()));
+            while reading.fresh_until > reading.at {
+                reading = fixture.next().await.remove(0);
+            }
+            assert_eq!(vec![reading.fact], expected_facts(kind));
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_watcher_needs_no_file_and_ends_when_it_is_dropped() {
     let (fake, kind) = (FakeFeeds::start().await.unwrap(), FeedKind::AzureNotices);
     fake.evict("web-1", Millis(0));
     let feed = Feed::notices(kind, "web-1", Some(&fake.notices_url(kind, "web-1"))).unwrap();
-    let (feeds, mut batches) = Feeds::start(&[feed]).unwrap();
+    let (feeds, mut batches) = Feeds::start(&[feed]);
     let batch = tokio::time::timeout(TIMEOUT, batches.recv()).await.unwrap().unwrap();
     assert_eq!(facts(&batch.readings), expected_facts(kind));
     drop(feeds);

@@ -134,7 +134,7 @@ impl FeedFixture {
             text = text.replace(old, new);
         }
         std::fs::write(&file, text).unwrap();
-        let (feeds, batches) = Feeds::start(&Settings::load(&file).unwrap().feeds).unwrap();
+        let (feeds, batches) = Feeds::start(&Settings::load(&file).unwrap().feeds);
         Self { fake, directory, batches, feeds }
     }
 

@@ -65,7 +65,7 @@ pub(crate) async fn assert_round_trip(history: &History, t0: i64) {
 }
 
 fn open(directory: &Path) -> History {
-    History::open(&HistorySettings::default(), directory, "one").unwrap()
+    History::open(&HistorySettings::default(), directory, "one")
 }
 
 fn stored_readings(directory: &Path) -> Vec<FeedReading> {
@@ -81,8 +81,22 @@ async fn ring_round_trips_and_allows_one_writer() {
     let directory = tempfile::tempdir().unwrap();
     let history = open(directory.path());
     assert_round_trip(&history, T0 - 5000).await;
-    let error = History::open(&HistorySettings::default(), directory.path(), "two").unwrap_err();
-    assert!(error.what.contains("has a writer"));
+    let second = open(directory.path());
+    second.record_readings(&readings(T0, 1, 1));
+    assert!(second.flush().await.unwrap_err().what.contains("has a writer"));
+}
+
+#[tokio::test]
+async fn records_wait_until_the_directory_is_usable() {
+    let directory = tempfile::tempdir().unwrap();
+    let (ring, all) = (directory.path().join("ring"), readings(T0, 1, 3));
+    fs::write(&ring, "a file in the way").unwrap();
+    let history = open(&ring);
+    history.record_readings(&all);
+    assert_eq!(history.flush().await.unwrap_err().cause, FeedErrorKind::Disk);
+    fs::remove_file(&ring).unwrap();
+    until("it is written", async || history.flush().await.ok()).await;
+    assert_eq!(stored_readings(&ring), all);
 }
 
 #[tokio::test]
@@ -127,6 +141,7 @@ async fn torn_tail_or_flipped_bit_loses_only_that_line() {
 async fn write_to_a_full_disk_is_retried_without_duplicates() {
     let directory = tempfile::tempdir().unwrap();
     let (history, all) = (open(directory.path()), readings(T0 - 5, 1, 10));
+    fs::create_dir(directory.path().join("readings")).unwrap();
     std::os::unix::fs::symlink("/dev/full", directory.path().join(FILE)).unwrap();
     history.record_readings(&all);
     assert!(history.flush().await.unwrap_err().fix.contains("free space"));
@@ -140,8 +155,7 @@ async fn write_to_a_full_disk_is_retried_without_duplicates() {
 async fn oldest_hours_are_evicted_and_readings_never_evict_costs() {
     let directory = tempfile::tempdir().unwrap();
     let settings = load(directory.path(), "history: { directory: ring, maxSize: 1MiB }").unwrap();
-    let (history, ring) =
-        (History::open(&settings.history, directory.path(), "one").unwrap(), directory.path().join("ring"));
+    let (history, ring) = (History::open(&settings.history, directory.path(), "one"), directory.path().join("ring"));
     let all = readings(T0, HOUR / 500, 10_000);
     history.record_costs(&costs(T0));
     history.record_readings(&all);
@@ -159,7 +173,7 @@ async fn oldest_hours_are_evicted_and_readings_never_evict_costs() {
 async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flushed() {
     if let Some(directory) = std::env::var_os("TIDEGATE_TEST_RING") {
         let (history, start) = (open(directory.as_ref()), std::time::Instant::now());
-        let mut count = stored_readings(directory.as_ref()).len() as i64;
+        let mut count = history.readings(Wall(0), Wall(i64::MAX)).await.unwrap().len() as i64;
         while start.elapsed() < TIMEOUT {
             history.record_readings(&readings(T0 + count * 10_000, 10_000, 50));
             history.flush().await.unwrap();
@@ -190,7 +204,7 @@ async fn a_remote_write_is_tried_again_unless_it_is_refused() {
     let (fake, directory, kind) =
         (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap(), FeedKind::PrometheusDemand);
     let spec = format!("history: {{ prometheus: {{ writeUrl: '{0}/none', queryUrl: '{0}' }} }}", fake.url(kind));
-    let history = History::open(&load(directory.path(), &spec).unwrap().history, directory.path(), "one").unwrap();
+    let history = History::open(&load(directory.path(), &spec).unwrap().history, directory.path(), "one");
     fake.fail(kind, Failure::ServerError);
     history.record_readings(&readings(T0, 1, 3));
     assert_eq!(history.flush().await.unwrap_err().cause, FeedErrorKind::Server);

@@ -42,11 +42,11 @@ async fn a_real_prometheus_keeps_history_and_answers_feeds() {
       subjects: [{{ region: cloud/north-1, query: 2 > bool 1 }}]"
     );
     let settings = load(directory.path(), &spec).unwrap();
-    let (history, start) = (History::open(&settings.history, directory.path(), "one").unwrap(), now());
+    let (history, start) = (History::open(&settings.history, directory.path(), "one"), now());
     until("it is ready", async || history.readings(start, start + tidegate_domain::Millis(1)).await.ok()).await;
     assert_round_trip(&history, start.0 - 60_000).await;
 
-    let (feeds, mut batches) = Feeds::start(&settings.feeds).unwrap();
+    let (feeds, mut batches) = Feeds::start(&settings.feeds);
     until("all subjects are polled", async || {
         (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())
     })
@@ -56,10 +56,12 @@ async fn a_real_prometheus_keeps_history_and_answers_feeds() {
     }
     let causes: Vec<_> = feeds.status()[0].failing.values().map(|error| error.cause).collect();
     assert_eq!(causes, [FeedErrorKind::Refused, FeedErrorKind::Missing, FeedErrorKind::Implausible]);
+    assert!(feeds.status()[0].failing["a/bad@de"].what.contains("parse error"));
 
     // Samples that are too old for Prometheus are dropped and block nothing.
     history.record_readings(&readings(start.0 - 86_400_000, 1, 1));
-    assert_eq!(history.flush().await.unwrap_err().cause, FeedErrorKind::Refused);
+    let error = history.flush().await.unwrap_err();
+    assert!(error.cause == FeedErrorKind::Refused && error.what.contains("out of"), "{error}");
     history.record_readings(&readings(start.0, 1, 1));
     until("writing resumes", async || history.flush().await.ok()).await;
     assert_eq!((history.status().written, history.status().dropped), (62, 1));

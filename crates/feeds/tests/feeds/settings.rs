@@ -4,16 +4,19 @@ use crate::fixture::load;
 use tidegate_feeds::Settings;
 use tidegate_feeds::fake::FakeFeeds;
 
-#[tokio::test]
-async fn the_example_loads_once_its_keys_are_there() {
+#[test]
+fn example_loads_without_its_key_files() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("signals.yaml");
     std::fs::write(&file, include_str!("../../example.yaml")).unwrap();
-    assert_eq!(Settings::load(&file).unwrap_err().0.len(), 4);
-    FakeFeeds::start().await.unwrap().write_keys(directory.path()).unwrap();
-    let settings = Settings::load(&file).unwrap();
-    assert_eq!(settings.feeds.len(), 8);
-    assert!(!format!("{settings:?}").contains("fake-secret"));
+    assert_eq!(Settings::load(&file).unwrap().feeds.len(), 8);
+}
+
+#[test]
+fn default_credentials_never_cross_the_network_in_plain_text() {
+    let directory = tempfile::tempdir().unwrap();
+    let spec = "feeds: [{ kind: aws-spot, url: 'http://example.com', subjects: [{ region: a/b, machine: m5 }] }]";
+    assert!(load(directory.path(), spec).unwrap_err().to_string().contains("use https"));
 }
 
 #[tokio::test]
