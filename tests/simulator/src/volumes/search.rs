@@ -1,7 +1,7 @@
 //! The model check: every order of actions in two clusters, within the bounds below.
 
 use super::{Action, Model, Rule};
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
 use tidegate_volumes::{Cause, ClusterFacts, Coordinator, Facts, Phase, Request};
@@ -154,36 +154,20 @@ fn is_enabled(model: &Model, name: &str, action: Action) -> bool {
     }
 }
 
-struct Search {
-    events: Vec<Event>,
-    seen: HashSet<u64>,
-    path: Vec<Event>,
-    /// States after a hand-over.
-    moved: usize,
-}
-
-impl Search {
-    fn visit(&mut self, state: &State) -> Result<(), String> {
-        if !self.seen.insert(BuildHasherDefault::<DefaultHasher>::default().hash_one(state)) {
-            return Ok(());
-        }
-        state.0.check().map_err(|violation| format!("{violation} after {:?}", self.path))?;
-        self.moved += usize::from(state.0.owner == "b");
-        for event in self.events.clone() {
-            let Some(next) = apply(state, event) else { continue };
-            self.path.push(event);
-            self.visit(&next)?;
-            self.path.pop();
-        }
-        Ok(())
-    }
-}
-
+/// Breadth first, so that a violation is found even where a missing rule makes some runs endless.
 fn search(without: Option<Rule>, budget: Budget) -> Result<usize, String> {
-    let mut search = Search { events: events(), seen: HashSet::new(), path: Vec::new(), moved: 0 };
-    search.visit(&State(start(without), budget))?;
-    assert!(search.moved > 0, "no run completes a move");
-    Ok(search.seen.len())
+    let (events, mut seen, mut has_moved) = (events(), HashSet::new(), false);
+    let mut queue = VecDeque::from([(State(start(without), budget), Vec::new())]);
+    while let Some((state, path)) = queue.pop_front() {
+        state.0.check().map_err(|violation| format!("{violation} after {path:?}"))?;
+        has_moved |= state.0.owner == "b";
+        for &event in &events {
+            let is_new = |next: &State| seen.insert(BuildHasherDefault::<DefaultHasher>::default().hash_one(next));
+            queue.extend(apply(&state, event).filter(is_new).map(|next| (next, [&path[..], &[event]].concat())));
+        }
+    }
+    assert!(has_moved, "no run completes a move");
+    Ok(seen.len())
 }
 
 const SMALL: Budget = Budget { ticks: 3, requests: 1, faults: 1 };

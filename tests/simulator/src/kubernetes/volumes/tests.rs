@@ -142,10 +142,10 @@ fn failed_restore_restarts_the_source_but_a_started_target_cannot_be_aborted() {
     world.await_phase(Phase::Starting);
     world.set_provider_down("gcp", true);
     assert!(world.migrate(&abort).unwrap_err().contains("may already have written"));
-    world.run(90);
-    assert!(world.blocker().contains("the source stays stopped") && !world.volumes().model.can_write("aws-de"));
-    world.migrate(&fail_over("aws-de", None)).unwrap();
-    world.await_holder(60, "aws-de");
+    world.run(20);
+    assert!(!world.volumes().model.can_write("aws-de"));
+    world.await_holder(180, "aws-de");
+    assert_eq!(world.volume_record().last.unwrap().migration.cause, Cause::Outage);
 }
 
 #[test]
