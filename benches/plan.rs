@@ -67,7 +67,7 @@ fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
             ..Quote::default()
         }];
         let evaluation =
-            evaluate(&CostInput { fleet, mask, state, view, quotes, now: *now }, cost_state, &[], Millis(60_000));
+            evaluate(&CostInput { fleet, mask, state, view, quotes, policy: None, now: *now }, cost_state, &[], Millis(60_000));
         evaluation.decisions.iter().filter(|r| r.evidence.is_some()).count() == fleet.classes.len()
     }
 }

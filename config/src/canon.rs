@@ -20,6 +20,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     facts_into(crate::facts::proxies::facts(fleet), &mut out);
     facts_into(crate::facts::control_plane(fleet), &mut out);
     facts_into(crate::facts::cells(fleet), &mut out);
+    facts_into(crate::facts::economics::optional_facts(fleet), &mut out);
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -147,7 +148,8 @@ fn facts_into(facts: impl IntoIterator<Item = (String, crate::facts::Keys)>, out
 }
 
 fn economics_into(economics: &Economics, out: &mut CanonicalEncoder) {
-    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
+    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets, payback_window: _ } =
+        economics;
     out.number(tick.0);
     out.number(hour.0);
     out.wide_number(carbon_price.0);
@@ -182,6 +184,9 @@ fn tariff(out: &mut CanonicalEncoder, tariff: &Tariff) {
         dns_per_million,
         address_hourly,
         snapshot_per_gb,
+        region: _,
+        to_regions: _,
+        between_zones: _,
     } = tariff;
     out.number(provider.0);
     out.list(internet, |out, PriceTier { from_gb, per_gb }| {
@@ -212,6 +217,8 @@ fn workload(out: &mut CanonicalEncoder, workload: &Workload) {
         latency_price,
         rtt_max,
         rtt_mean_max,
+        zone_bytes: _,
+        carbon_ceiling: _,
     } = workload;
     out.number(class.0);
     for number in [per_instance.0, *response_bytes, *nat_bytes, *volume, *replication_bytes, overlap.0] {

@@ -1,7 +1,7 @@
 //! Flattens a fleet into named objects with key-value pairs, spelled as in the files, for comparison. Every struct is
 //! destructured exhaustively so that no new field is missed.
 
-mod economics;
+pub(crate) mod economics;
 pub(crate) mod kubernetes;
 pub(crate) mod proxies;
 

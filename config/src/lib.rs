@@ -4,6 +4,7 @@
 //! the shipped examples. Unknown keys and values that would need rounding are rejected. Policy files are passed on
 //! without being evaluated.
 
+mod bundle;
 mod canon;
 mod compare;
 mod database;
@@ -22,6 +23,7 @@ mod tests;
 mod tree;
 mod units;
 
+pub use bundle::BUNDLE_PREFIX;
 pub use compare::{Change, compare, guard};
 pub use database::{
     Database, DatabaseEngine, DatabaseMember, DatabaseRoutes, check_databases, load_database, load_databases,
@@ -29,7 +31,7 @@ pub use database::{
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, TlsFile};
 pub use examples::{EXAMPLE_PRICES, EXAMPLES, example_payroll};
 pub use facts::money as exact_dollars;
-pub use lower::{TariffRow, check_country, shipped_tariffs};
+pub use lower::{TARIFF_EDITION, TariffRow, check_country, shipped_tariffs};
 pub use narrowing::Narrowing;
 pub use read::load_dir;
 pub use schema::json_schema;
@@ -77,6 +79,7 @@ pub struct Loaded {
 /// Validates documents given as (path, text). `.rego` files are policy; all others are YAML or JSON. Reports all
 /// structural errors, and all semantic errors of the documents that have none.
 pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
+    let bundle: Vec<_> = documents.extract_if(.., |(path, _)| bundle::is_bundle_file(path)).collect();
     documents.sort();
     let (mut raw, mut sink) = (Raw::default(), Sink::default());
     for (path, text) in &documents {
@@ -95,7 +98,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
     let (warnings, exposures) = (sink.finish()?, exposures.finish()?);
     fleet.revision = canon::revision(&fleet);
     let sources = documents.into_iter().map(|(path, text)| (path, text.into_bytes())).collect();
-    Ok(Loaded {
+    let loaded = Loaded {
         fleet,
         warnings,
         skipped: Vec::new(),
@@ -105,5 +108,6 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         policy_tests: policy.tests,
         tariffs,
         sources,
-    })
+    };
+    Ok(loaded.or_bundle_of(&bundle))
 }

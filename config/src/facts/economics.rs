@@ -1,10 +1,12 @@
 //! Comparison facts for cost and carbon settings.
 
 use super::{Keys, keys, listed, money};
+use std::collections::BTreeMap;
 use tidegate_domain::{Budget, Economics, Fleet, InstancePool, Millis, PriceTier, Tariff, Workload};
 
 pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)> {
-    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
+    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets, payback_window: _ } =
+        economics;
     let general = keys([
         ("tick", time(*tick)),
         ("hour", time(*hour)),
@@ -18,7 +20,7 @@ pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)>
             ("spotShare", spot_share.to_string()),
             ("spare", spare.to_string()),
             ("power", format!("{watts} W")),
-            ("carbon", or_none(*carbon, |mg| format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000))),
+            ("carbon", or_none(*carbon, intensity)),
         ]);
         all.push((format!("Pool {}", fleet.regions[region.at()].name), values));
     }
@@ -28,12 +30,50 @@ pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)>
     }
     all.extend(tariffs.iter().map(|t| tariff(t, fleet)));
     all.extend(workloads.iter().map(|w| workload(w, fleet)));
+    let mut optional = optional_facts(fleet);
+    all.iter_mut().for_each(|(name, keys)| keys.extend(optional.remove(name).unwrap_or_default()));
     all
+}
+
+/// The keys that enter the revision only if they are set, and the names of regional tariffs.
+pub(crate) fn optional_facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
+    let Some(economics) = &fleet.economics else { return BTreeMap::new() };
+    let mut all: BTreeMap<String, Keys> = BTreeMap::new();
+    let mut set = |object: &str, key: &str, value: Option<String>| {
+        if let Some(value) = value {
+            all.entry(object.to_owned()).or_default().insert(key.to_owned(), value);
+        }
+    };
+    set("Economics", "paybackWindow", economics.payback_window.map(time));
+    for tariff in &economics.tariffs {
+        let name = tariff_name(tariff, fleet);
+        set(&name, "region", tariff.region.map(|region| fleet.regions[region.at()].name.to_string()));
+        set(&name, "betweenZones", tariff.between_zones.map(money));
+        for (to, price) in &tariff.to_regions {
+            set(&name, &format!("toRegion.{}", fleet.regions[to.at()].name), Some(money(*price)));
+        }
+    }
+    for workload in &economics.workloads {
+        let name = format!("Workload {}", fleet.class_name(workload.class));
+        set(&name, "betweenZones", Some(workload.zone_bytes).filter(|bytes| *bytes > 0).map(size));
+        set(&name, "carbonCeiling", workload.carbon_ceiling.map(intensity));
+    }
+    all
+}
+
+fn tariff_name(tariff: &Tariff, fleet: &Fleet) -> String {
+    match tariff.region {
+        Some(region) => format!("Tariff {}", fleet.regions[region.at()].name),
+        None => format!("Tariff {}", fleet.providers[tariff.provider.at()].name),
+    }
 }
 
 fn tariff(tariff: &Tariff, fleet: &Fleet) -> (String, Keys) {
     let Tariff {
-        provider,
+        provider: _,
+        region: _,
+        to_regions: _,
+        between_zones: _,
         internet,
         base_gb,
         same_area,
@@ -56,7 +96,7 @@ fn tariff(tariff: &Tariff, fleet: &Fleet) -> (String, Keys) {
         ("address", money(*address_hourly)),
         ("snapshot", money(*snapshot_per_gb)),
     ]);
-    (format!("Tariff {}", fleet.providers[provider.at()].name), values)
+    (tariff_name(tariff, fleet), values)
 }
 
 fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
@@ -77,6 +117,8 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
         latency_price,
         rtt_max,
         rtt_mean_max,
+        zone_bytes: _,
+        carbon_ceiling: _,
     } = workload;
     let values = keys([
         ("perInstance", per_instance.to_string()),
@@ -100,6 +142,10 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
 
 fn or_none<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
     value.map_or_else(|| "none".to_owned(), format_value)
+}
+
+fn intensity(mg: u64) -> String {
+    format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000)
 }
 
 fn time(span: Millis) -> String {

@@ -14,6 +14,8 @@ use tidegate_domain::{
 };
 
 const TICK_MIN: Millis = Millis(100);
+/// From the first forecast interval to the end of the last.
+const PAYBACK_WINDOW: std::ops::RangeInclusive<Millis> = Millis(Millis::HOUR.0 / 4)..=Millis(320 * Millis::HOUR.0);
 const HOUR_MIN: Millis = Millis(60 * TICK_MIN.0);
 
 /// Parses the keys under one document's `spec`.
@@ -90,8 +92,12 @@ pub(super) fn lower(
         }
         economics.budgets.push(budget(doc, at.into(), sink));
     }
-    let (tariffs, rows) = tariffs::lower(doc, raw, tables, sink);
+    let (tariffs, rows) = tariffs::lower(doc, raw, tables, fleet, &economics.pools, sink);
     economics.tariffs = tariffs;
+    // `tidegate init` sets a payback window ahead of any prices.
+    if economics.payback_window.is_some() && raw.pools.is_empty() && raw.workloads.is_empty() {
+        return None;
+    }
     if !built.incomplete {
         warn_missing_prices(doc, &economics, fleet, sink);
     }
@@ -109,7 +115,7 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
     }
     let dependent = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
     if let Some((src, line)) = dependent.filter(|_| raw.economics.is_empty() && !raw.may_be_missing("Economics")) {
-        let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
+        let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::TARIFF_EDITION);
         sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
     }
     raw.economics.first()
@@ -137,7 +143,12 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
     };
     let carbon_method = spec.or_zero(&raw.carbon_method, method, "carbonMethod");
     let carbon_price = spec.or_zero(&raw.carbon_price, units::money, "carbonPrice");
-    Economics { tick, hour, carbon_price, carbon_method, ..Economics::default() }
+    let payback_window = spec.optional(&raw.payback_window, units::duration, "paybackWindow");
+    if let Some((at, window)) = raw.payback_window.as_ref().zip(payback_window.filter(|w| !PAYBACK_WINDOW.contains(w)))
+    {
+        spec.error(at, "paybackWindow", &format!("{window} is out of range"), "write 15min to 320h, or remove the key");
+    }
+    Economics { tick, hour, carbon_price, carbon_method, payback_window, ..Economics::default() }
 }
 
 fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> InstancePool {
@@ -191,6 +202,8 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
         latency_price: spec.or_zero(&raw.latency_price, units::money, "latencyPrice"),
         rtt_max: spec.optional(&raw.rtt_max, units::duration, "rttMax"),
         rtt_mean_max: spec.optional(&raw.rtt_mean_max, units::duration, "rttMeanMax"),
+        zone_bytes: spec.or_zero(&raw.between_zones, units::size, "betweenZones"),
+        carbon_ceiling: spec.optional(&raw.carbon_ceiling, units::carbon, "carbonCeiling"),
     }
 }
 
@@ -263,8 +276,15 @@ fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &
         let what = format!("`{name}` has no pool, so its `costPerMillion` is compared with other regions' full costs");
         warn(what, "declare a Pool with that name");
     }
-    let providers: BTreeSet<_> = economics.pools.iter().map(|pool| fleet.provider_of(pool.region)).collect();
-    for provider in providers.into_iter().filter(|p| !economics.tariffs.is_empty() && economics.tariff(*p).is_none()) {
+    let regions = || economics.pools.iter().map(|pool| (fleet.provider_of(pool.region), pool.region));
+    let has_zone_price =
+        |(provider, region)| economics.tariff(provider, region).is_some_and(|t| t.between_zones.is_some());
+    if economics.workloads.iter().any(|w| w.zone_bytes > 0) && !regions().any(has_zone_price) {
+        let what = "no tariff has a price for `betweenZones`, so that traffic would count as free";
+        warn(what.to_owned(), "use a newer edition in `tariffs`, or declare the price in a Tariff");
+    }
+    let unpriced = regions().filter(|(p, r)| !economics.tariffs.is_empty() && economics.tariff(*p, *r).is_none());
+    for provider in unpriced.map(|(provider, _)| provider).collect::<BTreeSet<_>>() {
         let name = &fleet.providers[provider.at()].name;
         let what = format!("`{name}` has no tariff, so its data transfer would count as free");
         warn(what, "declare a Tariff with that name; use `spec: {}` if it is free");

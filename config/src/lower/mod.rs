@@ -29,7 +29,7 @@ use tidegate_domain::{Fleet, Name};
 
 pub use countries::check_country;
 pub(crate) use policy::Policy;
-pub use tariffs::{TariffRow, shipped_tariffs};
+pub use tariffs::{TARIFF_EDITION, TariffRow, shipped_tariffs};
 
 /// Maximum documents of one kind, within the range of the domain's indexes.
 const DOCUMENTS_MAX: usize = 65_000;

@@ -4,17 +4,24 @@
 use super::Tables;
 use super::economics::SpecReader;
 use crate::diagnostic::Sink;
-use crate::raw::{Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
+use crate::raw::{At, Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
 use crate::{parse, units};
-use tidegate_domain::{PicoDollars, PriceTier, Tariff, Wall};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{Fleet, InstancePool, PriceTier, ProviderIx, RegionIx, Tariff, Wall};
 
+/// The newest edition of the built-in table.
+pub const TARIFF_EDITION: &str = EDITIONS[0].0;
+/// Newest first. Each edition holds its changes to the one after it.
+///
 /// INVARIANT: an edition's prices never change, or two server versions would derive different fleets from the same
 /// files (tested by `example_revisions_are_stable`).
-pub(super) const EDITION: &str = "2026-12";
-const TABLE: &str = include_str!("../../defaults/tariffs-2026-12.yaml");
+const EDITIONS: [(&str, &str); 2] = [
+    ("2026-12.2", include_str!("../../defaults/tariffs-2026-12.2.yaml")),
+    ("2026-12", include_str!("../../defaults/tariffs-2026-12.yaml")),
+];
 
 /// Key and unit of each item, in the order of [`declared_rows`].
-const ITEMS: [(&str, &str); 8] = [
+const ITEMS: [(&str, &str); 9] = [
     ("internet", "GB"),
     ("sameArea", "GB"),
     ("otherArea", "GB"),
@@ -23,14 +30,19 @@ const ITEMS: [(&str, &str); 8] = [
     ("dns", "million queries"),
     ("address", "hour"),
     ("snapshot", "GB-month"),
+    ("betweenZones", "GB"),
 ];
 
-/// One price of a provider, with its source.
+type Document = Doc<TariffSpec>;
+
+/// One price of a provider or region, with its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TariffRow {
     pub provider: String,
-    /// Its key in a document of kind `Tariff`.
-    pub item: &'static str,
+    /// The region, as `provider/region`, if the price applies only there.
+    pub region: Option<String>,
+    /// Its key in a document of kind `Tariff`, such as `internet` or `toRegion.aws/us-east-2`.
+    pub item: String,
     /// The unit being priced.
     pub unit: &'static str,
     /// Price tiers, starting at 0. Only `internet` has more than one.
@@ -43,92 +55,162 @@ pub struct TariffRow {
     pub unverified: bool,
 }
 
-/// Every row of the built-in table in `config/defaults`.
+/// Every row of the newest built-in table in `config/defaults`.
 #[must_use]
 pub fn shipped_tariffs() -> Vec<TariffRow> {
     let mut sink = Sink::default();
-    shipped(&mut sink).iter().flat_map(|doc| rows(&[doc], &mut sink)).flatten().collect()
+    let table = shipped(TARIFF_EDITION, &mut sink);
+    let mut all: Vec<&str> = table.iter().flat_map(names).map(|name| name.value.as_str()).collect();
+    all.sort_by_key(|name| (name.contains('/'), *name));
+    all.dedup();
+    all.into_iter().flat_map(|name| rows(name, &documents(&table, &[name]), &mut sink)).collect()
 }
 
-fn shipped(sink: &mut Sink) -> Vec<Doc<TariffSpec>> {
+fn shipped(edition: &str, sink: &mut Sink) -> Vec<Document> {
     let mut raw = Raw::default();
-    parse::file("the shipped tariffs", TABLE, &mut raw, sink);
+    for (_, text) in EDITIONS.iter().skip_while(|(name, _)| *name != edition) {
+        parse::file("the shipped tariffs", text, &mut raw, sink);
+    }
     raw.tariffs
+}
+
+fn names(doc: &Document) -> impl Iterator<Item = &At<String>> {
+    [&doc.name].into_iter().chain(&doc.spec.also_for)
+}
+
+/// The documents for each of `wanted`, in that order.
+fn documents<'a>(all: &'a [Document], wanted: &[&str]) -> Vec<&'a Document> {
+    wanted.iter().flat_map(|name| all.iter().filter(move |doc| names(doc).any(|own| own.value == *name))).collect()
 }
 
 pub(super) fn lower(
     doc: &Doc<EconomicsSpec>,
     raw: &Raw,
     tables: &Tables,
+    fleet: &Fleet,
+    pools: &[InstancePool],
     sink: &mut Sink,
 ) -> (Vec<Tariff>, Vec<TariffRow>) {
     let edition = &doc.spec.tariffs;
-    if ![EDITION, "none"].contains(&edition.value.as_str()) {
+    let table = shipped(&edition.value, sink);
+    if table.is_empty() && edition.value != "none" {
         let (what, hint) =
-            (format!("there is no built-in table `{}`", edition.value), format!("write `{EDITION}` or `none`"));
+            (format!("there is no built-in table `{}`", edition.value), format!("write `{TARIFF_EDITION}` or `none`"));
         SpecReader(&doc.src, sink).error(edition, "tariffs", &what, &hint);
     }
-    let table = if edition.value == EDITION { shipped(sink) } else { Vec::new() };
-    for own in &raw.tariffs {
-        tables.providers.at(&own.name, &own.src, "name", sink);
-    }
+    check_names(&raw.tariffs, tables, sink);
     let (mut tariffs, mut all) = (Vec::new(), Vec::new());
-    for (at, provider) in raw.providers.iter().enumerate() {
-        let docs: Vec<_> = raw.tariffs.iter().chain(&table).filter(|t| t.name.value == provider.name.value).collect();
-        if docs.is_empty() {
-            continue;
+    // The fleet's own rows come first, so a contract with a provider also replaces built-in regional prices.
+    let sources = |wanted: &[&str]| [documents(&raw.tariffs, wanted), documents(&table, wanted)].concat();
+    for (at, provider) in raw.providers.iter().map(|doc| doc.name.value.as_str()).enumerate() {
+        let docs = sources(&[provider]);
+        if !docs.is_empty() {
+            let rows = rows(provider, &docs, sink);
+            tariffs.push(tariff(at.into(), &docs, &rows, fleet, sink));
+            all.extend(rows);
         }
-        let base = docs
-            .iter()
-            .find_map(|d| SpecReader(&d.src, sink).optional(&d.spec.base_volume, units::gigabytes, "baseVolume"));
-        let rows = rows(&docs, sink);
-        let [per_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million, address_hourly, snapshot_per_gb] =
-            rows.each_ref().map(|row| row.as_ref().map_or(PicoDollars::ZERO, |row| row.tiers[0].per_gb));
-        tariffs.push(Tariff {
-            provider: at.into(),
-            internet: rows[0].as_ref().map_or_else(|| vec![PriceTier { from_gb: 0, per_gb }], |row| row.tiers.clone()),
-            base_gb: base.unwrap_or(0),
-            same_area,
-            other_area,
-            nat_per_gb,
-            nat_hourly,
-            dns_per_million,
-            address_hourly,
-            snapshot_per_gb,
-        });
-        all.extend(rows.into_iter().flatten());
+    }
+    let newest =
+        if table.is_empty() || edition.value == TARIFF_EDITION { Vec::new() } else { shipped(TARIFF_EDITION, sink) };
+    for (at, region) in fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only) {
+        let (name, provider, at) = (region.name.to_string(), region.name.provider.as_str(), RegionIx::from(at));
+        if !sources(&[&name]).is_empty() {
+            let docs = sources(&[&name, provider]);
+            let rows = rows(&name, &docs, sink);
+            tariffs.push(Tariff { region: Some(at), ..tariff(region.provider, &docs, &rows, fleet, sink) });
+            all.extend(rows.into_iter().filter(|row| row.region.is_some()));
+        } else if pools.iter().any(|pool| pool.region == at)
+            && documents(&newest, &[&name]).iter().any(|doc| doc.spec.internet.is_some())
+            && documents(&raw.tariffs, &[provider]).iter().all(|doc| doc.spec.internet.is_none())
+        {
+            let what = format!("this edition gives `{name}` the lower transfer prices of the US and Europe");
+            sink.warn(&doc.src, edition.line, "spec.tariffs", what, &format!("write `{TARIFF_EDITION}`"));
+        }
     }
     (tariffs, all)
 }
 
-fn declared_rows(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
-    let TariffSpec { base_volume: _, internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot } = spec;
-    [internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot].map(Option::as_ref)
+fn check_names(docs: &[Document], tables: &Tables, sink: &mut Sink) {
+    let mut seen = BTreeSet::new();
+    for doc in docs {
+        let table = if doc.name.value.contains('/') { &tables.regions } else { &tables.providers };
+        table.at(&doc.name, &doc.src, "name", sink);
+        for region in &doc.spec.also_for {
+            tables.regions.at(region, &doc.src, "spec.alsoFor", sink);
+        }
+        for (region, row) in &doc.spec.to_region {
+            tables.regions.find(region, &doc.src, row.price.line, "spec.toRegion", sink);
+        }
+        for name in names(doc).filter(|name| !seen.insert(name.value.clone())) {
+            let what = format!("`{}` is in two tariffs", name.value);
+            sink.error(&doc.src, name.line, "spec.alsoFor", what, "remove it from one of them");
+        }
+    }
 }
 
-/// Takes each item from the first of `docs` that sets it.
-fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
-    std::array::from_fn(|at| {
-        let (doc, raw) = docs.iter().find_map(|doc| Some((doc, declared_rows(&doc.spec)[at]?)))?;
-        let ((item, unit), mut spec) = (ITEMS[at], SpecReader(&doc.src, sink));
-        let mut tiers =
-            vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
-        for (i, tier) in raw.tiers.iter().enumerate() {
-            let key = format!("{item}.tiers[{i}]");
-            if item != "internet" {
-                spec.error(&tier.from, &key, "only `internet` has tiers", "write the effective price for your volume");
-            } else if units::gigabytes(&tier.from.value.0).is_ok_and(|from| from <= tiers[i].from_gb) {
-                let what = "the tier does not start above the previous one";
-                spec.error(&tier.from, &key, what, "list tiers by increasing volume");
-            }
-            let from_gb = spec.read(&tier.from, units::gigabytes, &format!("{key}.from"));
-            tiers.push(PriceTier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });
+fn tariff(provider: ProviderIx, docs: &[&Document], rows: &[TariffRow], fleet: &Fleet, sink: &mut Sink) -> Tariff {
+    let row = |item: &str| rows.iter().find(|row| row.item == item);
+    let optional = |item: &str| row(item).map(|row| row.tiers[0].per_gb);
+    let price = |item: &str| optional(item).unwrap_or_default();
+    let base =
+        |doc: &&Document| SpecReader(&doc.src, sink).optional(&doc.spec.base_volume, units::gigabytes, "baseVolume");
+    let to_region = |at: usize| Some((at.into(), optional(&format!("toRegion.{}", fleet.regions[at].name))?));
+    let free = || vec![PriceTier { from_gb: 0, per_gb: price("internet") }];
+    Tariff {
+        provider,
+        region: None,
+        internet: row("internet").map_or_else(free, |row| row.tiers.clone()),
+        base_gb: docs.iter().find_map(base).unwrap_or(0),
+        same_area: price("sameArea"),
+        other_area: price("otherArea"),
+        to_regions: (0..fleet.regions.len()).filter_map(to_region).collect(),
+        between_zones: optional("betweenZones"),
+        nat_per_gb: price("nat"),
+        nat_hourly: price("natGateway"),
+        dns_per_million: price("dns"),
+        address_hourly: price("address"),
+        snapshot_per_gb: price("snapshot"),
+    }
+}
+
+fn declared_rows(spec: &TariffSpec) -> [Option<&RowSpec>; 9] {
+    let TariffSpec { internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot, between_zones, .. } =
+        spec;
+    [internet, same_area, other_area, nat, nat_gateway, dns, address, snapshot, between_zones].map(Option::as_ref)
+}
+
+/// The rows for the provider or region `name`. Each item comes from the first of `docs` that sets it.
+fn rows(name: &str, docs: &[&Document], sink: &mut Sink) -> Vec<TariffRow> {
+    let first = |at: usize| docs.iter().find_map(|doc| Some((*doc, declared_rows(&doc.spec)[at]?)));
+    let items = ITEMS.iter().enumerate().filter_map(|(at, (item, unit))| Some(((*item).to_owned(), *unit, first(at)?)));
+    // A price for the whole area replaces the prices to single regions in later documents.
+    let end = docs.iter().position(|doc| doc.spec.same_area.is_some()).map_or(docs.len(), |at| at + 1);
+    let to_regions: BTreeMap<_, _> =
+        docs[..end].iter().rev().flat_map(|doc| doc.spec.to_region.iter().map(|(to, row)| (to, (*doc, row)))).collect();
+    let to_regions = to_regions.into_iter().map(|(to, declared)| (format!("toRegion.{to}"), "GB", declared));
+    items.chain(to_regions).map(|(item, unit, (doc, raw))| row(name, doc, (item, unit), raw, sink)).collect()
+}
+
+fn row(name: &str, doc: &Document, (item, unit): (String, &'static str), raw: &RowSpec, sink: &mut Sink) -> TariffRow {
+    let mut spec = SpecReader(&doc.src, sink);
+    let mut tiers =
+        vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
+    for (i, tier) in raw.tiers.iter().enumerate() {
+        let key = format!("{item}.tiers[{i}]");
+        if item != "internet" {
+            spec.error(&tier.from, &key, "only `internet` has tiers", "write the effective price for your volume");
+        } else if units::gigabytes(&tier.from.value.0).is_ok_and(|from| from <= tiers[i].from_gb) {
+            let what = "the tier does not start above the previous one";
+            spec.error(&tier.from, &key, what, "list tiers by increasing volume");
         }
-        if raw.source.value.trim().is_empty() {
-            spec.error(&raw.source, &format!("{item}.source"), "it is empty", "name the price list or the contract");
-        }
-        let (provider, source) = (doc.name.value.clone(), raw.source.value.clone());
-        let date = spec.read(&raw.date, units::day, &format!("{item}.date"));
-        Some(TariffRow { provider, item, unit, tiers, source, date, unverified: raw.unverified })
-    })
+        let from_gb = spec.read(&tier.from, units::gigabytes, &format!("{key}.from"));
+        tiers.push(PriceTier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });
+    }
+    if raw.source.value.trim().is_empty() {
+        spec.error(&raw.source, &format!("{item}.source"), "it is empty", "name the price list or the contract");
+    }
+    let provider = name.split('/').next().unwrap_or(name).to_owned();
+    let region = (name != provider && names(doc).any(|own| own.value == name)).then(|| name.to_owned());
+    let (source, date) = (raw.source.value.clone(), spec.read(&raw.date, units::day, &format!("{item}.date")));
+    TariffRow { provider, region, item, unit, tiers, source, date, unverified: raw.unverified }
 }

@@ -4,13 +4,14 @@
 use super::{At, CarbonText, DayText, DurationText, LoadText, MoneyText, PowerText, ShareText, SizeText};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use std::collections::BTreeMap;
 
 /// Enables cost evaluation of moves. At most one per fleet; required by pools, workloads, tariffs and budgets.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EconomicsSpec {
-    /// Edition of the built-in tariff table, `2026-12`, or `none`. Pinning it ensures that an upgrade never changes a
-    /// price.
+    /// Edition of the built-in tariff table: `2026-12.2`, `2026-12` (without regional prices), or `none`. Pinning it
+    /// ensures that an upgrade never changes a price.
     pub(crate) tariffs: At<String>,
     /// Price per tonne of CO2e. Defaults to $0, in which case carbon is reported but affects no decision.
     pub(crate) carbon_price: Option<At<MoneyText>>,
@@ -21,6 +22,9 @@ pub(crate) struct EconomicsSpec {
     pub(crate) tick: Option<At<DurationText>>,
     /// Real duration of one pricing hour, from 6s to 1h. Defaults to 1h; shorter values are for rehearsals.
     pub(crate) hour: Option<At<DurationText>>,
+    /// A move that is made to save money must be forecast to save more than its full cost within this time, from 15min
+    /// to 320h. By default there is no such limit.
+    pub(crate) payback_window: Option<At<DurationText>>,
 }
 
 /// Instance prices and power use for the region with the same name.
@@ -50,6 +54,8 @@ pub(crate) struct WorkloadSpec {
     pub(crate) one_site: Option<At<bool>>,
     /// Bytes sent to the client per request.
     pub(crate) response: Option<At<SizeText>>,
+    /// Bytes sent between the zones of a region per request.
+    pub(crate) between_zones: Option<At<SizeText>>,
     /// Bytes sent through NAT per request.
     pub(crate) nat: Option<At<SizeText>>,
     /// Replication and copies to other providers go through the sender's NAT.
@@ -77,6 +83,9 @@ pub(crate) struct WorkloadSpec {
     pub(crate) rtt_max: Option<At<DurationText>>,
     /// Cost moves avoid splits with a longer mean round-trip time.
     pub(crate) rtt_mean_max: Option<At<DurationText>>,
+    /// The class leaves regions whose carbon intensity is higher, if other permitted regions can take its load.
+    /// Failovers ignore it.
+    pub(crate) carbon_ceiling: Option<At<CarbonText>>,
 }
 
 /// Spending limits per calendar month (UTC) for the service with the same name. A budget never blocks a safety move.
@@ -89,10 +98,14 @@ pub(crate) struct BudgetSpec {
     pub(crate) total: Option<At<MoneyText>>,
 }
 
-/// Prices other than instances for the provider with the same name. Each row overrides the built-in one.
+/// Prices other than instances for the provider or region with the same name. Each row overrides the built-in one, and
+/// a region's row overrides its provider's.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct TariffSpec {
+    /// Further regions that have these prices.
+    #[serde(default)]
+    pub(crate) also_for: Vec<At<String>>,
     /// The account's other monthly internet egress, in whole GB. Determines the starting price tier.
     pub(crate) base_volume: Option<At<SizeText>>,
     /// Price per GB sent to clients and other providers.
@@ -101,6 +114,11 @@ pub(crate) struct TariffSpec {
     pub(crate) same_area: Option<RowSpec>,
     /// Price per GB sent to the provider's regions in other areas.
     pub(crate) other_area: Option<RowSpec>,
+    /// Price per GB sent to particular regions, by name. It replaces `sameArea`, `otherArea`, `internet` and `nat` there.
+    #[serde(default)]
+    pub(crate) to_region: BTreeMap<String, RowSpec>,
+    /// Price per GB between two zones of a region: the sender's and the receiver's charges together.
+    pub(crate) between_zones: Option<RowSpec>,
     /// Price per GB through NAT.
     pub(crate) nat: Option<RowSpec>,
     /// Price per NAT gateway-hour.

@@ -1,8 +1,8 @@
 //! The `Fleet` document, a short form of several documents.
 
 use super::{
-    AreaSpec, At, ClientGroupSpec, ClusterSpec, Doc, PlacementSpec, ProviderSpec, Raw, RegionSpec, ServiceSpec,
-    VantageSpec,
+    AreaSpec, At, ClientGroupSpec, ClusterSpec, Doc, EconomicsSpec, PlacementSpec, ProviderSpec, Raw, RegionSpec,
+    ServiceSpec, VantageSpec,
 };
 use crate::diagnostic::Src;
 use schemars::JsonSchema;
@@ -29,6 +29,8 @@ pub(crate) struct FleetSpec {
     clusters: BTreeMap<String, At<ClusterSpec>>,
     /// Placement documents by name.
     placements: BTreeMap<String, At<PlacementSpec>>,
+    /// The `spec` of the Economics document.
+    economics: Option<At<EconomicsSpec>>,
 }
 
 impl FleetSpec {
@@ -45,6 +47,11 @@ impl FleetSpec {
         add(self.services, src, "services", &mut raw.services);
         add(self.clusters, src, "clusters", &mut raw.clusters);
         add(self.placements, src, "placements", &mut raw.placements);
+        raw.economics.extend(self.economics.map(|At { value: spec, line }| Doc {
+            src: entry(src, "economics"),
+            name: At { value: "economics".to_owned(), line },
+            spec,
+        }));
     }
 }
 

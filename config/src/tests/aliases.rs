@@ -27,7 +27,7 @@ fn both_spellings_together_are_refused() {
     for (spec, key, old) in KEY_ALIASES {
         let error = revision(spec, &[key, old]).unwrap_err();
         assert!(error.contains("duplicate") && error.contains(key), "{error}");
-        let later_key = if spec == "RulesSpec" { "policy.yaml:19:" } else { "prices.yaml:65:" };
+        let later_key = if spec == "RulesSpec" { "policy.yaml:19:" } else { "prices.yaml:66:" };
         assert!(error.contains(&format!("{later_key} spec.{old}: ")), "{error}");
     }
 }

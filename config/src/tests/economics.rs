@@ -2,7 +2,7 @@
 //! diff.
 
 use crate::{Diagnostics, EXAMPLE_PRICES, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
-use tidegate_domain::{GB, Millis, PicoDollars};
+use tidegate_domain::{GB, Millis, PicoDollars, RegionName};
 
 const OWN_TARIFF: &str = "---\napiVersion: tidegate/v1\nkind: Tariff\nname: aws\nspec:\n  \
     internet: { price: $0.04, tiers: [{ from: 1 TB, price: $0.03 }], source: contract, date: 2026-03-01 }\n";
@@ -20,7 +20,10 @@ fn example_revisions_are_stable() {
         assert_eq!(loaded.warnings, []);
         loaded.fleet.revision.to_string()
     };
-    assert_eq!([revision("payroll"), revision("payroll-priced")], ["eed4364bb840", "dbf0e1f93721"]);
+    assert_eq!([revision("payroll"), revision("payroll-priced")], ["eed4364bb840", "c1c1486ee0cc"]);
+    let released = EXAMPLE_PRICES.replace("2026-12.2", "2026-12").replace("paybackWindow", "# paybackWindow");
+    let loaded = load_documents([example_payroll(), vec![("prices.yaml".to_owned(), released)]].concat()).unwrap();
+    assert_eq!(loaded.fleet.revision.to_string(), "dbf0e1f93721");
 }
 
 #[test]
@@ -33,8 +36,23 @@ fn units_parse_and_fleet_tariffs_override_built_in_ones() {
     let tiers: Vec<_> = aws.internet.iter().map(|tier| format!("{} {}", tier.from_gb, tier.per_gb)).collect();
     assert_eq!(tiers, ["0 $0.04", "1024 $0.03"]);
     assert_eq!((aws.base_gb, aws.nat_per_gb), (100, PicoDollars(45_000_000_000)));
-    assert_eq!((loaded.tariffs.len(), loaded.tariffs[0].source.as_str()), (24, "contract"));
-    assert_eq!(loaded.tariffs[1..], shipped_tariffs()[1..]);
+    assert_eq!(loaded.tariffs[0].source, "contract");
+    assert_eq!(loaded.tariffs[1..27], shipped_tariffs()[1..27]);
+}
+
+#[test]
+fn regional_prices_override_the_providers_and_a_contract_overrides_both() {
+    let prices = |loaded: Loaded| {
+        let (fleet, region) = (&loaded.fleet, RegionName::new("aws/ap-southeast-1").unwrap());
+        let region = fleet.region(&region).unwrap();
+        let tariff = fleet.economics.as_ref().unwrap().tariff(fleet.provider_of(region), region).unwrap();
+        let internet = tariff.internet.iter().find(|tier| tier.per_gb > PicoDollars::ZERO).unwrap().per_gb;
+        format!("{internet} {} {} {}", tariff.other_area, tariff.nat_per_gb, tariff.between_zones.unwrap())
+    };
+    assert_eq!(prices(priced(OWN_TARIFF, "").unwrap()), "$0.12 $0.09 $0.0450 $0.02");
+    assert_eq!(prices(priced("", "").unwrap()), "$0.04 $0.09 $0.0450 $0.02");
+    let regional = OWN_TARIFF.replace("name: aws", "name: aws/ap-southeast-1").replace("$0.04", "$0.05");
+    assert_eq!(prices(priced(OWN_TARIFF, &format!("{OWN_TARIFF}{regional}")).unwrap()), "$0.05 $0.09 $0.0450 $0.02");
 }
 
 #[test]
@@ -64,6 +82,9 @@ fn every_key_changes_the_revision_and_is_one_line_of_the_diff() {
         ("8min", "8min\n  latencyPrice: $1", "latencyPrice"),
         ("8min", "8min\n  rttMax: 50ms", "rttMax"),
         ("8min", "8min\n  rttMeanMax: 50ms", "rttMeanMax"),
+        ("8min", "8min\n  betweenZones: 2 KB", "betweenZones"),
+        ("8min", "8min\n  carbonCeiling: 300 g/kWh", "carbonCeiling"),
+        ("Window: 4h", "Window: 5h", "paybackWindow"),
         ("$200", "$0", "Budget payroll moves"),
         ("$15000", "$300", "total"),
         ("1 TB", "2 TB", "Tariff aws internet"),
@@ -71,7 +92,9 @@ fn every_key_changes_the_revision_and_is_one_line_of_the_diff() {
         ("  internet:", "  dns: { price: $1, source: x, date: 2026-01-01 }\n  internet:", "dns: $0.40 -> $1.00"),
     ] {
         let change = compare(&old, &priced(from, to).unwrap().fleet);
-        assert!(!change.same && change.changes.len() == 1 && change.changes[0].contains(line), "{to}: {change}");
+        // Regional tariffs inherit their provider's rows.
+        let own: Vec<_> = change.changes.iter().filter(|line| !line.contains("Tariff aws/")).collect();
+        assert!(!change.same && own.len() == 1 && own[0].contains(line), "{to}: {change}");
     }
     assert!(compare(&old, &priced("2026-03-01", "2026-04-01").unwrap().fleet).same);
 }
@@ -81,10 +104,18 @@ fn invalid_values_are_reported_with_their_key() {
     let general = EXAMPLE_PRICES.split("---").next().unwrap();
     for (from, to, expected) in [
         (general, "", "requires a document of kind Economics"),
-        ("tariffs: 2026-12", "tariffs: latest", "prices.yaml:7: spec.tariffs: there is no built-in table `latest`"),
+        ("tariffs: 2026-12.2", "tariffs: latest", "prices.yaml:7: spec.tariffs: there is no built-in table `latest`"),
         ("$100", "$100\n  tick: 0s", "spec.tick"),
         ("$100", "$100\n  tick: 16min", "spec.tick"),
         ("$100", "$100\n  hour: 0s", "spec.hour"),
+        ("Window: 4h", "Window: 0s", "spec.paybackWindow: 0 ms is out of range"),
+        ("name: aws\n", "name: aws/ap-south-east-1\n", "did you mean `aws/ap-southeast-1`"),
+        ("  internet:", "  alsoFor: [aws/mars-1]\n  internet:", "spec.alsoFor"),
+        (
+            "  internet:",
+            "  toRegion: { gcp/mars: { price: $1, source: x, date: 2026-01-01 } }\n  internet:",
+            "spec.toRegion",
+        ),
         ("average-lifecycle", "market", "spec.carbonMethod"),
         ("name: aws/us-east-1", "name: aws/us-east-2", "did you mean `aws/us-east-1`"),
         ("name: aws/us-east-1", "name: outside/frankfurt", "vantage-only"),
@@ -107,7 +138,7 @@ fn invalid_values_are_reported_with_their_key() {
         assert!(errors.errors() == 1 && errors.to_string().contains(expected), "{to}: {errors}");
     }
     for (from, to, expected) in [
-        ("tariffs: 2026-12", "tariffs: none", "`azure` has no tariff"),
+        ("tariffs: 2026-12.2", "tariffs: none", "`azure` has no tariff"),
         (EXAMPLE_PRICES.split("---").nth(1).unwrap(), "\n", "`aws/eu-central-1` has no pool"),
         (", overlap: 10min", "", "a move costs nothing"),
         ("$100", "$100\n  hour: 1min", "rehearsal"),
@@ -115,4 +146,7 @@ fn invalid_values_are_reported_with_their_key() {
         let warnings = priced(from, to).unwrap().warnings;
         assert!(warnings.iter().any(|w| w.to_string().contains(expected)), "{to}: {warnings:?}");
     }
+    let old_edition = vec![("prices.yaml".to_owned(), EXAMPLE_PRICES.replace("2026-12.2", "2026-12"))];
+    let warnings = load_documents([example_payroll(), old_edition].concat()).unwrap().warnings;
+    assert!(warnings.len() == 1 && warnings[0].to_string().contains("`aws/ap-southeast-1`"), "{warnings:?}");
 }

@@ -193,6 +193,7 @@ impl Controller {
                 since: self.observed.cells.since,
                 agreeing: self.observed.cells.agreeing(state, self.schedule.cycled),
             }),
+            bundle: Arc::clone(&live.bundle),
             mask: Arc::clone(&live.mask),
             plan: self.decisions.published.clone(),
             generation: self.decisions.generation,
@@ -294,8 +295,8 @@ impl Controller {
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
         let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
         let (fleet, mask, state) = (&live.fleet, &live.mask, &self.current.state);
-        let input = CostInput { fleet, mask, state, view: &view, quotes: &[], now: now.mono };
-        Arc::make_mut(&mut self.observed.economy).tick(input, due, tick, now);
+        let input = CostInput { fleet, mask, state, view: &view, quotes: &[], policy: None, now: now.mono };
+        Arc::make_mut(&mut self.observed.economy).tick(input, &live.bundle, due, tick, now);
         self.schedule.mark_dirty();
     }
 
@@ -712,7 +713,7 @@ impl Controller {
         let canary_decision =
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
         self.rollouts.newest = rollout;
-        let (whole, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        let (whole, bundle, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
         if let Some((name, _)) = &self.cell.names {
             self.set_cell(Arc::new(CellState::load(
                 loaded.cell,
@@ -728,7 +729,7 @@ impl Controller {
         let unchanged = self.current.live.as_ref().is_some_and(|l| is_same(l) && l.mask == mask);
         if !unchanged {
             let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
-            self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, mask, gaps });
+            self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
         }
         let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
         let orphaned_drains =

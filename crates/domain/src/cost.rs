@@ -106,6 +106,15 @@ pub enum MoveBasis {
     Free,
     /// The current layout violates a limit of the class that can now be met again.
     Limits,
+    /// A region in use is above the class's carbon ceiling.
+    CarbonCeiling,
+}
+impl MoveBasis {
+    /// Whether the move is made to meet a limit, so that it need not save money.
+    #[must_use]
+    pub fn is_limit(self) -> bool {
+        matches!(self, Self::Limits | Self::CarbonCeiling)
+    }
 }
 
 /// The figures behind a move, whether or not it is made.
@@ -123,7 +132,7 @@ pub struct MoveEvidence {
     pub cost: PicoDollars,
     /// Forecast saving over `horizon`, before the cost of the move. May be negative.
     pub saving: PicoDollars,
-    /// The longer of four hours and the expected stay.
+    /// The payback window if there is one, or else the longer of four hours and the expected stay.
     pub horizon: Millis,
 }
 
@@ -147,6 +156,12 @@ pub enum StayReason {
     Stale(RegionIx),
     /// A freeze, a pause or another move blocks it, as described by the message.
     Held(String),
+    /// The move would not save its cost within the payback window.
+    Payback,
+    /// The economics policy denied the move, or failed, for this reason.
+    Vetoed(String),
+    /// This region is above the class's carbon ceiling, and no region below it can take the load.
+    AboveCeiling(RegionIx),
 }
 
 /// The cost decision for one split.

@@ -22,12 +22,14 @@ pub struct Economics {
     pub carbon_method: CarbonMethod,
     /// Sorted by region, at most one each. A region without a pool costs its `cost_per_million`.
     pub pools: Vec<InstancePool>,
-    /// Sorted by provider, at most one each. A provider without a tariff charges only for instances.
+    /// The providers' tariffs, then those of regions that differ. A region with neither charges only for instances.
     pub tariffs: Vec<Tariff>,
     /// Sorted by class, at most one each. A class without a workload is routed by rings and `cost_per_million`.
     pub workloads: Vec<Workload>,
     /// Sorted by service, at most one each.
     pub budgets: Vec<Budget>,
+    /// A move that is made to save money must be forecast to save more than it costs within this much price time.
+    pub payback_window: Option<Millis>,
 }
 
 impl Default for Economics {
@@ -41,6 +43,7 @@ impl Default for Economics {
             tariffs: Vec::new(),
             workloads: Vec::new(),
             budgets: Vec::new(),
+            payback_window: None,
         }
     }
 }
@@ -50,9 +53,10 @@ impl Economics {
     pub fn pool(&self, region: RegionIx) -> Option<&InstancePool> {
         self.pools.binary_search_by_key(&region, |p| p.region).ok().map(|at| &self.pools[at])
     }
+    /// The region's own tariff, or else its provider's.
     #[must_use]
-    pub fn tariff(&self, provider: ProviderIx) -> Option<&Tariff> {
-        self.tariffs.iter().find(|t| t.provider == provider)
+    pub fn tariff(&self, provider: ProviderIx, region: RegionIx) -> Option<&Tariff> {
+        self.tariffs.iter().rfind(|t| t.provider == provider && t.region.is_none_or(|own| own == region))
     }
     /// A class's resource usage, or `None` if the class is not cost-managed.
     #[must_use]
@@ -125,10 +129,12 @@ pub struct PriceTier {
     pub per_gb: PicoDollars,
 }
 
-/// A provider's charges other than for instances.
+/// The charges of a provider or of one of its regions, other than for instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tariff {
     pub provider: ProviderIx,
+    /// `None` covers the provider's regions that have no tariff of their own.
+    pub region: Option<RegionIx>,
     /// Egress to clients and other providers. Sorted by volume; the first tier starts at 0.
     pub internet: Vec<PriceTier>,
     /// GB per month that the cloud account sends apart from this fleet. Tier lookup starts from this volume.
@@ -137,6 +143,10 @@ pub struct Tariff {
     pub same_area: PicoDollars,
     /// Price per GB to the provider's own regions in other areas.
     pub other_area: PicoDollars,
+    /// Prices per GB to particular regions, which replace the other transfer prices. Sorted by region.
+    pub to_regions: Vec<(RegionIx, PicoDollars)>,
+    /// Price per GB between two zones of a region: the sender's and the receiver's charges together.
+    pub between_zones: Option<PicoDollars>,
     /// Price per GB through NAT.
     pub nat_per_gb: PicoDollars,
     /// Price per NAT gateway per hour.
@@ -184,6 +194,10 @@ pub struct Workload {
     pub rtt_max: Option<Millis>,
     /// Economic moves avoid layouts with a longer mean round-trip time.
     pub rtt_mean_max: Option<Millis>,
+    /// Bytes between the zones of a region, per request.
+    pub zone_bytes: u64,
+    /// Economic moves leave and avoid regions whose grid emits more milligrams of CO₂e per kWh.
+    pub carbon_ceiling: Option<u64>,
 }
 
 impl Workload {
@@ -207,6 +221,8 @@ impl Workload {
             latency_price: PicoDollars(0),
             rtt_max: None,
             rtt_mean_max: None,
+            zone_bytes: 0,
+            carbon_ceiling: None,
         }
     }
 }

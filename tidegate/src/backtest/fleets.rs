@@ -43,6 +43,9 @@ const COUNTRIES: &[(&str, &[&str])] = &[
     ("ZA", &["af-south-1", "africa-south1", "southafrica"]),
     ("IN", &["ap-south-1", "ap-south-2", "asia-south1", "asia-south2", "centralindia", "southindia", "westindia"]),
     ("SG", &["ap-southeast-1", "asia-southeast1", "southeastasia"]),
+    ("MY", &["ap-southeast-5", "malaysia"]),
+    ("TH", &["ap-southeast-7"]),
+    ("NZ", &["ap-southeast-6", "newzealand"]),
     ("ID", &["ap-southeast-3", "asia-southeast2", "indonesia"]),
     ("CN", &["cn-", "china"]),
     ("HK", &["ap-east-1", "asia-east2", "eastasia"]),
@@ -67,12 +70,13 @@ pub(crate) fn country(zone: &str) -> Jurisdiction {
 /// A region and the country that its name suggests, or `ZZ` if unknown.
 #[must_use]
 pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
+    let region = name(region);
     let begins = |start: &&str| {
         let digit = |c: char| c.is_ascii_digit();
-        region.strip_prefix(*start).is_some_and(|rest| !(start.ends_with(digit) && rest.starts_with(digit)))
+        region.as_str().strip_prefix(*start).is_some_and(|rest| !(start.ends_with(digit) && rest.starts_with(digit)))
     };
     let known = COUNTRIES.iter().find(|(_, starts)| starts.iter().any(begins));
-    (RegionName { provider: name(provider), region: name(region) }, country(known.map_or("ZZ", |found| found.0)))
+    (RegionName { provider: name(provider), region }, country(known.map_or("ZZ", |found| found.0)))
 }
 
 /// A note for each site whose country is unknown, since rules about its real country would not apply.
@@ -207,6 +211,9 @@ pub(crate) fn synthetic_world(zones: &[String], tick: Millis) -> Fleet {
         dns_per_million: from_dollars(0.4),
         address_hourly: from_dollars(0.005),
         snapshot_per_gb: from_dollars(0.05),
+        region: None,
+        to_regions: Vec::new(),
+        between_zones: None,
     };
     let workload = |class: usize| Workload {
         response_bytes: 4_096,

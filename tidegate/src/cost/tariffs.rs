@@ -16,8 +16,8 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
     let lines = rows.iter().map(|row| {
         let tiers: Vec<_> =
             row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
-        json!({"provider": row.provider, "item": row.item, "unit": row.unit, "tiers": tiers, "source": row.source,
-            "date": day(row), "unverified": row.unverified})
+        json!({"provider": row.provider, "region": row.region, "item": row.item, "unit": row.unit, "tiers": tiers,
+            "source": row.source, "date": day(row), "unverified": row.unverified})
     });
     show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": lines.collect::<Vec<_>>()}), |_| {
         if rows.is_empty() {
@@ -31,9 +31,10 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
             let prices = ui::lines(row.tiers.iter().map(tier));
             let dated = format!("{}, {} d ago", day(row), days(row));
             let source = format!("{}{}", if row.unverified { "UNVERIFIED " } else { "" }, row.source);
-            vec![row.provider.clone(), row.item.to_owned(), prices, row.unit.to_owned(), dated, source]
+            let location = row.region.as_ref().unwrap_or(&row.provider);
+            vec![location.clone(), row.item.clone(), prices, row.unit.to_owned(), dated, source]
         });
-        out!("{}", table(&["PROVIDER", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells));
+        out!("{}", table(&["WHERE", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells));
         let doubtful = rows.iter().filter(|row| row.unverified || days(row) > REVIEW_AFTER_DAYS).count();
         if doubtful > 0 {
             let advice = "declare your own prices in Tariff documents";

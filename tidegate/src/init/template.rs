@@ -1,5 +1,6 @@
 //! Writes the text of a first fleet.
 
+use tidegate_config::TARIFF_EDITION;
 use tidegate_domain::{Name, RegionName};
 
 const LINE_MAX: usize = 120;
@@ -78,6 +79,7 @@ impl Draft {
         lines.extend([
             "  clientGroups: # proxies by location; this one is placed in the first region's country".into(),
             format!("    edge: {{ area: main, jurisdiction: {edge} }}"),
+            format!("  economics: {{ tariffs: {TARIFF_EDITION}, paybackWindow: 4h }} # applies once you add prices"),
             "  services:".into(),
             format!("    {name}:"),
             format!("      listener: {{ name: public, address: 127.0.0.1, port: {listener} }}"),

@@ -76,6 +76,9 @@ pub(crate) fn outcome(decision: &CostDecision) -> &'static str {
         Some(StayReason::Budget(_)) => "budget",
         Some(StayReason::Stale(_)) => "stale",
         Some(StayReason::Held(_)) => "held",
+        Some(StayReason::Payback) => "payback",
+        Some(StayReason::Vetoed(_)) => "vetoed",
+        Some(StayReason::AboveCeiling(_)) => "carbon-ceiling",
     }
 }
 

@@ -5,6 +5,7 @@
 
 use crate::observe::names::NameIndex;
 use crate::observe::solver::solve;
+use crate::policy::{Bundle, EconomicsAnswer, EconomicsRule};
 use crate::protocol::input::Now;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tidegate_domain::{
     PicoDollars, Quote, ReadingRejection, RegionIx, Wall,
 };
 use tidegate_planner::cost;
-use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal};
+use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolicy};
 
 /// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -32,6 +33,8 @@ pub struct Economy {
     pub evaluation: CostEvaluation,
     /// The hourly cost of an instance in the regions whose prices were fresh at the last tick.
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
+    /// The economics policy's answers at the last tick.
+    pub policy_answers: Arc<Vec<EconomicsAnswer>>,
     /// Expiry of the eviction notice for each endpoint or host.
     pub notices: BTreeMap<String, Wall>,
     pub accepted: u64,
@@ -100,11 +103,14 @@ impl Economy {
         all
     }
 
-    /// Runs one cost evaluation, replacing the input's quotes with the ones stored here.
-    pub(crate) fn evaluate(&mut self, input: CostInput, tick: Millis) {
+    /// Runs one cost evaluation, with the quotes stored here and the bundle's economics rule.
+    pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
         let (previous, answers) = &*self.solved;
-        let input = CostInput { quotes: &self.quotes, ..input };
+        let rule = EconomicsRule::of(bundle);
+        let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
+        let input = CostInput { quotes: &self.quotes, policy, ..input };
         let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), answers, tick);
+        self.policy_answers = Arc::new(rule.map(EconomicsRule::into_answers).unwrap_or_default());
         let rounds = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
         let mut solved = (Vec::new(), Vec::new());
         for (problem, round) in result.problems.into_iter().zip(self.evaluations..) {
@@ -141,9 +147,9 @@ impl Economy {
     }
 
     /// Runs the evaluation that was due at `due`, and schedules the next.
-    pub(crate) fn tick(&mut self, input: CostInput, due: Mono, tick: Millis, now: Now) {
+    pub(crate) fn tick(&mut self, input: CostInput, bundle: &Bundle, due: Mono, tick: Millis, now: Now) {
         // Missed ticks are skipped, because their prices were never observed.
         self.next = if self.evaluations > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
-        self.evaluate(input, tick);
+        self.evaluate(input, bundle, tick);
     }
 }

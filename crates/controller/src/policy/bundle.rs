@@ -1,5 +1,6 @@
 //! Compiles a set of Rego files into a bundle: load-time validation, the bundle hash, and cached evaluation.
 
+use crate::policy::economics::ECONOMICS_RULE;
 use crate::policy::purity::{forbidden, too_deep};
 use crate::policy::recursion::recursive;
 use regorus::utils::limits::ExecutionTimerConfig;
@@ -26,6 +27,7 @@ const NESTING_MAX: usize = 12;
 pub(crate) const RULE: &str = "data.tidegate.residency.decision";
 /// The package that must declare it.
 const PACKAGE: &str = "data.tidegate.residency";
+const ECONOMICS_PACKAGE: &str = "data.tidegate.economics";
 
 /// Why a bundle was rejected. Retrying with the same files will not help.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -48,6 +50,8 @@ pub enum PolicyError {
     },
     #[error("no file declares `decision` in `package tidegate.residency`")]
     NoDecision,
+    #[error("the economics policy gives no answer; declare `decision` in `package tidegate.economics`")]
+    NoEconomicsDecision,
 }
 
 /// A compiled policy. Answers are cached by input hash for the bundle's lifetime. The default bundle has no rules, so
@@ -56,6 +60,8 @@ pub enum PolicyError {
 pub struct Bundle {
     hash: [u8; 32],
     files: Vec<(String, String)>,
+    /// Whether the files declare [`ECONOMICS_RULE`].
+    has_economics: bool,
     inner: Mutex<Inner>,
 }
 
@@ -86,15 +92,22 @@ impl Bundle {
     pub fn compile(mut files: Vec<(String, String)>) -> Result<Self, PolicyError> {
         files.sort();
         let (mut engine, packages) = engine(&files)?;
-        let declared = |((path, _), package): (&(String, String), &String)| {
-            package == PACKAGE && engine.has_declared_rule_rooted_at(path, "decision").unwrap_or(false)
+        let declares = |package: &str, rule: &str| {
+            let mut within = files.iter().zip(&packages).filter(|(_, own)| *own == package);
+            within.any(|((path, _), _)| engine.has_declared_rule_rooted_at(path, rule).unwrap_or(false))
         };
-        if !files.iter().zip(&packages).any(declared) {
+        if !declares(PACKAGE, "decision") {
             return Err(PolicyError::NoDecision);
+        }
+        let has_economics = declares(ECONOMICS_PACKAGE, "decision");
+        // Rules that are never evaluated would allow every move.
+        let is_intended = packages.iter().any(|own| own == ECONOMICS_PACKAGE) || declares("data.tidegate", "economics");
+        if is_intended && !has_economics {
+            return Err(PolicyError::NoEconomicsDecision);
         }
         engine.compile_with_entrypoint(&RULE.into()).map_err(|e| compile_error(&e.to_string()))?;
         let hash = hash(&files);
-        Ok(Self { hash, files, inner: Mutex::new(Inner { engine, cache: BTreeMap::new() }) })
+        Ok(Self { hash, files, has_economics, inner: Mutex::new(Inner { engine, cache: BTreeMap::new() }) })
     }
 
     /// SHA-256 over the sorted names and texts.
@@ -103,8 +116,20 @@ impl Bundle {
         self.hash
     }
 
-    pub(crate) fn files(&self) -> &[(String, String)] {
+    /// The sorted names and texts.
+    #[must_use]
+    pub fn files(&self) -> &[(String, String)] {
         &self.files
+    }
+
+    pub(crate) fn has_economics(&self) -> bool {
+        self.has_economics
+    }
+
+    /// Evaluates the economics rule. Its inputs rarely repeat, so its answers are not cached.
+    pub fn query_economics(&self, input: &str) -> Result<PolicyAnswer, String> {
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        evaluate(&mut inner.engine, ECONOMICS_RULE, input).map_err(|why| why.0)
     }
 
     /// Evaluates one JSON input, given with its hash.
@@ -114,7 +139,7 @@ impl Bundle {
         if let Some(answer) = inner.cache.get(&input_hash) {
             return PolicyEvaluation::Cached(answer.clone());
         }
-        match evaluate(&mut inner.engine, input) {
+        match evaluate(&mut inner.engine, RULE, input) {
             Ok(answer) => {
                 if inner.cache.len() >= CACHE_MAX {
                     inner.cache = inner.cache.split_off(&[0x80; 32]);
@@ -145,6 +170,13 @@ pub(crate) fn engine(files: &[(String, String)]) -> Result<(Engine, Vec<String>)
     });
     let mut packages = Vec::with_capacity(files.len());
     for (file, text) in files {
+        // The data document of an OPA bundle.
+        if file.ends_with("/data.json") {
+            let invalid = |message| PolicyError::Compile { file: file.clone(), line: 0, message };
+            engine.add_data_json(text).map_err(|e| invalid(e.to_string()))?;
+            packages.push(String::new());
+            continue;
+        }
         if let Some((line, name)) = forbidden(text) {
             return Err(PolicyError::Impure { file: file.clone(), line, name });
         }
@@ -192,14 +224,14 @@ pub(crate) fn compile_error(message: &str) -> PolicyError {
 #[error("{0}")]
 struct EvaluationError(String);
 
-fn evaluate(engine: &mut Engine, input: &str) -> Result<PolicyAnswer, EvaluationError> {
+fn evaluate(engine: &mut Engine, rule: &str, input: &str) -> Result<PolicyAnswer, EvaluationError> {
     engine.set_input_json(input).map_err(|e| EvaluationError(format!("the input was rejected: {e}")))?;
     let describe = |error: &str| match compile_error(error) {
         PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
         PolicyError::Compile { message, .. } => message,
         other => other.to_string(),
     };
-    answer(&engine.eval_rule(RULE.to_owned()).map_err(|e| EvaluationError(describe(&e.to_string())))?)
+    answer(&engine.eval_rule(rule.to_owned()).map_err(|e| EvaluationError(describe(&e.to_string())))?)
 }
 
 /// Parses an answer, which must be exactly `{"allow": bool, "reason": string}`, with a reason on a denial.

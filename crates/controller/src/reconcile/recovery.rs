@@ -2,6 +2,7 @@
 //!
 //! The committed plan is merged with this server's own observations, so that a new leader can decide immediately.
 
+use crate::policy::Bundle;
 use crate::protocol::input::{Candidate, Now};
 use crate::state::current::Current;
 use crate::state::decisions::{Decisions, LastDecision};
@@ -16,17 +17,17 @@ pub(crate) fn configuration(
     current: &mut Current,
     candidate: Candidate,
     stored: Option<BlobHash>,
-) -> (Arc<Fleet>, Arc<PolicyMask>) {
+) -> (Arc<Fleet>, Arc<Bundle>, Arc<PolicyMask>) {
     if let Some(live) = current.live.as_ref().filter(|_| stored.is_none() && !current.documents.is_empty()) {
         current.documents_stored = false;
-        return (Arc::clone(&live.whole), Arc::clone(&live.mask));
+        return (Arc::clone(&live.whole), Arc::clone(&live.bundle), Arc::clone(&live.mask));
     }
     let Candidate { fleet, bundle, sources } = candidate;
     let root = persist::root_of(&sources);
     current.documents_stored = root.is_some() && root == stored;
     current.documents = sources;
     let mask = Arc::new(bundle.mask(&fleet, None).mask);
-    (fleet, mask)
+    (fleet, bundle, mask)
 }
 
 /// Restores the newest decision. Returns the ID of the newest canary's decision, or 0.

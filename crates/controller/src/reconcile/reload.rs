@@ -53,8 +53,8 @@ pub(crate) fn request_reload(
     }
     let mask = Arc::new(outcome.mask);
     check_comparison(&command, live)?;
-    let ReloadCommand { candidate, yes_remove, accept_gap, changes, mode, dry_run, .. } = command;
-    let Candidate { fleet: whole, sources, .. } = candidate;
+    let ReloadCommand { candidate, yes_remove, accept_gap, changes, mode, dry_run, unattended, .. } = command;
+    let Candidate { fleet: whole, bundle, sources } = candidate;
     let fleet = own_part(&whole, cx.current.cell.as_deref());
     if fleet.revision == live.fleet.revision && mask == live.mask {
         // Released CLIs choose the exit code of a dry run by the words "hold already".
@@ -73,17 +73,20 @@ pub(crate) fn request_reload(
     changed.extend(other_sidecars.map(|(what, _)| ChangedItem { what, exercised_by: None }));
     let stranded = super::stranded::warnings(cx, live, &fleet, &mask, now);
     let gaps = tidegate_planner::gaps(&whole, &mask);
+    let lifted = crate::policy::lifted_denials((&live.whole, &live.mask), (&whole, &mask));
+    let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
+    if unattended {
+        check_unattended(live, &widens, &stranded, &gaps)?;
+    }
     if !gaps.is_empty() && !accept_gap {
         let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
         let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
         return Err(Denial { details: [stranded, gaps].concat(), ..Denial::new(DenialKind::Gap, why, remedy) });
     }
-    let lifted = crate::policy::lifted_denials((&live.whole, &live.mask), (&whole, &mask));
-    let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
     let changes = [widens.clone(), changes].concat();
     let row = new_rollout(cx, live, &fleet.revision, &sources, requester, (changes, edge), now)?;
     let config_change =
-        ConfigSwitch { live: ActiveConfig { fleet, whole, mask, gaps: Arc::new(gaps) }, documents: sources };
+        ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps: Arc::new(gaps) }, documents: sources };
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens.into_iter().chain(stranded));
@@ -104,6 +107,22 @@ pub(crate) fn request_reload(
     })
 }
 
+/// Refuses a change that needs an admin's review. A gap that the active configuration has was accepted before.
+fn check_unattended(
+    live: &ActiveConfig,
+    widens: &[String],
+    stranded: &[String],
+    gaps: &[String],
+) -> Result<(), Denial> {
+    let opened = gaps.iter().filter(|gap| !live.gaps.contains(gap)).map(|gap| format!("not protected: {gap}"));
+    let details: Vec<String> = widens.iter().chain(stranded).cloned().chain(opened).collect();
+    if details.is_empty() {
+        return Ok(());
+    }
+    let why = if widens.is_empty() { "it leaves a class unprotected" } else { "it widens residency" };
+    Err(Denial { details, ..Denial::new(DenialKind::Gap, why, "an admin must approve it") })
+}
+
 /// Whether the change from `live` to `new` must be committed in the global store.
 pub(crate) fn needs_head(live: &ActiveConfig, new: &Fleet) -> bool {
     !live.whole.cells.is_empty() || !new.cells.is_empty()
@@ -121,7 +140,7 @@ pub(super) fn committed_elsewhere(
     let (fleet, gaps) = (own_part(&whole, cx.current.cell.as_deref()), Arc::new(tidegate_planner::gaps(&whole, &mask)));
     let row = new_rollout(cx, live, &whole.revision, &sources, requester, Default::default(), now)?;
     let row = Rollout { why: "another cell committed it".to_owned(), ..row };
-    let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, mask, gaps }, documents: sources };
+    let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps }, documents: sources };
     Ok(ValidatedConfig { config_change, row, yes_remove: false, accept_gap: false })
 }
 
@@ -130,6 +149,10 @@ fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), 
     let (from, active) = (command.from, live.fleet.revision);
     if from != active {
         let why = format!("revision {active} was applied meanwhile; this one was compared with {from}");
+        return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
+    }
+    if command.from_policy.is_some_and(|policy| policy != live.mask.bundle) {
+        let why = "another policy was applied meanwhile";
         return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
     }
     if !command.removals.is_empty() && !command.yes_remove {

@@ -1,5 +1,6 @@
 //! The configuration, intents and planner state that are in effect.
 
+use crate::policy::Bundle;
 use crate::protocol::input::Now;
 use crate::state::intents::{self, Override};
 use crate::storage::outbox::Outbox;
@@ -16,6 +17,7 @@ pub(crate) struct ActiveConfig {
     pub(crate) fleet: Arc<Fleet>,
     /// The fleet as it is configured.
     pub(crate) whole: Arc<Fleet>,
+    pub(crate) bundle: Arc<Bundle>,
     pub(crate) mask: Arc<PolicyMask>,
     /// Descriptions of the failures for which no plan serves all demand.
     pub(crate) gaps: Arc<Vec<String>>,

@@ -58,6 +58,7 @@ pub struct Model {
     pub whole_fleet: Arc<Fleet>,
     /// `None` unless this server was given the name of a cell.
     pub cell: Option<CellSnapshot>,
+    pub bundle: Arc<crate::policy::Bundle>,
     pub mask: Arc<PolicyMask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,

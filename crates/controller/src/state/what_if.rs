@@ -112,7 +112,7 @@ impl Model {
         let tick = Millis(economics.hour.0 * (HORIZON.0 / Millis::HOUR.0) / steps).max(Millis(1));
         let mut moves = Vec::new();
         for step in 0..steps {
-            economy.evaluate(cost_input(&input, &[]), tick);
+            economy.evaluate(cost_input(&input, &[]), &self.bundle, tick);
             input.view.cost = economy.evaluation.clone();
             let output = tidegate_planner::simulate_cycle(&input, &lost);
             let continues =
@@ -215,7 +215,7 @@ impl Model {
 }
 
 fn cost_input<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
-    CostInput { fleet, mask, state, view, quotes, now: *now }
+    CostInput { fleet, mask, state, view, quotes, policy: None, now: *now }
 }
 
 fn cost_breakdowns(input: &CycleInput, economy: &Economy) -> Vec<CostBreakdown> {

@@ -4,9 +4,7 @@ use super::feasible::CostSubject;
 use super::model::CostModel;
 use super::moves::{distance, one_way, push_move};
 use crate::padding::padded;
-use tidegate_domain::{
-    CostAccount, CostDecision, CostTotals, Layout, Millis, MoveBasis, MoveHistory, PicoDollars, Weight,
-};
+use tidegate_domain::{CostAccount, CostDecision, CostTotals, Layout, Millis, MoveHistory, PicoDollars, Weight};
 
 /// Maximum number of multi-region layouts to keep. The least recently used one is dropped first.
 const MIXED_MAX: usize = 8;
@@ -103,7 +101,7 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
         return PicoDollars::ZERO;
     }
     let cost = one_way(model, old, new);
-    if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis == MoveBasis::Limits) {
+    if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis.is_limit()) {
         // The cost algorithm did not choose this move, and may have to undo it.
         totals.allowance += distance(model, old, new).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }

@@ -33,7 +33,7 @@ fn breakdown(evaluator: &CostContext, costs: &CostState, subject: &CostSubject) 
         moving: mean(subject, |from| model.moving(from, region)),
         rtt: evaluator.rtt(subject, region),
         max_share: match feasible.bars[region.at()] {
-            Some(BarReason::Ring(_)) => Bps::ZERO,
+            Some(bar) if bar.is_outranked() => Bps::ZERO,
             _ => feasible.max_share[region.at()],
         },
         barred: feasible.bars[region.at()].map(|bar| bar_message(evaluator, subject, region, bar)),
@@ -73,6 +73,13 @@ fn bar_message(evaluator: &CostContext, subject: &CostSubject, region: RegionIx,
         BarReason::Closed(split) => explain::economic_block_reason(cx, split, region),
         BarReason::Evicted | BarReason::Full => explain::full(cx, first, region),
         BarReason::Ring(ring) => Reason::FartherRing { ring },
+        BarReason::Carbon => {
+            let ceiling = grams(subject.model.workload.carbon_ceiling.unwrap_or_default());
+            return match evaluator.intensity(region) {
+                Some(mg) => format!("its grid emits {}, above the carbon ceiling of {ceiling}", grams(mg)),
+                None => format!("its carbon intensity is stale or missing, and the carbon ceiling is {ceiling}"),
+            };
+        }
         BarReason::Unmeasured => return "no prober near the clients has measured its round trip".to_owned(),
         BarReason::Slow(rtt) => {
             let limit = subject.model.workload.rtt_max.unwrap_or_default();
@@ -86,4 +93,9 @@ fn bar_message(evaluator: &CostContext, subject: &CostSubject, region: RegionIx,
         }
     };
     reason_message(&reason, cx.q.fleet)
+}
+
+fn grams(mg: u64) -> String {
+    let exact = format!("{}.{:03}", mg / 1_000, mg % 1_000);
+    format!("{} g/kWh", exact.trim_end_matches('0').trim_end_matches('.'))
 }

@@ -1,5 +1,5 @@
 //! Determines where an economic move may put load: regions that are permitted, healthy, near enough and have headroom.
-//! It checks whether prices are fresh, but never reads their values (I7).
+//! It checks whether prices are fresh, but never reads their values. A carbon ceiling only ranks these regions (I7).
 
 use super::CostContext;
 use super::moves::share;
@@ -27,7 +27,7 @@ pub struct LayoutProblem {
     pub hourly: Vec<PicoDollars>,
     /// By region: the maximum share.
     pub max_share: Vec<Bps>,
-    /// Constraints on provider shares, far rings and mean round-trip time.
+    /// Constraints on provider shares, far rings, carbon and mean round-trip time.
     pub limits: Vec<LinearConstraint>,
 }
 
@@ -50,7 +50,16 @@ pub(super) enum BarReason {
     Unmeasured,
     Slow(Millis),
     Ring(u16),
+    /// Its carbon intensity is above the ceiling or unknown, and other regions can carry the load.
+    Carbon,
     Full,
+}
+
+impl BarReason {
+    /// Whether the region could take load, but preferred regions can take all of it.
+    pub(super) fn is_outranked(self) -> bool {
+        matches!(self, Self::Ring(_) | Self::Carbon)
+    }
 }
 
 /// The unit of cost evaluation: one split, or all splits of a single-site class.
@@ -61,6 +70,21 @@ pub(super) struct CostSubject<'a> {
     pub(super) splits: Vec<usize>,
     pub(super) model: super::CostModel<'a>,
     pub(super) current: Vec<Weight>,
+}
+
+impl CostSubject<'_> {
+    /// The first region of `weights` that is known to be above the carbon ceiling.
+    pub(super) fn above_ceiling(&self, evaluator: &CostContext, weights: &[Weight]) -> Option<RegionIx> {
+        let ceiling = self.model.workload.carbon_ceiling?;
+        weights.iter().map(|w| w.region).find(|r| evaluator.intensity(*r).is_some_and(|mg| mg > ceiling))
+    }
+
+    /// An unknown intensity is a reason neither to enter a region nor to leave it.
+    fn avoids_for_carbon(&self, evaluator: &CostContext, region: RegionIx) -> bool {
+        let is_unused = || share(&self.current, region) == Bps::ZERO;
+        let is_above = |ceiling| evaluator.intensity(region).map_or_else(is_unused, |mg| mg > ceiling);
+        self.model.workload.carbon_ceiling.is_some_and(is_above)
+    }
 }
 
 /// The feasible set of one subject.
@@ -97,11 +121,12 @@ impl Feasible {
         if let Some(mean) = workload.rtt_mean_max {
             let coefficients = regions().map(|r| evaluator.rtt(subject, r).unwrap_or_default().0).collect();
             this.limits.push(LinearConstraint { coefficients, bound: mean.0.saturating_mul(10_000) });
-        } else if workload.rtt_max.is_none() {
-            let busiest = subject.splits.iter().rev().max_by_key(|s| cx.demand[**s]).copied().unwrap_or_default();
-            let rings: Vec<u16> = regions().map(|r| cx.ring(cx.group_of(busiest), r)).collect();
-            this.keep_near(&rings, &providers, bound);
         }
+        let by_ring = workload.rtt_mean_max.is_none() && workload.rtt_max.is_none();
+        let busiest = subject.splits.iter().rev().max_by_key(|s| cx.demand[**s]).copied().unwrap_or_default();
+        let ring = |region| if by_ring { cx.ring(cx.group_of(busiest), region) } else { 0 };
+        let ranks: Vec<_> = regions().map(|r| (subject.avoids_for_carbon(evaluator, r), ring(r))).collect();
+        this.fill_by_rank(&ranks, &providers, bound);
         this
     }
 
@@ -121,15 +146,19 @@ impl Feasible {
         total.min(10_000_u64.saturating_sub(reserved))
     }
 
-    /// Adds constraints so that only load that does not fit within a ring goes beyond it.
-    fn keep_near(&mut self, rings: &[u16], providers: &[usize], bound: u64) {
-        for ring in 0..rings.iter().copied().max().unwrap_or(0) {
-            let beyond = 10_000 - self.capacity(providers, bound, |r| rings[r] <= ring);
-            let coefficients = rings.iter().map(|r| u64::from(*r > ring)).collect();
+    /// Adds constraints so that only load that does not fit within a rank goes beyond it. A region's rank is whether it
+    /// is avoided for its carbon intensity, then its ring.
+    fn fill_by_rank(&mut self, ranks: &[(bool, u16)], providers: &[usize], bound: u64) {
+        let last = ranks.iter().copied().max().unwrap_or_default();
+        let farthest = ranks.iter().map(|(_, ring)| *ring).max().unwrap_or(0);
+        let all = [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| (is_avoided, ring)));
+        for rank in all.take_while(|rank| *rank < last) {
+            let beyond = 10_000 - self.capacity(providers, bound, |r| ranks[r] <= rank);
+            let coefficients = ranks.iter().map(|r| u64::from(*r > rank)).collect();
             self.limits.push(LinearConstraint { coefficients, bound: beyond });
             if beyond == 0 {
-                for (bar, far) in self.bars.iter_mut().zip(rings).filter(|(_, r)| **r > ring) {
-                    bar.get_or_insert(BarReason::Ring(*far));
+                for (bar, (is_avoided, ring)) in self.bars.iter_mut().zip(ranks).filter(|(_, r)| **r > rank) {
+                    bar.get_or_insert(if *is_avoided && !rank.0 { BarReason::Carbon } else { BarReason::Ring(*ring) });
                 }
                 return;
             }
@@ -151,7 +180,7 @@ impl Feasible {
 
     /// Returns `None` if the cheapest region can take everything, so that no solver is needed.
     pub(super) fn problem(self, subject: &CostSubject, hourly: impl Fn(usize) -> PicoDollars) -> Option<LayoutProblem> {
-        let open = |r: &usize| self.max_share[*r] > Bps::ZERO && !matches!(self.bars[*r], Some(BarReason::Ring(_)));
+        let open = |r: &usize| self.max_share[*r] > Bps::ZERO && !self.bars[*r].is_some_and(BarReason::is_outranked);
         let cheapest = (0..self.max_share.len()).filter(open).min_by_key(|r| hourly(*r))?;
         if *self.count.end() == 1 || self.admits(&[Weight { region: cheapest.into(), share: Bps::FULL }], Bps::ZERO) {
             return None;

@@ -13,6 +13,7 @@ mod model;
 mod moves;
 mod prices;
 mod tick;
+mod veto;
 mod work_function;
 
 pub use feasible::{LayoutProblem, LayoutProposal, LinearConstraint};
@@ -21,6 +22,7 @@ pub use moves::FLAP_WINDOW;
 
 pub use breakdown::breakdowns;
 pub use prices::{InstancePrice, accept_reading};
+pub use veto::{MovePolicy, ProposedMove, RegionFacts};
 
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
 use crate::health::{self, HealthAssessment};
@@ -44,6 +46,8 @@ pub struct CostInput<'a> {
     pub view: &'a Observations,
     /// Indexed by region. May be shorter than the region list.
     pub quotes: &'a [Quote],
+    /// Is asked before each economic move.
+    pub policy: Option<&'a dyn MovePolicy>,
     pub now: Mono,
 }
 
@@ -79,13 +83,15 @@ struct CostContext<'a> {
     prices: Vec<Option<InstancePrice>>,
     /// By region: the part of its limit that is reserved as a buffer against evictions.
     spare: Vec<Load>,
+    quotes: &'a [Quote],
+    policy: Option<&'a dyn MovePolicy>,
     /// Group × region.
     rtts: Vec<Option<Millis>>,
 }
 
 impl<'a> CostContext<'a> {
     fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
-        let CostInput { fleet, mask, state, view, quotes, now } = *input;
+        let CostInput { fleet, mask, state, view, quotes, policy, now } = *input;
         let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
         let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
@@ -101,7 +107,8 @@ impl<'a> CostContext<'a> {
             spare[at] = cx.limit[at] * beyond / (10_000 + beyond);
         }
         let rtts = (0..cx.groups).flat_map(|group| round_trips(input, group.into())).collect();
-        work(&mut CostContext { cx: &cx, economics, ledger: ledger::of_active_plan(&cx).0, prices, spare, rtts })
+        let ledger = ledger::of_active_plan(&cx).0;
+        work(&mut CostContext { cx: &cx, economics, ledger, prices, spare, quotes, policy, rtts })
     }
 
     fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
@@ -135,6 +142,14 @@ impl<'a> CostContext<'a> {
 
     fn fresh_until(&self, region: RegionIx) -> Wall {
         self.prices[region.at()].map_or(Wall(i64::MAX), |p| p.until)
+    }
+
+    /// Milligrams of CO₂e per kWh: the feed's value, or the pool's until a feed reports. `None` if it is stale.
+    fn intensity(&self, region: RegionIx) -> Option<u64> {
+        match self.quotes.get(region.at()).and_then(|quote| quote.carbon) {
+            Some(read) => (read.fresh_until > self.cx.q.view.wall).then_some(read.value),
+            None => self.economics.pool(region)?.carbon,
+        }
     }
 
     /// The mean round-trip time over the subject's requests.

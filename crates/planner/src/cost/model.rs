@@ -47,6 +47,8 @@ impl CostModel<'_> {
         terms[CostTerm::Egress] = self
             .prorate(tiered(tariff, bytes(self.class_demand, workload.response_bytes).saturating_mul(MONTH)))
             .mul_div(1, MONTH);
+        let between_zones = tariff.between_zones.unwrap_or_default();
+        terms[CostTerm::Egress] += between_zones.mul_div(bytes(self.demand, workload.zone_bytes), GB);
         terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(workload.dns_share));
         terms[CostTerm::Snapshots] = self.prorate(tariff.snapshot_per_gb.mul_div(workload.volume, GB * MONTH));
         let gateway = tariff.nat_hourly.mul_div(u64::from(workload.behind_nat || workload.nat_bytes > 0), 1);
@@ -112,14 +114,20 @@ impl CostModel<'_> {
         price.mul_div(self.demand.0.saturating_mul(36), 10_000_000)
     }
     fn tariff(&self, region: RegionIx) -> Option<&Tariff> {
-        self.economics.tariff(self.fleet.provider_of(region))
+        self.economics.tariff(self.fleet.provider_of(region), region)
     }
-    /// Egress and NAT cost of sending `bytes` in a month. The sender pays; another provider counts as the internet.
+    /// Egress and NAT cost of sending `bytes` in a month. The sender pays; another provider counts as the internet,
+    /// and the same region as another zone.
     fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
-        let Some(tariff) = self.tariff(from).filter(|_| from != to) else { return Default::default() };
+        let Some(tariff) = self.tariff(from) else { return Default::default() };
         let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
-        if a.provider == b.provider {
-            let per_gb = if a.area == b.area { tariff.same_area } else { tariff.other_area };
+        let per_gb = match tariff.to_regions.iter().find(|(region, _)| *region == to) {
+            _ if from == to => Some(tariff.between_zones.unwrap_or_default()),
+            Some((_, price)) => Some(*price),
+            None if a.provider != b.provider => None,
+            None => Some(if a.area == b.area { tariff.same_area } else { tariff.other_area }),
+        };
+        if let Some(per_gb) = per_gb {
             return (self.prorate(per_gb.mul_div(bytes, GB)), PicoDollars::ZERO);
         }
         let nat = tariff.nat_per_gb.mul_div(if self.workload.behind_nat { bytes } else { 0 }, GB);

@@ -5,6 +5,7 @@ use super::feasible::{BarReason, CostSubject, Feasible, LayoutProposal};
 use super::forecast::{self, SCALE, SpotForecast};
 use super::model::TONNE;
 use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
+use super::veto::veto;
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
 use super::{CostContext, CostModel, CostOutput};
 use crate::context::{LocationStatus, SplitMode};
@@ -13,6 +14,7 @@ use crate::ledger::{pinned, weights};
 use crate::pace::{paused, step_blocker};
 use crate::previous::{is_displaced, is_ramping};
 use crate::why::reason_message;
+use std::borrow::Cow;
 use tidegate_domain::{
     Bps, CostAccount, CostDecision, CostState, CostTerm, Layout, MilliRps, Millis, MonthlySpend, MoveBasis, MoveKind,
     PicoDollars, Reason, RegionIx, StayReason, Wall, Weight,
@@ -201,17 +203,25 @@ impl CostTick<'_> {
         let margin = cx.q.fleet.rules.economic_margin;
         let tasks = self.layout_ticks(evaluator, subject, account, &feasible, &rates);
         let moves = MoveCosts::of(&subject.model, &account.layouts);
-        let violates_limits = !feasible.admits(&subject.current, margin);
-        let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
+        let above_ceiling = subject.above_ceiling(evaluator, &subject.current);
+        let limit = above_ceiling.map_or(MoveBasis::Limits, |_| MoveBasis::CarbonCeiling);
+        let violated = (!feasible.admits(&subject.current, margin)).then_some(limit);
+        let payback_window = evaluator.economics.payback_window;
+        let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violated, payback_window };
+        let (open_tasks, refused) = without_refused(evaluator, subject, account, &round);
+        let round = AccountTick { tasks: &open_tasks, ..round };
         round.record(account);
         let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
         // Whether a rule, rather than the algorithm's own choice, keeps the layout unchanged for this tick.
         let mut held = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             decision = running.clone();
-        } else if let Some(BestMove { to, evidence, stay }) = round.choose(account) {
+        } else if let Some(BestMove { to, evidence, stay }) =
+            round.choose(account).filter(|choice| choice.stay.is_none() || refused.is_none()).or(refused)
+        {
             let resumed = || self.resumes(evaluator, subject, account, to);
             let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
+            let stay = stay.or_else(|| veto(evaluator, subject, &account.layouts[to].weights, evidence));
             match stay {
                 None => {
                     (held, account.rebate, spent.moves) =
@@ -223,6 +233,9 @@ impl CostTick<'_> {
             }
             decision =
                 CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
+        }
+        if let Some(region) = above_ceiling.filter(|_| decision.stay == Some(StayReason::Best)) {
+            decision.stay = Some(StayReason::AboveCeiling(region));
         }
         if account.tracking && held {
             account.totals.allowance += saving(account.active, account.shadow).max(PicoDollars::ZERO);
@@ -296,10 +309,32 @@ impl CostTick<'_> {
     }
 }
 
+/// Suspends the layouts that the payback window or the policy keeps refusing, so that the next best one can gather
+/// evidence. Also returns the refused move that would save most.
+fn without_refused<'a>(
+    evaluator: &CostContext,
+    subject: &CostSubject,
+    account: &CostAccount,
+    round: &AccountTick<'a>,
+) -> (Cow<'a, [LayoutTick]>, Option<BestMove>) {
+    let mut tasks = Cow::Borrowed(round.tasks);
+    if round.payback_window.is_none() && evaluator.policy.is_none() {
+        return (tasks, None);
+    }
+    let refused = round.overdue_moves(account).into_iter().filter_map(|BestMove { to, evidence, stay }| {
+        let stay = stay.or_else(|| veto(evaluator, subject, &account.layouts[to].weights, evidence))?;
+        tasks.to_mut()[to] = LayoutTick { suspended: true, ..LayoutTick::default() };
+        Some(BestMove { to, evidence, stay: Some(stay) })
+    });
+    let best = refused.max_by_key(|refused| refused.evidence.saving);
+    (tasks, best)
+}
+
 /// Indexed by region. Zero where the subject has no load and may not have any.
 fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) -> Vec<HourlyRate> {
     let rate = |region: RegionIx| {
-        let barred = matches!(feasible.bars[region.at()], Some(BarReason::Closed(_) | BarReason::Ring(_)));
+        let barred =
+            feasible.bars[region.at()].is_some_and(|bar| matches!(bar, BarReason::Closed(_)) || bar.is_outranked());
         if barred && share(&subject.current, region) == Bps::ZERO {
             return HourlyRate::default();
         }

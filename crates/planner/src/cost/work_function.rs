@@ -29,7 +29,7 @@ const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 pub(super) struct LayoutTick {
     /// It is feasible, or is the active layout.
     pub(super) feasible: bool,
-    /// It recently became infeasible although nothing there has failed, so its regret is frozen rather than dropped.
+    /// It is excluded although nothing there has failed, so its regret is frozen rather than dropped.
     pub(super) suspended: bool,
     /// The cost of the tick.
     pub(super) cost: PicoDollars,
@@ -48,7 +48,7 @@ pub(super) struct BestMove {
 }
 
 /// One tick of one account.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct AccountTick<'a> {
     /// Indexed by layout.
     pub(super) tasks: &'a [LayoutTick],
@@ -56,8 +56,9 @@ pub(super) struct AccountTick<'a> {
     pub(super) now: Millis,
     /// The margin by which a free move must be cheaper.
     pub(super) margin: Bps,
-    /// The active layout violates a limit of the class.
-    pub(super) violates_limits: bool,
+    /// The kind of limit that the active layout violates, if any.
+    pub(super) violated: Option<MoveBasis>,
+    pub(super) payback_window: Option<Millis>,
 }
 
 impl AccountTick<'_> {
@@ -115,28 +116,53 @@ impl AccountTick<'_> {
         (0..self.tasks.len()).filter(move |k| *k != than && self.tasks[*k].feasible)
     }
 
+    /// The moves that would keep every other move from gathering evidence, if they were refused tick after tick: those
+    /// to cheaper layouts whose regret has reached its cap, or all moves if a limit is violated.
+    pub(super) fn overdue_moves(&self, account: &CostAccount) -> Vec<BestMove> {
+        let at = account.active;
+        let is_capped =
+            |to: usize| account.layouts[at].work - account.layouts[to].work >= padded(self.moves.cost(at, to));
+        let is_overdue =
+            |to: &usize| self.violated.is_some() || (self.tasks[*to].cost < self.tasks[at].cost && is_capped(*to));
+        let overdue = self.others(at).filter(is_overdue).map(|to| {
+            let choice = self.evaluate_move(account, to, PicoDollars::ZERO).0;
+            self.with_saving(at, BestMove { stay: self.payback(at, &choice), ..choice })
+        });
+        overdue.collect()
+    }
+
     /// Returns `None` if there is no other feasible layout.
     pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
         let (at, layouts) = (account.active, &account.layouts);
         let ahead = self.potential();
         // The optimum passes through some layout now, so it has at least as many flaps as the one with the fewest.
         let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
-        let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && !self.violates_limits;
+        let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && self.violated.is_none();
         let evaluated = self.others(at).map(|to| {
             let (mut choice, rank) = self.evaluate_move(account, to, ahead[at] - ahead[to]);
             let pays = choice.stay.is_none();
             let left = || flap_time_left(&account.history, &layouts[at].weights, &layouts[to].weights, self.now);
-            if pays && flap_budget_spent {
-                choice.stay = left().map(StayReason::ReturnBudget);
+            if pays {
+                let flap = || flap_budget_spent.then(left).flatten().map(StayReason::ReturnBudget);
+                choice.stay = self.payback(at, &choice).or_else(flap);
             }
             // A single-site ramp that lost its decision also violates a limit. It continues even if going back is
             // shorter.
-            let back = self.violates_limits && left().is_some();
+            let back = self.violated.is_some() && left().is_some();
             ((choice.stay.is_some(), !pays, choice.stay == Some(StayReason::Best), back, Reverse(rank)), choice)
         });
-        let mut choice = evaluated.min_by_key(|(key, _)| *key)?.1;
-        (choice.evidence.saving, choice.evidence.horizon) = self.saving(at, choice.to);
-        Some(choice)
+        Some(self.with_saving(at, evaluated.min_by_key(|(key, _)| *key)?.1))
+    }
+
+    /// The reason to stay, if the move fails the payback test.
+    fn payback(&self, from: usize, choice: &BestMove) -> Option<StayReason> {
+        let window = self.payback_window.filter(|_| self.violated.is_none())?;
+        (self.saving_within(from, choice.to, window) <= choice.evidence.cost).then_some(StayReason::Payback)
+    }
+
+    fn with_saving(&self, from: usize, mut choice: BestMove) -> BestMove {
+        (choice.evidence.saving, choice.evidence.horizon) = self.saving(from, choice.to);
+        choice
     }
 
     /// Evaluates and ranks one move, ignoring the flap budget. `advised` is its forecast advantage.
@@ -148,8 +174,8 @@ impl AccountTick<'_> {
         let spot_penalty = |task: &LayoutTick| unit.share(task.unavailable).mul_div(UNAVAILABLE, 100);
         let score = regret + PicoDollars(advised.0 >> 1) + spot_penalty(here) - spot_penalty(there);
         let enough = unit.mul_div(EVIDENCE, 100);
-        let (basis, accumulated, required) = if self.violates_limits {
-            (MoveBasis::Limits, PicoDollars::ZERO, PicoDollars::ZERO)
+        let (basis, accumulated, required) = if let Some(limit) = self.violated {
+            (limit, PicoDollars::ZERO, PicoDollars::ZERO)
         } else if cost == PicoDollars::ZERO {
             (MoveBasis::Free, here.cost - there.cost, here.cost.share(self.margin).max(PicoDollars(1)))
         } else if account.tracking {
@@ -165,14 +191,16 @@ impl AccountTick<'_> {
                 Some(StayReason::Best)
             }
             _ if accumulated < required => Some(StayReason::Evidence),
-            MoveBasis::Limits | MoveBasis::Free => None,
+            MoveBasis::Limits | MoveBasis::CarbonCeiling | MoveBasis::Free => None,
             MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => {
                 Some(unit.mul_div(REGRET, 100)).filter(|least| regret < *least).map(StayReason::Regret)
             }
         };
         let rank = match basis {
             MoveBasis::Free | MoveBasis::RegretLimit => accumulated,
-            MoveBasis::Limits => (here.expected[0] - there.expected[0]).mul_div(HORIZON.0, 4) - cost,
+            MoveBasis::Limits | MoveBasis::CarbonCeiling => {
+                (here.expected[0] - there.expected[0]).mul_div(HORIZON.0, 4) - cost
+            }
             MoveBasis::Forecast | MoveBasis::Overflow => score - enough,
         };
         let evidence =
@@ -193,8 +221,22 @@ impl AccountTick<'_> {
         ahead
     }
 
-    /// The forecast saving over four hours, extended for as long as `to` is expected to be cheaper.
+    fn saving_within(&self, from: usize, to: usize, window: Millis) -> PicoDollars {
+        let mut left = window.0;
+        let each = QUARTERS.into_iter().enumerate().map(|(interval, quarters)| {
+            let span = left.min(quarters * Millis::HOUR.0 / 4);
+            left -= span;
+            (self.tasks[from].expected[interval] - self.tasks[to].expected[interval]).over(Millis(span))
+        });
+        each.sum()
+    }
+
+    /// The forecast saving within the payback window. Without one, it covers four hours, extended for as long as `to`
+    /// is expected to be cheaper.
     fn saving(&self, from: usize, to: usize) -> (PicoDollars, Millis) {
+        if let Some(window) = self.payback_window {
+            return (self.saving_within(from, to, window), window);
+        }
         let (mut saving, mut stay) = (PicoDollars::ZERO, 0);
         for (interval, quarters) in QUARTERS.into_iter().enumerate() {
             let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];

@@ -104,14 +104,17 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
         MoveBasis::Forecast => (e.accumulated >= e.cost.mul_div(115, 100), e.regret >= e.cost.mul_div(45, 100)),
         MoveBasis::Overflow | MoveBasis::RegretLimit => (e.accumulated >= e.cost, e.regret >= e.cost.mul_div(45, 100)),
         MoveBasis::Free => (e.accumulated.0 > 0, e.cost.0 == 0),
-        MoveBasis::Limits => (true, true),
+        MoveBasis::Limits | MoveBasis::CarbonCeiling => (true, true),
     };
+    let window = lint.fleet.economics.as_ref().and_then(|economics| economics.payback_window);
+    let pays_back = e.basis.is_limit() || window.is_none_or(|window| e.horizon <= window && e.saving > e.cost);
     let goal_share = |r: RegionIx| decision.goal.iter().find(|w| w.region == r).map_or(Bps::ZERO, |w| w.share);
     let beyond = |r: RegionIx| demand_share(Some(s), r) > u32::from(old.share(r).max(goal_share(r)).get());
     let violations = [
         (decision.until <= view.wall, "an economic move on stale figures"),
         (!enough, "an economic move whose evidence does not cover its cost"),
         (!has_regret, "an economic move without past regret"),
+        (!pays_back, "an economic move that does not save its cost within the payback window"),
         (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond the goal of its cost decision"),
     ];
     violations.into_iter().find(|(violated, _)| *violated).map(|(_, message)| message)

@@ -1,6 +1,6 @@
 //! Formats a cost decision as a message, with the figures behind it.
 
-use tidegate_domain::{Bps, CostDecision, Fleet, Millis, MoveBasis, MoveEvidence, StayReason, Weight};
+use tidegate_domain::{Bps, CostDecision, Fleet, Millis, MoveBasis, MoveEvidence, PicoDollars, StayReason, Weight};
 
 /// Describes a layout: `azure/westeurope`, or `aws/eu-central-1 60 % and gcp/europe-west4 40 %`.
 #[must_use]
@@ -23,15 +23,16 @@ pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
             let name = &fleet.regions[region.at()].name;
             return format!("feed data for {name} is stale or missing: no economic moves until the feed responds");
         }
-        (Some(StayReason::Best), _) | (_, None) => return "no feasible layout is cheaper".to_owned(),
-        (None, Some(e)) => {
-            let why = match e.basis {
-                MoveBasis::Limits => "there, the class is within its limits again".to_owned(),
-                MoveBasis::Free => format!("it saves at least the required {margin}"),
-                MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => evidence_message(e),
-            };
-            return format!("moving to {to}: {why}; {}", outlook(e));
+        (Some(StayReason::AboveCeiling(region)), _) => {
+            let name = &fleet.regions[region.at()].name;
+            return format!("{name} is above the carbon ceiling, but no region below it can take the load");
         }
+        (Some(StayReason::Best), _) | (_, None) => return "no feasible layout is cheaper".to_owned(),
+        (None, Some(e)) => return format!("moving to {to}: {}; {}", cause(e, margin), outlook(e)),
+        (Some(StayReason::Payback), Some(e)) => {
+            (format!("it would not pay for itself within the payback window of {}", duration(e.horizon)), e)
+        }
+        (Some(StayReason::Vetoed(reason)), Some(e)) => (format!("the economics policy vetoes it: {reason}"), e),
         (Some(StayReason::Evidence), Some(e)) if e.basis == MoveBasis::Free => {
             (format!("it saves less than the required {margin}"), e)
         }
@@ -53,8 +54,37 @@ pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
     format!("not moving to {to} yet: {why}; {}", outlook(evidence))
 }
 
-fn outlook(MoveEvidence { cost, saving, horizon, .. }: &MoveEvidence) -> String {
-    format!("the move costs {cost} and is forecast to save {saving} in {horizon}")
+fn cause(evidence: &MoveEvidence, margin: Bps) -> String {
+    match evidence.basis {
+        MoveBasis::Limits => "there, the class is within its limits again".to_owned(),
+        MoveBasis::CarbonCeiling => "a region in use is above the carbon ceiling".to_owned(),
+        MoveBasis::Free => format!("it saves at least the required {margin}"),
+        MoveBasis::Forecast | MoveBasis::Overflow => "it has been cheaper there for long enough".to_owned(),
+        MoveBasis::RegretLimit => evidence_message(evidence),
+    }
+}
+
+fn outlook(&MoveEvidence { cost, saving, horizon, .. }: &MoveEvidence) -> String {
+    let (hourly, within) = (saving.mul_div(Millis::HOUR.0, horizon.0.max(1)), duration(horizon));
+    if saving < PicoDollars::ZERO {
+        return format!("the move costs {cost} and is forecast to add {} an hour", PicoDollars::ZERO - hourly);
+    }
+    let forecast = format!("the move costs {cost} and is forecast to save {hourly} an hour ({saving} in {within})");
+    if cost == PicoDollars::ZERO || hourly == PicoDollars::ZERO {
+        return forecast;
+    }
+    let payback = u64::try_from(cost.0.saturating_mul(Millis::HOUR.0.into()) / hourly.0).unwrap_or(u64::MAX);
+    format!("{forecast}, so it pays for itself after {}", duration(Millis(payback)))
+}
+
+/// Rounds up to minutes: `12 min`, `4 h`, `4 h 10 min`.
+fn duration(span: Millis) -> String {
+    let minutes = span.0.div_ceil(60_000);
+    match (minutes / 60, minutes % 60) {
+        (0, minutes) => format!("{minutes} min"),
+        (hours, 0) | (hours @ 24.., _) => format!("{hours} h"),
+        (hours, minutes) => format!("{hours} h {minutes} min"),
+    }
 }
 
 /// Compares the evidence for a move with its threshold.
@@ -64,7 +94,9 @@ fn evidence_message(MoveEvidence { basis, accumulated, required, .. }: &MoveEvid
         MoveBasis::RegretLimit => {
             format!("forecasts are ignored after costing too much; losses count for {accumulated}")
         }
-        MoveBasis::Overflow | MoveBasis::Limits | MoveBasis::Free => format!("staying has cost {accumulated} extra"),
+        MoveBasis::Overflow | MoveBasis::Limits | MoveBasis::CarbonCeiling | MoveBasis::Free => {
+            format!("staying has cost {accumulated} extra")
+        }
     };
     // Both amounts are rounded, and too little must not look like enough.
     let looks_equal = accumulated < required && accumulated.to_string() == required.to_string();

@@ -23,13 +23,15 @@ record! {
 }
 
 mirror! {
-    Economics => w::Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets }
+    Economics => w::Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets,
+        payback_window }
     InstancePool => w::InstancePool { region, list_price, spot_share, spare, watts, carbon }
     PriceTier => w::PriceTier { from_gb, per_gb }
     Tariff => w::Tariff { provider, internet, base_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million,
-        address_hourly, snapshot_per_gb }
+        address_hourly, snapshot_per_gb, region, to_regions, between_zones }
     Workload => w::Workload { class, per_instance, single_site, response_bytes, nat_bytes, behind_nat, dns_share,
-        addresses, volume, replication_bytes, replicas, replication_cpu, overlap, latency_price, rtt_max, rtt_mean_max }
+        addresses, volume, replication_bytes, replicas, replication_cpu, overlap, latency_price, rtt_max, rtt_mean_max,
+        zone_bytes, carbon_ceiling }
     Budget => w::Budget { service, moves, total }
     MoveEvidence => w::MoveEvidence { basis, accumulated, required, regret, cost, saving, horizon }
     CostDecision => w::CostDecision { class, group, goal, evidence, stay, until }
@@ -67,6 +69,9 @@ impl Wire<w::StayReason> for StayReason {
             Self::Budget(left) => Kind::Budget(left.to_wire()),
             Self::Stale(region) => Kind::Stale(region.to_wire()),
             Self::Held(message) => Kind::Held(message.clone()),
+            Self::Payback => Kind::Payback(w::Nothing {}),
+            Self::Vetoed(reason) => Kind::Vetoed(reason.clone()),
+            Self::AboveCeiling(region) => Kind::AboveCeiling(region.to_wire()),
         };
         w::StayReason { kind: Some(kind) }
     }
@@ -81,6 +86,9 @@ impl Wire<w::StayReason> for StayReason {
             Kind::Budget(left) => Self::Budget(parse("StayReason.budget", left)?),
             Kind::Stale(region) => Self::Stale(parse("StayReason.region", region)?),
             Kind::Held(message) => Self::Held(message),
+            Kind::Payback(w::Nothing {}) => Self::Payback,
+            Kind::Vetoed(reason) => Self::Vetoed(reason),
+            Kind::AboveCeiling(region) => Self::AboveCeiling(parse("StayReason.region", region)?),
         })
     }
 }

@@ -68,7 +68,7 @@ enums! {
     Health { Healthy, Degraded, Down, Unknown }
     MoveKind { Safety, Voluntary, Economic }
     VoteKind { Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath, Isolated }
-    MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits }
+    MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits, CarbonCeiling }
     CarbonMethod { AverageLifecycle, AverageDirect, Marginal }
     RampPhase { Settling, Held }
     UpstreamProtocol { Http1, Http2 }

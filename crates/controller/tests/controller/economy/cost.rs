@@ -5,7 +5,7 @@ use crate::economy::support::rps;
 use tidegate_domain::*;
 use tidegate_planner::cost::CostModel;
 
-fn stateful_fleet() -> Fleet {
+pub(super) fn stateful_fleet() -> Fleet {
     let mills = |n| PicoDollars::DOLLAR.mul_div(n, 1_000);
     let tariff = |provider| Tariff {
         provider: ProviderIx(provider),
@@ -18,6 +18,9 @@ fn stateful_fleet() -> Fleet {
         dns_per_million: mills(400),
         address_hourly: mills(5),
         snapshot_per_gb: mills(73),
+        region: None,
+        to_regions: Vec::new(),
+        between_zones: None,
     };
     let mut fleet = fleet(1);
     let e = economics_mut(&mut fleet);

@@ -88,13 +88,21 @@ pub(crate) struct EconomyFixture {
     pub(crate) plans: Vec<Arc<Plan>>,
     /// The last decision's input.
     pub(crate) input: Option<CycleInput>,
+    /// The reasons to stay in every recorded input.
+    pub(crate) recorded_stays: Vec<StayReason>,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
 }
 
 impl EconomyFixture {
     pub(crate) fn new(fleet: Fleet, spot: [u64; 4]) -> Self {
+        Self::with_policy(fleet, spot, None)
+    }
+    pub(crate) fn with_policy(fleet: Fleet, spot: [u64; 4], economics: Option<&str>) -> Self {
         let fleet = Arc::new(fleet);
-        let policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
+        let mut policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
+        policy.extend(
+            economics.map(|rules| ("economics.rego".to_owned(), format!("package tidegate.economics\n{rules}"))),
+        );
         let bundle = Arc::new(Bundle::compile(policy).unwrap());
         let candidate = Candidate { fleet: Arc::clone(&fleet), bundle, sources: Vec::new() };
         let loaded = LoadedState::empty(candidate.clone(), "");
@@ -194,6 +202,7 @@ impl EconomyFixture {
                 !input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (made.class, made.group, made.kind));
             self.steps.push(Step { second: self.second, made, begins });
         }
+        self.recorded_stays.extend(input.view.cost.decisions.iter().filter_map(|decision| decision.stay.clone()));
         self.input = Some(input);
     }
 

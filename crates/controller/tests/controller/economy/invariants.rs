@@ -96,7 +96,7 @@ fn check(fixture: &EconomyFixture) {
         assert!(!FREEZE.contains(&step.second), "I16: {step:?}");
         let Reason::Cost(decision) = &step.made.cause else { panic!("no evidence on record: {step:?}") };
         let e = decision.evidence.unwrap();
-        if e.basis != MoveBasis::Limits {
+        if !e.basis.is_limit() {
             assert!(e.accumulated > e.cost, "E1: {step:?}");
             assert!(e.regret.0 * 100 >= e.cost.0 * 45, "E2: {step:?}");
         }

@@ -4,6 +4,7 @@
 mod cost;
 mod fixture;
 mod invariants;
+mod limits;
 #[path = "../../../../planner/tests/planner/support/mod.rs"]
 mod support;
 

@@ -28,6 +28,9 @@ impl Draw {
             dns_per_million: self.money(),
             address_hourly: self.money(),
             snapshot_per_gb: self.money(),
+            region: None,
+            to_regions: Vec::new(),
+            between_zones: None,
         };
         let workload = Workload {
             class: self.class(),
@@ -46,12 +49,15 @@ impl Draw {
             latency_price: self.money(),
             rtt_max: self.some(Draw::millis),
             rtt_mean_max: self.some(Draw::millis),
+            zone_bytes: 0,
+            carbon_ceiling: None,
         };
         Economics {
             tick: self.millis(),
             hour: self.millis(),
             carbon_price: self.money(),
             carbon_method: methods[usize::from(self.below(3))],
+            payback_window: None,
             pools: vec![pool],
             tariffs: vec![tariff],
             workloads: vec![workload],
