@@ -4,7 +4,9 @@
 mod adversary;
 mod designed;
 mod gates;
+mod payback;
 mod ratios;
+mod scaling;
 mod speed;
 mod training_model;
 
@@ -28,10 +30,14 @@ enum BenchSection {
     Rest,
     /// Checks that decisions do not depend on future data, and that cheaper forbidden regions stay unused.
     Conduct,
+    /// Compares payback windows. It has no gates, and runs only if it is named.
+    Payback,
     /// Adversarial prices.
     Adversaries,
     /// Times a 45-day backtest of 200 services, and Rego evaluation.
     Speed,
+    /// Compares the time and memory of a year of hourly prices with those of a month.
+    Scaling,
 }
 
 #[derive(Debug, Parser)]
@@ -62,6 +68,9 @@ struct Cli {
     /// Fail if a gate is missed.
     #[arg(long)]
     strict: bool,
+    /// Only run a backtest on this file, as a child process of the scaling part.
+    #[arg(long, hide = true)]
+    measure: Option<PathBuf>,
     /// Passed by Cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -81,6 +90,9 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
+    if let Some(file) = &cli.measure {
+        return scaling::run_measured(file);
+    }
     let traces = cli.traces.as_deref().map_or_else(|| Ok(Traces::generated(cli.seed)), Traces::read)?;
     if traces.availability.is_empty() {
         return Err("no spot availability trace was found; replay feed exports with `tidegate backtest`".into());
@@ -89,10 +101,12 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
     let designed = designed::matches(&traces.availability);
     let unseen = cli.unseen || (cli.traces.is_some() && !designed);
     let (mut gates, mut tables, mut studies) = (Gates::default(), Vec::new(), Vec::new());
-    let selected = |part: &BenchSection| cli.only.is_empty() || cli.only.contains(part);
+    let selected =
+        |part: &BenchSection| (cli.only.is_empty() && *part != BenchSection::Payback) || cli.only.contains(part);
     for part in BenchSection::value_variants().iter().copied().filter(selected) {
         eprintln!("economics: {part:?}");
-        let recorded = cli.traces.is_some() && !matches!(part, BenchSection::Adversaries | BenchSection::Speed);
+        let generates = matches!(part, BenchSection::Adversaries | BenchSection::Speed | BenchSection::Scaling);
+        let recorded = cli.traces.is_some() && !generates;
         gates.source = if recorded { "recorded" } else { "generated" };
         match part {
             BenchSection::Tuning | BenchSection::Rest if unseen => {}
@@ -105,8 +119,10 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
                 studies.push(study);
             }
             BenchSection::Conduct => ratios::check_invariants(&traces, &options, &policy, &mut gates)?,
+            BenchSection::Payback => tables.push(payback::table(&traces, &options, &policy)?),
             BenchSection::Adversaries => tables.push(adversary::all(&policy, &mut gates)?),
             BenchSection::Speed => speed::all(&mut gates)?,
+            BenchSection::Scaling => scaling::all(&mut gates)?,
         }
     }
     traces.notes.iter().for_each(|note| println!("{note}"));

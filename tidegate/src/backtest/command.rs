@@ -2,6 +2,7 @@
 
 use crate::args::Output;
 use crate::backtest::study::backtest_with_progress;
+use crate::backtest::traces::PriceFilter;
 use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
 use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
 use crate::ui::progress::Progress;
@@ -12,10 +13,12 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 struct ReplayArgs {
-    /// Directory of traces or of a server's exported readings (docs/how-to/backtest.md). By default, a month of data is
-    /// generated.
+    /// A trace file or a directory of them: AWS spot price history, Electricity Maps exports, spot availability or a
+    /// server's exported readings (docs/reference/traces.md). By default, a month of data is generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
+    #[command(flatten)]
+    prices: PriceFilter,
     /// Use this configuration directory instead of synthetic fleets.
     #[arg(long, value_name = "DIR")]
     fleet: Option<PathBuf>,
@@ -67,7 +70,10 @@ impl From<BacktestError> for Failure {
 
 impl ReplayArgs {
     fn load(&self) -> Result<(Traces, Options), Failure> {
-        let traces = self.traces.as_deref().map_or_else(|| Ok(Traces::generated(self.seed)), Traces::read)?;
+        let traces = match &self.traces {
+            Some(path) => Traces::read_filtered(path, &self.prices)?,
+            None => Traces::generated(self.seed),
+        };
         let fleet = self.fleet.as_deref().map(crate::config::load).transpose()?.map(|loaded| loaded.fleet);
         Ok((traces, Options { fleet, sweep: false, need: self.need, seed: self.seed }))
     }

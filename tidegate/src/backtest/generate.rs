@@ -3,7 +3,7 @@
 use crate::backtest::seeded;
 use crate::backtest::traces::{Availability, Grid, Traces};
 use rand::RngExt;
-use tidegate_domain::Millis;
+use tidegate_domain::{Millis, Wall};
 
 impl Traces {
     /// Thirty days of six sites.
@@ -47,6 +47,6 @@ impl Grid {
             let mg = (mean * (1.0 - 0.25 * sun) * noise.exp()) as u64;
             (mg * 3 / 4, mg)
         };
-        Self { zone: zone.to_owned(), year: 0, generated: true, hours: (0..1_440).map(hour).collect() }
+        Self { zone: zone.to_owned(), start: Wall(0), recorded_hours: 0, hours: (0..1_440).map(hour).collect() }
     }
 }

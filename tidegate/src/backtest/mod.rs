@@ -19,6 +19,7 @@ mod market;
 pub mod oracle;
 mod plots;
 mod policy;
+mod price_history;
 pub mod recipe;
 pub mod replay;
 pub mod score;
@@ -57,6 +58,16 @@ pub enum BacktestError {
 
 fn input_error(location: impl std::fmt::Display, what: impl std::fmt::Display, hint: &str) -> BacktestError {
     BacktestError::Input { location: location.to_string(), what: what.to_string(), hint: hint.to_owned() }
+}
+
+/// Joins names with commas. Only the first twenty are shown.
+fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+    let mut names = names.into_iter();
+    let shown = names.by_ref().take(20).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }
 
 /// The median; for an even count, the lower of the two middle values.

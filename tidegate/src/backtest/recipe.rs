@@ -3,18 +3,21 @@
 use crate::backtest::case::{Case, Origin};
 use crate::backtest::fleets::{self, MIGRATIONS, SPOT};
 use crate::backtest::traces::{Availability, Grid, Traces};
-use crate::backtest::{BacktestError, DAY, dollars, from_dollars, input_error, median, seeded};
+use crate::backtest::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use tidegate_domain::{Bps, CarbonMethod, FeedFact, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload};
+use tidegate_domain::{
+    Bps, CarbonMethod, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload,
+};
+use tidegate_process::timestamp::format_millis;
 
 /// Lengths in days of a sweep's short runs, used in rotation.
 const SHORT_RUN_DAYS: [u64; 4] = [2, 4, 8, 16];
 /// Short runs per set of sites.
 const SHORT_RUNS_PER_SET: usize = 17;
-/// A year of minutes.
-const TICKS_MAX: u64 = 527_040;
+/// A leap year of minutes, and a week to spare.
+const TICKS_MAX: u64 = (366 + 7) * 1_440;
 
 /// Options for building cases.
 #[derive(Debug, Clone)]
@@ -68,9 +71,9 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
         let what = "it uses a shortened pricing hour, as in a rehearsal";
         return Err(input_error("--fleet", what, "remove `hour` from its Economics document"));
     }
-    let mut all: Vec<Series> = Vec::new();
+    let mut all = vec![price_history::series(traces, options)?];
     if !traces.readings.is_empty() {
-        let case = recorded(traces, options.fleet.as_ref())?;
+        let case = recorded(traces, "readings", traces.readings.clone(), options.fleet.as_ref())?;
         let title = match options.fleet {
             Some(_) => "Your fleet on its recorded history",
             None => "A synthetic fleet on recorded history",
@@ -211,7 +214,7 @@ impl<'a> TraceSlice<'a> {
             // Grid files hold average intensities, which must not be used as marginal ones.
             let grid =
                 grid.filter(|_| method != CarbonMethod::Marginal).cloned().unwrap_or_else(|| Grid::generated(zone));
-            generated.insert(grid.generated);
+            generated.insert(grid.recorded_hours == 0);
             let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
             let factor = if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
             let mut spot = dollars(pool.list_price) * SPOT * factor;
@@ -275,31 +278,37 @@ fn with_measured_rtts(mut case: Case, traces: &Traces) -> Case {
     case
 }
 
-/// A case from recorded readings, from the first arrival to the last.
-fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError> {
+/// A case named `name` from recorded readings, from the first arrival to the last. They must be sorted, and not empty.
+pub(crate) fn recorded(
+    traces: &Traces,
+    name: &str,
+    readings: Vec<FeedReading>,
+    own: Option<&Fleet>,
+) -> Result<Case, BacktestError> {
     let mut observed: BTreeMap<&RegionName, Vec<FeedValue>> = BTreeMap::new();
-    for reading in &traces.readings {
+    for reading in &readings {
         if let FeedFact::Region(name, signal) = &reading.fact {
             observed.entry(name).or_default().push(*signal);
         }
     }
     if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
         let hint = "pass the configuration they were recorded under with --fleet";
-        return Err(input_error("readings", "no reading is for a region of the fleet", hint));
+        return Err(input_error(name, "no reading is for a region of the fleet", hint));
     }
     let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
     let Some(economics) = &fleet.economics else {
         let hint = "declare pools and workloads (docs/concepts/cost.md)";
         return Err(input_error("--fleet", "it has no Economics document, so readings have no effect", hint));
     };
-    let (start, end) = (traces.readings[0].available_at, traces.readings[traces.readings.len() - 1].available_at);
+    let (start, end) = (readings[0].available_at, readings[readings.len() - 1].available_at);
     let ticks = (end - start).0 / economics.tick.0 + 1;
     if ticks > TICKS_MAX {
-        let what = format!("the range {} to {} has {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
+        let (start, end) = (format_millis(start.0), format_millis(end.0));
+        let what = format!("the range {start} to {end} has {ticks} ticks, more than {TICKS_MAX}");
         let hint = "replay a shorter period, or lengthen the fleet's tick";
-        return Err(input_error("readings, column `available_at_ms`", what, hint));
+        return Err(input_error(name, what, hint));
     }
-    let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
+    let (trace, sites, source) = (name.to_owned(), format!("all ({})", economics.pools.len()), "recorded");
     let counts =
         |signal: &FeedValue| matches!(signal, FeedValue::Carbon(_, method) if *method == economics.carbon_method);
     let read = |pool: &&InstancePool| {
@@ -311,7 +320,7 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError>
         _ => source,
     };
     let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
-    let mut case = Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) };
+    let mut case = Case { origin, start, readings, ..Case::new(fleet, ticks as usize) };
     if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
         case.caveats.push("Demand is as configured: a history records demand from feeds, not from edges.".to_owned());
     }

@@ -1,62 +1,30 @@
-//! Reads trace files. A file's first column determines its type (`docs/how-to/backtest.md`).
+//! Reads a folder of traces. A file's columns determine its format (`docs/reference/traces.md`), and every file that is
+//! not used is named in a note.
 
-use crate::backtest::{BacktestError, DAY, from_dollars, input_error, median};
-use csv::StringRecord;
+mod availability;
+mod carbon;
+mod parse;
+mod readings;
+mod spot_prices;
+mod table;
+mod values;
+
+pub use availability::Availability;
+pub use carbon::Grid;
+pub use spot_prices::{PriceFilter, SpotPrices, ZonePrices};
+
+use crate::backtest::{BacktestError, input_error, listed, median};
+use parse::Format;
 use std::cmp::Reverse;
-use std::ops::Range;
+use std::collections::BTreeMap;
 use std::path::Path;
-use tidegate_domain::{CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Millis, Name, RegionName, Wall};
-use tidegate_process::timestamp;
-use time::OffsetDateTime;
+use table::Table;
+use tidegate_domain::{FeedReading, Millis};
 
 /// Maximum depth of subfolders searched.
 const DEPTH: usize = 3;
-const READINGS: [&str; 6] = ["at_ms", "available_at_ms", "fresh_until_ms", "subject", "signal", "value"];
-
-/// Number of spot instances available over time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Availability {
-    /// File name without its extension, plus its folder if another file has the same name.
-    pub name: String,
-    /// Synthetic rather than read from a file.
-    pub generated: bool,
-    /// Time between two rows.
-    pub tick: Millis,
-    /// Site names and their counts by tick. At least two sites, all of equal length.
-    pub sites: Vec<(String, Vec<u32>)>,
-}
-
-impl Availability {
-    /// Number of rows.
-    #[must_use]
-    pub fn ticks(&self) -> usize {
-        self.sites[0].1.len()
-    }
-    /// Number of rows covering `days` days.
-    #[must_use]
-    pub fn ticks_of(&self, days: u64) -> usize {
-        (days * DAY.0).div_ceil(self.tick.0) as usize
-    }
-    /// A copy with only these rows.
-    #[must_use]
-    pub fn part(&self, rows: &Range<usize>) -> Self {
-        let sites = self.sites.iter().map(|(name, counts)| (name.clone(), counts[rows.clone()].to_vec())).collect();
-        Self { name: self.name.clone(), sites, ..*self }
-    }
-}
-
-/// Carbon intensity of one power grid.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Grid {
-    /// `ES`, `US-CAL-CISO`.
-    pub zone: String,
-    /// Year of its middle hour, or 0 if synthetic.
-    pub year: i32,
-    /// Synthetic rather than read from a file.
-    pub generated: bool,
-    /// Milligrams of CO₂e per kWh by hour, direct and over the life cycle; never empty.
-    pub hours: Vec<(u64, u64)>,
-}
+const FORMATS_HINT: &str = "use an AWS spot price history as JSON, text or CSV, an Electricity Maps export, or a \
+    header with `elapsed_s`, `datetime_utc`, `origin` or `at_ms` (docs/reference/traces.md)";
 
 /// All traces in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,40 +37,58 @@ pub struct Traces {
     pub rtts: Vec<(String, String, Millis)>,
     /// A server's history, by `available_at`.
     pub readings: Vec<FeedReading>,
+    /// AWS spot price history.
+    pub spot_prices: SpotPrices,
     /// Notes on skipped or filled-in data.
     pub notes: Vec<String>,
 }
 
 impl Traces {
-    /// Reads every `.csv` under `path`, or that single file. Errors name the file, line and column.
+    /// Reads the files under `path`, or that single file. Errors name the file, line and column.
     pub fn read(path: &Path) -> Result<Self, BacktestError> {
-        let mut traces = Self::default();
-        traces.read_path(path, 0)?;
+        Self::read_filtered(path, &PriceFilter::default())
+    }
+
+    /// Like [`Self::read`], with a choice of spot prices.
+    pub fn read_filtered(path: &Path, filter: &PriceFilter) -> Result<Self, BacktestError> {
+        let mut reader = FolderReader { root: path, traces: Self::default(), skipped: BTreeMap::new() };
+        reader.visit(path, 0)?;
+        let FolderReader { mut traces, skipped, .. } = reader;
+        traces.notes.extend(skipped.iter().map(|(why, files)| format!("Skipped ({why}): {}.", listed(files))));
         traces.readings.sort_by_key(|r| r.available_at);
-        if traces.availability.is_empty() && traces.readings.is_empty() {
-            let hint =
-                "add a .csv whose first column is `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or omit --traces";
-            traces.notes.insert(0, "no availability trace and no readings".to_owned());
+        if traces.availability.is_empty() && traces.readings.is_empty() && traces.spot_prices.is_empty() {
+            let hint = "add an AWS spot price history, or a file with a column `elapsed_s` or `at_ms` \
+                (docs/reference/traces.md), or omit --traces";
+            traces.notes.insert(0, "no availability trace, spot prices or readings".to_owned());
             return Err(input_error(path.display(), traces.notes.join("; "), hint));
         }
-        traces.choose_years();
+        filter.apply(&mut traces.spot_prices, &mut traces.notes)?;
+        traces.choose_grids();
         Ok(traces)
     }
 
-    /// Keeps one file per grid. Prefers the year that most files have, so that grids are comparable, and then the
-    /// latest.
-    fn choose_years(&mut self) {
-        let years: Vec<i32> = self.grids.iter().map(|grid| grid.year).collect();
-        self.grids.sort_by_cached_key(|g| {
-            (g.zone.clone(), Reverse((years.iter().filter(|y| **y == g.year).count(), g.year)))
+    /// Keeps one file per grid. Prefers the one that covers the spot prices, then the year that most files have, so that
+    /// grids are comparable, then the latest year, and then hourly over daily values.
+    fn choose_grids(&mut self) {
+        let years: Vec<i32> = self.grids.iter().map(Grid::year).collect();
+        let priced =
+            median(self.spot_prices.values().flat_map(|zones| zones.values()).flat_map(|changes| changes.keys()));
+        self.grids.sort_by_cached_key(|grid| {
+            let covers_prices = priced.is_some_and(|at| (grid.start..grid.end()).contains(at));
+            let files_of_year = years.iter().filter(|year| **year == grid.year()).count();
+            (grid.zone.clone(), Reverse((covers_prices, files_of_year, grid.year(), grid.recorded_hours)))
         });
         self.grids.dedup_by(|a, b| a.zone == b.zone);
-        if !years.is_empty() {
-            let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year)).collect();
-            let files = format!("{} of {} files", used.len(), years.len());
-            self.notes
-                .push(format!("Grids, assigned to synthetic spot sites in rotation: {} ({files}).", used.join(", ")));
+        if years.is_empty() {
+            return;
         }
+        let usage = match (self.availability.is_empty(), self.spot_prices.is_empty()) {
+            (false, _) => "assigned to synthetic spot sites in rotation",
+            (true, false) => "matched to regions",
+            (true, true) => "not used, because readings carry their own carbon values",
+        };
+        let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year())).collect();
+        self.notes.push(format!("Grids, {usage}: {} ({} of {} files).", used.join(", "), used.len(), years.len()));
     }
 
     /// Between two zones, or else the first zones of their countries.
@@ -112,218 +98,110 @@ impl Traces {
         exact.or_else(|| self.rtts.iter().find(|(a, b, _)| alike(a, from) && alike(b, to))).map(|found| found.2)
     }
 
-    fn read_path(&mut self, path: &Path, depth: usize) -> Result<(), BacktestError> {
-        if path.is_dir() && depth <= DEPTH {
-            let entries = path.read_dir().map_err(|e| input_error(path.display(), e, "make it readable"))?.flatten();
-            let mut paths: Vec<_> =
-                entries.filter(|e| !e.file_name().to_string_lossy().starts_with('.')).map(|e| e.path()).collect();
-            paths.sort();
-            return paths.iter().try_for_each(|below| self.read_path(below, depth + 1));
+    fn add_availability(&mut self, table: &Table) -> Result<(), BacktestError> {
+        let Some(mut read) = availability::read(table, &mut self.notes)? else { return Ok(()) };
+        // Cases are distinguished by this name.
+        while self.availability.iter().any(|other| other.name == read.name) {
+            let folder = table.path.parent().and_then(Path::file_name).unwrap_or_default();
+            read.name += &format!(" in {}", folder.display());
         }
-        if depth > 0 && path.extension().is_none_or(|e| !e.eq_ignore_ascii_case("csv")) {
-            return Ok(());
-        }
-        let file = File::read(path)?;
-        // A server exports its cost records beside its readings.
-        if file.header.iter().any(|column| column == "BilledCost") {
-            return Ok(());
-        }
-        if file.rows.is_empty() {
-            return Err(input_error(path.display(), "it has no rows", "add rows, or remove the file"));
-        }
-        match &file.header[0] {
-            "elapsed_s" if file.header.len() == 2 => {
-                self.notes.push(file.note("skipped: at least two sites are needed"))
-            }
-            "elapsed_s" => {
-                let mut read = file.availability(&mut self.notes)?;
-                // Cases are distinguished by this name.
-                while self.availability.iter().any(|other| other.name == read.name) {
-                    let folder = path.parent().and_then(Path::file_name).unwrap_or_default();
-                    read.name += &format!(" in {}", folder.display());
-                }
-                self.availability.push(read);
-            }
-            "datetime_utc" => self.grids.push(file.grid(&mut self.notes)?),
-            "origin" => {
-                for (row, to) in file.rows.iter().flat_map(|row| (1..row.len()).map(move |to| (row, to))) {
-                    if !row[to].is_empty() {
-                        let rtt = Millis(file.number(row, to)?.round() as u64);
-                        self.rtts.push((row[0].to_owned(), file.header[to].to_owned(), rtt));
-                    }
-                }
-            }
-            "at_ms" if file.header.iter().eq(READINGS) => {
-                for row in &file.rows {
-                    self.readings.push(file.reading(row)?);
-                }
-            }
-            _ => {
-                let header = READINGS.join(",");
-                let hint = format!("start the header with `elapsed_s`, `datetime_utc` or `origin`, or use `{header}`");
-                return Err(input_error(format!("{}:1", path.display()), "unknown header", &hint));
+        self.availability.push(read);
+        Ok(())
+    }
+
+    fn add_round_trips(&mut self, table: &Table) -> Result<(), BacktestError> {
+        let origin = table.required("origin")?;
+        let columns = table.matrix_columns(origin, &mut self.notes)?;
+        for (row, to) in table.rows.iter().flat_map(|row| columns.iter().map(move |to| (row, *to))) {
+            if !row.text(to).is_empty() {
+                let rtt = Millis(table.number(row, to)?.round() as u64);
+                self.rtts.push((row.text(origin).to_uppercase(), table.header[to].to_uppercase(), rtt));
             }
         }
         Ok(())
     }
 }
 
-/// A parsed CSV file. Every row is as long as the header.
-struct File<'a> {
-    path: &'a Path,
-    header: StringRecord,
-    rows: Vec<StringRecord>,
+struct FolderReader<'a> {
+    root: &'a Path,
+    traces: Traces,
+    /// Relative paths, by the reason for skipping them.
+    skipped: BTreeMap<&'static str, Vec<String>>,
 }
 
-impl<'a> File<'a> {
-    fn read(path: &'a Path) -> Result<Self, BacktestError> {
-        let text = std::fs::read(path)
-            .and_then(|bytes| tidegate_process::text::decode(&bytes))
-            .map_err(|e| input_error(path.display(), e, "pass a directory of UTF-8 .csv files"))?;
-        // The reader counts a line too few after a carriage return.
-        let text = text.replace("\r\n", "\n");
-        let broken = |e| input_error(path.display(), e, "give every row as many fields as the header has");
-        let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
-        let header = reader.headers().map_err(broken)?.clone();
-        let rows: Vec<StringRecord> = reader.records().collect::<Result<_, _>>().map_err(broken)?;
-        Ok(Self { path, header, rows })
+impl FolderReader<'_> {
+    fn skip(&mut self, path: &Path, why: &'static str) -> Result<(), BacktestError> {
+        let relative = path.strip_prefix(self.root).ok().filter(|_| path != self.root).unwrap_or(path);
+        self.skipped.entry(why).or_default().push(relative.display().to_string());
+        Ok(())
     }
 
-    fn stem(&self) -> String {
-        self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
-    }
-
-    fn note(&self, what: &str) -> String {
-        format!("{}: {what}.", self.stem())
-    }
-
-    fn counted(&self, what: &str, count: usize) -> Option<String> {
-        (count > 0).then(|| self.note(&format!("{what}: {count}")))
-    }
-
-    fn cell_error(&self, row: &StringRecord, column: usize, wanted: &str) -> BacktestError {
-        let line = row.position().map_or(0, csv::Position::line);
-        let location = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
-        input_error(location, format!("`{}` is not valid here", &row[column]), &format!("expected {wanted}"))
-    }
-
-    fn number(&self, row: &StringRecord, column: usize) -> Result<f64, BacktestError> {
-        let number = row[column].parse().ok().filter(|n| (0.0..1e12).contains(n));
-        number.ok_or_else(|| self.cell_error(row, column, "a number, 0 or more and below 10¹²"))
-    }
-
-    fn thousandths(&self, row: &StringRecord, column: usize) -> Result<u64, BacktestError> {
-        Ok((self.number(row, column)? * 1_000.0).round() as u64)
-    }
-
-    /// The median time between rows. Small sampling jitter is tolerated; a missing row is not, since it would shift all
-    /// later ones.
-    fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, BacktestError> {
-        let times: Vec<u64> = self.rows.iter().map(|row| self.thousandths(row, 0)).collect::<Result<_, _>>()?;
-        let gaps = || times.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
-        let tick = median(gaps()).filter(|tick| (1_000..=DAY.0).contains(tick));
-        let tick = tick.ok_or_else(|| self.cell_error(&self.rows[1], 0, "times between a second and a day apart"))?;
-        if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {
-            let due = (times[at] + tick) as f64 / 1e3;
-            let wanted = format!("{due}: rows must be evenly spaced, with none missing");
-            return Err(self.cell_error(&self.rows[at + 1], 0, &wanted));
+    fn visit(&mut self, path: &Path, depth: usize) -> Result<(), BacktestError> {
+        // Office keeps a lock file named `~$NAME` beside an open document.
+        if depth > 0 && path.file_name().unwrap_or_default().to_string_lossy().starts_with(['.', '~']) {
+            return self.skip(path, "hidden");
         }
-        notes.extend(self.counted("irregular intervals treated as regular", gaps().filter(|gap| *gap != tick).count()));
-        Ok(Millis(tick))
+        if path.is_dir() {
+            if depth > DEPTH {
+                return self.skip(path, "more than three folders deep");
+            }
+            let entries = path.read_dir().and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
+            let mut paths: Vec<_> = entries.map_err(|e| input_error(path.display(), e, "make it readable"))?;
+            paths.sort();
+            return paths.iter().try_for_each(|below| self.visit(below, depth + 1));
+        }
+        match path.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
+            _ if depth == 0 => self.read_file(path, true),
+            "csv" | "tsv" => self.read_file(path, true),
+            "xlsx" | "xls" | "ods" | "numbers" | "parquet" => self.skip(path, "save it as CSV"),
+            "gz" | "zip" | "zst" | "xz" | "bz2" | "tar" | "tgz" => self.skip(path, "unpack it"),
+            "json" | "jsonl" | "ndjson" | "txt" | "text" | "tab" | "out" | "log" | "yaml" | "yml" | ""
+                if path.is_file() =>
+            {
+                self.read_file(path, false)
+            }
+            _ => self.skip(path, "not named .csv, .tsv, .json or .txt"),
+        }
     }
 
-    fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, BacktestError> {
-        if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
-            let hint = "provide 2 to 64 sites and at least two rows";
-            return Err(input_error(self.path.display(), "too few rows, or the wrong number of sites", hint));
-        }
-        let (tick, mut blank) = (self.tick(notes)?, 0);
-        let mut sites: Vec<_> = self.header.iter().skip(1).map(|name| (name.to_owned(), Vec::<u32>::new())).collect();
-        for row in &self.rows {
-            for (column, (_, counts)) in sites.iter_mut().enumerate() {
-                if row[column + 1].is_empty() {
-                    blank += 1;
-                    counts.push(counts.last().copied().unwrap_or(0));
-                } else {
-                    counts.push(self.number(row, column + 1)? as u32);
+    /// A file in no known format is an error if it is `required`, and is skipped otherwise.
+    fn read_file(&mut self, path: &Path, required: bool) -> Result<(), BacktestError> {
+        let text = parse::read_text(path)?;
+        let no_rows = || input_error(path.display(), "it has no rows", "export it again, or remove the file");
+        let has_extension =
+            |wanted: &str| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
+        let is_json = has_extension("json");
+        // Notes may quote the command that made an export.
+        let is_export = |text: &str| {
+            text.starts_with("SPOTPRICEHISTORY")
+                || ((is_json || has_extension("yaml")) && parse::mentions_a_format(text))
+        };
+        let Some((format, table)) = parse::table(path, &text)? else {
+            return match text.trim() {
+                "" if required => Err(no_rows()),
+                "" => self.skip(path, "empty"),
+                text if !required && !is_export(text) => self.skip(path, "no known format"),
+                text if text.contains('\0') => {
+                    Err(input_error(path.display(), "it is not a text file", "unpack it, or save the workbook as CSV"))
                 }
-            }
+                text if is_json || text.starts_with(['{', '[']) => Err(input_error(
+                    path.display(),
+                    "it is not valid JSON with records of a known format",
+                    FORMATS_HINT,
+                )),
+                _ => Err(input_error(format!("{}:1", path.display()), "unknown header", FORMATS_HINT)),
+            };
+        };
+        drop(text);
+        let traces = &mut self.traces;
+        match format {
+            Format::Costs => self.skip(path, "FOCUS cost records"),
+            _ if table.rows.is_empty() => Err(no_rows()),
+            Format::Availability => traces.add_availability(&table),
+            Format::Carbon => carbon::read(&table, &mut traces.notes).map(|grids| traces.grids.extend(grids)),
+            Format::Readings => readings::read(&table).map(|readings| traces.readings.extend(readings)),
+            Format::RoundTrips => traces.add_round_trips(&table),
+            Format::SpotPrices => spot_prices::read(&table, &mut traces.spot_prices, &mut traces.notes),
         }
-        notes.extend(self.counted("blank cells filled with the previous count", blank));
-        Ok(Availability { name: self.stem(), generated: false, tick, sites })
-    }
-
-    /// An hour without a value repeats the previous one.
-    fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, BacktestError> {
-        let column = |name: &str| {
-            self.header.iter().position(|h| h == name).filter(|at| self.rows.iter().any(|row| !row[*at].is_empty()))
-        };
-        let (direct, lifecycle) = match (column("direct_g_per_kwh"), column("lifecycle_g_per_kwh")) {
-            (Some(direct), Some(lifecycle)) => (direct, lifecycle),
-            (Some(only), None) | (None, Some(only)) => {
-                notes.push(self.note(&format!("`{}` is used for both direct and life cycle", &self.header[only])));
-                (only, only)
-            }
-            (None, None) => {
-                let hint = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
-                return Err(input_error(format!("{}:1", self.path.display()), "no carbon intensity values", hint));
-            }
-        };
-        let mut missing = 0;
-        let (mut hours, mut first, mut last) = (Vec::new(), None, i64::MIN);
-        for row in self.rows.iter().filter(|row| !row[direct].is_empty() && !row[lifecycle].is_empty()) {
-            let at = timestamp::parse(&row[0]).or_else(|| timestamp::parse(&format!("{}Z", &row[0])));
-            let at = at.map(OffsetDateTime::unix_timestamp).filter(|at| *at > last);
-            last = at.ok_or_else(|| {
-                self.cell_error(row, 0, "a time like `2021-01-01 00:00:00`, later than the previous row")
-            })?;
-            let hour = ((last - *first.get_or_insert(last)) / 3_600) as usize;
-            if hour >= hours.len() {
-                missing += hour - hours.len();
-                hours.resize(hour, hours.last().copied().unwrap_or_default());
-                hours.push((self.thousandths(row, direct)?, self.thousandths(row, lifecycle)?));
-            }
-        }
-        if hours.is_empty() {
-            return Err(self.cell_error(&self.rows[0], lifecycle, "both values in at least one row"));
-        }
-        notes.extend(self.counted("missing hours filled with the previous value", missing));
-        let stem = self.stem();
-        let zone: Vec<&str> =
-            stem.split('-').take_while(|part| !part.starts_with(|c: char| c.is_ascii_digit())).collect();
-        let middle = OffsetDateTime::from_unix_timestamp(last - hours.len() as i64 / 2 * 3_600);
-        Ok(Grid { zone: zone.join("-"), year: middle.map_or(0, OffsetDateTime::year), generated: false, hours })
-    }
-
-    fn reading(&self, row: &StringRecord) -> Result<FeedReading, BacktestError> {
-        let time = |column: usize| {
-            let ms = row[column].parse().ok().filter(|ms| *ms >= 0);
-            ms.map(Wall).ok_or_else(|| self.cell_error(row, column, "whole milliseconds since 1970"))
-        };
-        let regional = |signal| match RegionName::new(&row[3]) {
-            Ok(region) => Ok(FeedFact::Region(region, signal)),
-            Err(_) => Err(self.cell_error(row, 3, "a region, like `aws/us-east-1`")),
-        };
-        let carbon = |method| regional(FeedValue::Carbon(self.thousandths(row, 5)?, method));
-        let fact = match &row[4] {
-            "on_demand" => regional(FeedValue::OnDemand(from_dollars(self.number(row, 5)?)))?,
-            "spot" => regional(FeedValue::Spot(from_dollars(self.number(row, 5)?)))?,
-            "available" => regional(FeedValue::Available(self.number(row, 5)? > 0.0))?,
-            "carbon_average_lifecycle" => carbon(CarbonMethod::AverageLifecycle)?,
-            "carbon_average_direct" => carbon(CarbonMethod::AverageDirect)?,
-            "carbon_marginal" => carbon(CarbonMethod::Marginal)?,
-            "eviction" => FeedFact::Eviction { endpoint: row[3].to_owned() },
-            "demand" => {
-                let named =
-                    row[3].split_once('@').and_then(|(class, group)| Some((class.to_owned(), Name::new(group).ok()?)));
-                let (class, group) = named.ok_or_else(|| self.cell_error(row, 3, "`service/class@group`"))?;
-                FeedFact::Demand { class, group, load: MilliRps(self.thousandths(row, 5)?) }
-            }
-            _ => {
-                let known = "on_demand, spot, available, carbon_average_lifecycle, carbon_average_direct, carbon_marginal, eviction or demand";
-                return Err(self.cell_error(row, 4, known));
-            }
-        };
-        Ok(FeedReading { fact, at: time(0)?, available_at: time(1)?, fresh_until: time(2)? })
     }
 }

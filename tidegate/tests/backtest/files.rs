@@ -10,15 +10,15 @@ const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
 
 const SPOT: (&str, &str) = ("spot.csv", "elapsed_s,eu-west-3a,moon-1a\n0,0,1\n600,0,1\n");
 
-fn report_text(traces: &Traces) -> String {
+pub(crate) fn report_text(traces: &Traces) -> String {
     backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
 }
 
-fn read(files: &[(&str, &str)]) -> Traces {
+pub(crate) fn read(files: &[(&str, &str)]) -> Traces {
     Traces::read(folder(files).path()).unwrap()
 }
 
-fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+pub(crate) fn folder(files: &[(&str, impl AsRef<[u8]>)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("below")).unwrap();
     files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
@@ -63,7 +63,7 @@ fn error_names_file_line_and_column() {
         ("elapsed_s,a,b\r\n0,1,1\r\n60,1,NaN\r\n", "t.csv:3, column `b`: `NaN`"),
         ("elapsed_s,a,b\n0,1,1\n60,1,1\n180,1,1\n", "t.csv:4, column `elapsed_s`"),
         ("elapsed_s,a,b\n0,1,1\n0,1,1\n", "t.csv:3, column `elapsed_s`"),
-        ("elapsed_s,a,b\n0,1,1\n60,1\n", "line: 3"),
+        ("elapsed_s,a,b\n0,1,1\n60,1\n", "t.csv:3: the row has 2 fields"),
         ("elapsed_s,a\n0,1\n60,1\n", "sites"),
         ("time,a,b\n0,1,1\n", "t.csv:1"),
         ("", "no rows"),

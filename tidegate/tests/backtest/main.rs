@@ -2,6 +2,7 @@
 
 #[path = "../../../benches/economics/designed.rs"]
 mod designed;
+mod exports;
 mod files;
 mod oracles;
 mod replays;

@@ -1,0 +1,118 @@
+//! The output of `aws ec2 describe-spot-price-history`: one row for each change of a price, in any order.
+
+use super::table::{Row, Table};
+use super::values::{self, ValueError};
+use crate::backtest::{BacktestError, from_dollars, input_error, listed};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{PicoDollars, Wall};
+
+/// The product that the live feed requests, and the default among several.
+const LINUX: &str = "Linux/UNIX";
+
+/// Spot price changes of one instance type and product, by availability zone and time.
+pub type ZonePrices = BTreeMap<String, BTreeMap<Wall, PicoDollars>>;
+
+/// Spot prices by instance type and product. A name is empty if the export omits its column.
+pub type SpotPrices = BTreeMap<(String, String), ZonePrices>;
+
+/// Selects from a price history that has several instance types or products.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct PriceFilter {
+    /// Use only this instance type of an AWS spot price history. By default, each type is a separate case.
+    #[arg(long, value_name = "TYPE", requires = "traces")]
+    pub instance_type: Option<String>,
+    /// Use only this product of an AWS spot price history, such as `Windows`. Defaults to Linux/UNIX if there are several.
+    #[arg(long, value_name = "NAME", requires = "traces")]
+    pub product: Option<String>,
+}
+
+/// Whether `text` looks like `us-east-1a` or `us-west-2-lax-1a`, and not like the zone ID `use1-az1`.
+fn is_zone(text: &str) -> bool {
+    let parts: Vec<&str> = text.split('-').collect();
+    let has_number = parts.iter().skip(2).any(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    has_number
+        && parts[0].starts_with(char::is_alphabetic)
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+}
+
+/// Names the columns of a row by their values. `--output text` has no header, and `--query` changes the order.
+pub(super) fn infer_header(row: &Row) -> Option<Vec<String>> {
+    let name = |column: usize| match row.text(column) {
+        text if values::time(text, || None) != Err(ValueError::Invalid) => "Timestamp",
+        text if text.contains(['.', ',']) && values::number(text, || Some('.')).is_ok() => "SpotPrice",
+        text if is_zone(text) => "AvailabilityZone",
+        text if text.contains('.') => "InstanceType",
+        text if text.contains("Linux") || text.contains("Windows") || text.contains("Ubuntu") => "ProductDescription",
+        _ => "",
+    };
+    let names: Vec<&str> = (0..row.cells.len()).map(name).collect();
+    let has_one = |wanted: &&str| names.iter().filter(|name| *name == wanted).count() == 1;
+    let is_history = ["Timestamp", "SpotPrice", "AvailabilityZone"].iter().all(has_one);
+    is_history.then(|| names.into_iter().map(str::to_owned).collect())
+}
+
+/// Adds a table's prices. Files may overlap, as long as they agree.
+pub(super) fn read(table: &Table, all: &mut SpotPrices, notes: &mut Vec<String>) -> Result<(), BacktestError> {
+    let (zone, price) = (table.required("AvailabilityZone")?, table.required("SpotPrice")?);
+    let time = table.required("Timestamp")?;
+    let optional = [table.column("InstanceType"), table.column("ProductDescription")];
+    for row in &table.rows {
+        if !is_zone(row.text(zone)) {
+            return Err(table.cell_error(row, zone, "an availability zone, like `us-east-1a`"));
+        }
+        if let Some(column) = optional.into_iter().flatten().find(|column| row.text(*column).is_empty()) {
+            return Err(table.cell_error(row, column, "a name in every row"));
+        }
+        let (at, dollars) = (table.time(row, time)?, from_dollars(table.number(row, price)?));
+        if dollars == PicoDollars::ZERO {
+            return Err(table.cell_error(row, price, "a price above 0"));
+        }
+        let [instance_type, product] = optional.map(|column| column.map_or("", |column| row.text(column)));
+        let zones = all.entry((instance_type.to_lowercase(), product.to_owned())).or_default();
+        let changes = zones.entry(row.text(zone).to_lowercase()).or_default();
+        if changes.insert(at, dollars).is_some_and(|other| other != dollars) {
+            let what = format!("another row gives {} a different price at the same time", row.text(zone));
+            let hint = "keep the columns InstanceType and ProductDescription, and do not mix exports of two accounts";
+            return Err(input_error(table.location(row), what, hint));
+        }
+    }
+    notes.extend(table.counted("lines before the first price, not used", table.unread_lines));
+    if table.has_next_page {
+        notes.push(table.note("INCOMPLETE: it ends with a NextToken; export it without --max-items and --no-paginate"));
+    }
+    Ok(())
+}
+
+impl PriceFilter {
+    /// Keeps the selected prices, and notes the products that the default leaves out.
+    pub(super) fn apply(&self, all: &mut SpotPrices, notes: &mut Vec<String>) -> Result<(), BacktestError> {
+        if let Some(wanted) = &self.instance_type {
+            retain(all, "--instance-type", wanted, |key| &key.0)?;
+        }
+        let products: BTreeSet<String> = all.keys().map(|key| key.1.clone()).collect();
+        match (&self.product, products.iter().find(|product| product.starts_with(LINUX))) {
+            (Some(wanted), _) => retain(all, "--product", wanted, |key| &key.1),
+            (None, Some(linux)) if products.len() > 1 => {
+                let others = listed(products.iter().filter(|product| *product != linux));
+                notes.push(format!("Spot prices are those of {linux}. Not used without --product: {others}."));
+                retain(all, "--product", linux, |key| &key.1)
+            }
+            (None, _) => Ok(()),
+        }
+    }
+}
+
+fn retain(
+    all: &mut SpotPrices,
+    flag: &str,
+    wanted: &str,
+    field: fn(&(String, String)) -> &String,
+) -> Result<(), BacktestError> {
+    let known: BTreeSet<&String> = all.keys().map(field).collect();
+    if !known.iter().any(|name| name.eq_ignore_ascii_case(wanted)) {
+        let hint = if known.is_empty() { format!("omit {flag}") } else { format!("use one of {}", listed(known)) };
+        return Err(input_error(flag, format!("the traces have no AWS spot prices for `{wanted}`"), &hint));
+    }
+    all.retain(|key, _| field(key).eq_ignore_ascii_case(wanted));
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! Parses numbers and times as spreadsheets write them in different locales. A value with two readings is resolved by
+//! the rest of its file, or refused.
+
+use tidegate_domain::Wall;
+use tidegate_process::timestamp::parse_millis;
+
+/// Why a cell has no value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ValueError {
+    Invalid,
+    /// `1,234` or `01/02/2025`, with nothing in the file to decide it.
+    Ambiguous,
+}
+
+const MARKS: [char; 2] = ['.', ','];
+
+/// Whether `text` is a whole number with `mark` between groups of three digits.
+fn is_grouped(text: &str, mark: char) -> bool {
+    let mut groups = text.split(mark);
+    let first = groups.next().unwrap_or_default();
+    (1..=3).contains(&first.len()) && !first.starts_with('0') && groups.all(|group| group.len() == 3)
+}
+
+/// The decimal mark of a number that can be read in only one way, such as `0,033` or `1,234.5`.
+pub(super) fn decimal_mark(text: &str) -> Option<char> {
+    let mark = text.chars().rfind(|c| MARKS.contains(c))?;
+    let numeric = text.chars().all(|c| c.is_ascii_digit() || MARKS.contains(&c));
+    let both = MARKS.iter().all(|mark| text.contains(*mark));
+    (numeric && text.matches(mark).count() == 1 && (both || !is_grouped(text, mark))).then_some(mark)
+}
+
+/// Parses a number. `file_mark` gives the file's decimal mark, and is called only if the number does not show it.
+pub(super) fn number(text: &str, file_mark: impl FnOnce() -> Option<char>) -> Result<f64, ValueError> {
+    let is_decoration = |c: char| c.is_whitespace() || ['$', '\'', '’'].contains(&c);
+    let text = text.replace(is_decoration, "").to_ascii_lowercase();
+    let (digits, exponent) = text.split_at(text.find('e').unwrap_or(text.len()));
+    let Some(last) = digits.chars().rfind(|c| MARKS.contains(c)) else {
+        return text.parse().map_err(|_| ValueError::Invalid);
+    };
+    let other = |mark: char| if mark == '.' { ',' } else { '.' };
+    let mark = match decimal_mark(digits) {
+        Some(mark) => mark,
+        None if digits.matches(last).count() > 1 => other(last),
+        None if !exponent.is_empty() || !is_grouped(digits, last) => last,
+        None => file_mark().ok_or(ValueError::Ambiguous)?,
+    };
+    let (whole, fraction) = digits.split_once(mark).unwrap_or((digits, ""));
+    if whole.contains(other(mark)) && !is_grouped(whole, other(mark)) {
+        return Err(ValueError::Invalid);
+    }
+    format!("{}.{fraction}{exponent}", whole.replace(other(mark), "")).parse().map_err(|_| ValueError::Invalid)
+}
+
+/// Splits a time into the three numbers of its date, and the rest.
+fn date_and_clock(text: &str) -> Option<([u32; 3], &str)> {
+    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
+    let numbers: Option<Vec<u32>> = date.split(['-', '/', '.']).map(|part| part.parse().ok()).collect();
+    Some((numbers?.try_into().ok()?, clock.trim()))
+}
+
+/// Whether the day comes before the month, if this date shows it.
+pub(super) fn is_day_first(text: &str) -> Option<bool> {
+    match date_and_clock(text)?.0 {
+        [13..=31, ..] => Some(true),
+        [..=12, 13..=31, _] => Some(false),
+        [..=12, ..] if text.split(' ').next()?.contains('.') => Some(true),
+        _ => None,
+    }
+}
+
+/// Parses a date or a time, in UTC unless it has a zone. `day_first` gives the order of day and month in its column.
+pub(super) fn time(text: &str, day_first: impl FnOnce() -> Option<bool>) -> Result<Wall, ValueError> {
+    if let Some(ms) = parse_millis(text) {
+        return Ok(Wall(ms));
+    }
+    let text = text.to_ascii_uppercase();
+    let ([first, second, third], clock) = date_and_clock(&text).ok_or(ValueError::Invalid)?;
+    let (year, month, day) = match (first, third) {
+        (1000.., _) => (first, second, third),
+        // `25-03-01` may also start with its year.
+        (_, ..1000) if text.contains('-') => return Err(ValueError::Ambiguous),
+        _ => {
+            let year = if third < 100 { 2000 + third } else { third };
+            let day_first = day_first().or((first == second).then_some(true)).ok_or(ValueError::Ambiguous)?;
+            if day_first { (year, second, first) } else { (year, first, second) }
+        }
+    };
+    let (hour, rest) = clock.split_once(':').ok_or(ValueError::Invalid)?;
+    let hour: u32 = hour.parse().map_err(|_| ValueError::Invalid)?;
+    let (hour, rest) = match (rest.strip_suffix("AM"), rest.strip_suffix("PM")) {
+        (Some(rest), _) => (hour % 12, rest),
+        (_, Some(rest)) => (hour % 12 + 12, rest),
+        _ => (hour, rest),
+    };
+    let iso = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{}", rest.trim());
+    parse_millis(&iso).or_else(|| parse_millis(&format!("{iso}Z"))).map(Wall).ok_or(ValueError::Invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_read_in_any_locale_and_never_guessed() {
+        for text in ["1234.5", "1234,5", "1,234.5", "1.234,5", "1\u{202f}234,5", "1'234.50", "$1234.5", "1,2345E+03"] {
+            assert_eq!(number(text, || None), Ok(1234.5), "{text}");
+        }
+        assert_eq!(["0,033", "1.234.567"].map(|text| number(text, || None)), [Ok(0.033), Ok(1_234_567.0)]);
+        let by_file = [Some(','), Some('.'), None].map(|mark| number("3,600", || mark));
+        assert_eq!(by_file, [Ok(3.6), Ok(3600.0), Err(ValueError::Ambiguous)]);
+        for text in ["", "1.2.3", "12,34.5", "01.03.2025", "1,5 g", "€1.5"] {
+            assert_eq!(number(text, || Some('.')), Err(ValueError::Invalid), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_are_read_in_any_locale_and_never_guessed() {
+        let expected = Ok(Wall(parse_millis("2025-03-14T13:00:00Z").unwrap()));
+        for text in [
+            "2025-03-14 13:00:00",
+            "2025-03-14T14:00:00+01:00",
+            "2025/3/14 13:00",
+            "14.03.2025 13:00",
+            "14/03/25 13:00",
+            "3/14/2025 1:00:00 PM",
+        ] {
+            assert_eq!(time(text, || is_day_first(text)), expected, "{text}");
+        }
+        assert_eq!(time("3/4/2025 12:00 AM", || Some(false)), time("2025-03-04", || None));
+        for text in ["3/4/2025 0:00", "25-03-01"] {
+            assert_eq!(time(text, || None), Err(ValueError::Ambiguous), "{text}");
+        }
+        for text in ["", "45717.5", "2025-02-30 00:00", "2025-03-01 00:00 CET", "14/03/2025 0:00"] {
+            assert_eq!(time(text, || Some(false)), Err(ValueError::Invalid), "{text}");
+        }
+    }
+}
