@@ -28,7 +28,7 @@ const COLUMNS: &str = "BillingAccountId,BillingAccountName,BillingCurrency,Billi
     ChargePeriodStart,ChargePeriodEnd,ChargeCategory,ChargeClass,ChargeFrequency,ChargeDescription,\
     BilledCost,EffectiveCost,ListCost,ContractedCost,PricingQuantity,PricingUnit,ProviderName,PublisherName,\
     InvoiceIssuerName,RegionId,RegionName,ServiceCategory,ServiceName,ResourceId,ResourceName,x_Service,x_Class,x_Term,\
-    x_WeighedCost";
+    x_CostType,x_EstimatedCost,x_WeighedCost";
 
 impl CostRecord {
     pub(crate) fn row(&self) -> String {
@@ -59,7 +59,7 @@ impl CostRecord {
         let (start, end) = (clock::iso(self.start), clock::iso(self.end));
         let hours = decimal::show(i128::from((self.end - self.start).0) * decimal::ONE / 3_600_000);
         let total = decimal::show(self.cost.0);
-        let billed = if self.term.is_billed() { total.as_str() } else { "0" };
+        let estimate = if self.term.is_billed() { total.as_str() } else { "0" };
         let category = match self.term {
             CostTerm::Compute | CostTerm::DoubleRunning => "Compute",
             CostTerm::Egress | CostTerm::Nat | CostTerm::Dns => "Networking",
@@ -72,16 +72,34 @@ impl CostRecord {
         let RegionName { provider, region } = &self.region;
         format!(
             "tidegate,Tidegate,USD,{first},{next},{start},{end},Usage,,Usage-Based,Modelled {term} of {service}/{class},\
-             {billed},{billed},{billed},{billed},{hours},Hours,{provider},{provider},{provider},{region},{region},\
-             {category},{term},{service}/{class},{service}/{class},{service},{class},{term},{total}"
+             0,0,0,0,{hours},Hours,{provider},{provider},Tidegate,{region},{region},\
+             {category},{term},{service}/{class},{service}/{class},{service},{class},{term},Estimate,{estimate},{total}"
         )
     }
 }
 
-/// Writes CSV with the FOCUS 1.0 columns, in exact dollars. Carbon and latency are not billed, so they are 0 in the
-/// cost columns; `x_WeighedCost` includes every term.
+/// Writes CSV with the FOCUS 1.0 columns, in exact dollars.
+///
+/// FOCUS requires `BilledCost` to add up to the invoices and has no marker for estimates, so its four cost columns are 0
+/// and the rows can be loaded beside real bills. `x_EstimatedCost` has the terms that a provider would bill, and
+/// `x_WeighedCost` also has carbon and latency.
 pub fn write_focus(mut out: impl Write, records: &[CostRecord]) -> io::Result<()> {
     writeln!(out, "{COLUMNS}")?;
     records.iter().try_for_each(|record| writeln!(out, "{}", record.focus()))?;
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimate_adds_nothing_to_an_invoice_total() {
+        let (service, class, region) = ("shop".to_owned(), "eu".to_owned(), RegionName::new("aws/a").unwrap());
+        let (start, end, term, cost) = (Wall(0), Wall(3_600_000), CostTerm::Compute, PicoDollars::DOLLAR);
+        let row = CostRecord { start, end, service, class, region, term, cost }.focus();
+        let value = |name: &str| COLUMNS.split(',').zip(row.split(',')).find(|(column, _)| *column == name).unwrap().1;
+        assert_eq!(["BilledCost", "EffectiveCost", "ListCost", "ContractedCost"].map(value), ["0"; 4]);
+        assert_eq!(["InvoiceIssuerName", "x_CostType", "x_EstimatedCost"].map(value), ["Tidegate", "Estimate", "1"]);
+    }
 }
