@@ -8,7 +8,8 @@ use tidegate_domain::{FeedValue, Millis, PicoDollars};
 use tidegate_e2e::process::{Process, program};
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, until, until_value};
-use tidegate_feeds::{FeedKind, fake::FakeFeeds};
+use tidegate_feeds::FeedKind;
+use tidegate_feeds::fake::{Failure, FakeFeeds};
 
 /// 100 instances, 60 of them initially in `one/a`. Moving 20 costs $2.
 const PRICES: [(&str, &str, &str); 5] = [
@@ -110,6 +111,30 @@ async fn new_leader_inherits_cost_state_and_makes_the_pending_move() -> Result<(
     testbed.tidegate(&["replay", "all"]).map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_fails_over_without_its_feed_key_and_history() -> Result<()> {
+    let (mut testbed, fake) = (Testbed::start().await?, FakeFeeds::start().await?);
+    fake.set("one/a", spot(30));
+    let file =
+        fake.write_settings(&testbed.file(""), &[(FeedKind::AwsSpot, &["one/a"])], Millis(200), Millis(60_000))?;
+    let settings = fs::read_to_string(&file)?.replace("machine:", "zones: [aa, mistyped], machine:");
+    fs::write(&file, settings + "  history: { directory: not-a-directory }\n")?;
+    fs::write(testbed.file("not-a-directory"), "")?;
+    fs::remove_file(testbed.file("aws-spot.key"))?;
+    testbed.server_flags = vec![format!("--signals={}", file.display())];
+    restart(&mut testbed).await?;
+    await_output(&testbed, &["cost", "feeds"], "aws-spot.key cannot be read").await?;
+    testbed.one.clear();
+    testbed.await_share("one/a", |share| share == 0).await?;
+
+    fake.write_keys(&testbed.file(""))?;
+    await_output(&testbed, &["cost", "feeds"], r#"in the zones ["mistyped"]"#).await?;
+    await_output(&testbed, &["cost", "feeds"], "not-a-directory").await?;
+    fs::remove_file(testbed.file("not-a-directory"))?;
+    let recovered = |output: String| !output.contains("not-a-directory");
+    until_value("history is written", || async { testbed.tidegate(&["cost", "feeds"]) }, recovered).await
+}
+
 /// Checks that the exported history matches the cost state and contains the move once.
 fn check_export(testbed: &Testbed) -> Result<()> {
     let total_paid = || account(testbed).map(|account| account.paid_micros as f64 / 1e6);
@@ -120,7 +145,7 @@ fn check_export(testbed: &Testbed) -> Result<()> {
         let rows = costs.lines().skip(1).filter(|row| row.contains(filter));
         rows.map(|row| Ok(row.rsplit(',').next().unwrap_or_default().parse::<f64>()?)).sum()
     };
-    ensure!(sum(",migration,")? == 2.0 && sum(",two,b,b,Migration")? == 2.0, "{costs}");
+    ensure!(sum(",migration,")? == 2.0 && sum(",two,Tidegate,b,b,Migration")? == 2.0, "{costs}");
     // The totals differ: ticks just after startup have no price, so they are in the export but not in the report.
     let plausible = paid * 0.8..total_paid()? * 1.5;
     ensure!(plausible.contains(&sum("")?), "the export does not match the reported total of ${paid}: {costs}");
@@ -141,11 +166,24 @@ async fn check_eviction(testbed: &Testbed, fake: &FakeFeeds) -> Result<()> {
     args.push(format!("--server=http://127.0.0.1:1,http://{}", testbed.api));
     args.push(format!("--token-file={}", testbed.file("token-machine").display()));
     fake.evict("shop-b-0", Millis(120_000));
-    let _watcher = Process::start(&program("tidegate")?, &args, &testbed.file("watcher.log"))?;
+    let watcher = Process::start(&program("tidegate")?, &args, &testbed.file("watcher.log"))?;
     await_output(testbed, &["audit"], "eviction notice reported by shop-b-0").await?;
     testbed.tidegate(&["notice", "give", "shop-b-1", "--reason", "it goes too"])?;
     await_output(testbed, &["cost", "explain", "shop"], "100 rps, $120.00 an hour").await?;
     testbed.tidegate(&["notice", "withdraw", "shop-b-1", "--reason", "it stays"])?;
     let one_left = |page: String| page.contains("tidegate_cost_endpoints_evicted 1");
-    until_value("one notice is left", || testbed.get("/metrics"), one_left).await
+    until_value("one notice is left", || testbed.get("/metrics"), one_left).await?;
+
+    fake.fail(FeedKind::AwsNotices, Failure::ServerError);
+    await_output(testbed, &["cost", "feeds"], "watcher:shop-b-0: the response status is 500").await?;
+    let page = testbed.get("/metrics").await?;
+    ensure!(page.contains("tidegate_cost_feeds_failing 1") && one_left(page), "an error must not end a notice");
+    // The instance has rebooted, so its new watcher has never seen the notice.
+    drop(watcher);
+    fake.clear_failure(FeedKind::AwsNotices);
+    args[4] = format!("--metadata={}", fake.notices_url(FeedKind::AwsNotices, "rebooted"));
+    let _watcher = Process::start(&program("tidegate")?, &args, &testbed.file("watcher.log"))?;
+    await_output(testbed, &["audit"], "its metadata service no longer has a notice").await?;
+    let none_left = |page: String| page.contains("endpoints_evicted 0") && page.contains("feeds_failing 0");
+    until_value("the instance is back", || testbed.get("/metrics"), none_left).await
 }

@@ -98,7 +98,7 @@ pub struct CostTerm {
 #[schema(as = RulingLine)]
 pub struct CostDecisionLine {
     /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `budget`, `stale`,
-    /// `held`, or `residency`, which here means the dwell time.
+    /// `held`, `payback`, `vetoed`, `carbon-ceiling`, or `residency`, which here means the dwell time.
     pub outcome: String,
     /// Explanation of the outcome, with figures.
     #[serde(rename = "sentence")]
@@ -221,6 +221,9 @@ pub struct FeedLine {
     pub failures: u64,
     /// Current error and hint for each failing subject.
     pub failing: Vec<String>,
+    /// Problems of subjects that still have a value, such as a zone without a price.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A pool's figures, from feeds if available and otherwise from the configuration.
@@ -264,6 +267,23 @@ pub struct NoticeRequest {
     /// Validate the notice without applying it.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// The `reason` of a notice that a watcher relays. Only such a notice ends when a [`WatcherReport`] is `clear`.
+pub const METADATA_NOTICE_REASON: &str = "reported by its metadata service";
+
+/// `POST /v1/notices/watchers`: the state of an instance's notice watcher, sent to every server every 10 seconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WatcherReport {
+    /// An endpoint name or a host, as in its notices.
+    pub endpoint: String,
+    /// Feed kind, such as `aws-notices`.
+    pub kind: String,
+    /// The metadata service answers and has no notice. This ends a notice that came from it.
+    pub clear: bool,
+    /// Error and hint, if the metadata service cannot be read.
+    pub error: Option<String>,
 }
 
 /// Cost moves expected in the day after a what-if, assuming nothing else changes.

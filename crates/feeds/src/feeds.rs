@@ -4,6 +4,7 @@ use crate::clock;
 use crate::error::{FeedError, FeedErrorKind, lock};
 use crate::http::back_off;
 use crate::kind::FeedKind;
+use crate::providers::notices::with_metadata_hint;
 use crate::providers::{PollResult, Provider, ProviderClient};
 use crate::settings::{Feed, FeedSubject};
 use crate::validate::{PollTimes, ReadingValidator};
@@ -187,7 +188,7 @@ impl Poller {
         status.readings += readings.len() as u64;
         status.skew_ms = times.skew;
         let (feed, before) = (self.feed.name.as_str(), status.failing.remove(subject));
-        if let Some(error) = error {
+        if let Some(error) = error.map(|error| with_metadata_hint(self.feed.kind, error)) {
             if before.is_none_or(|before| before.cause != error.cause) {
                 tracing::warn!(feed, subject, %error, "feed poll failed");
             }

@@ -4,7 +4,7 @@ mod aws;
 mod azure;
 mod carbon;
 mod gcp;
-mod notices;
+pub(crate) mod notices;
 pub(crate) mod prometheus;
 
 use crate::clock::{self, ProviderClock};

@@ -26,6 +26,7 @@ impl Market {
             polls: feed.polls,
             failures: feed.failures.values().sum(),
             failing: feed.failing.iter().map(|(subject, error)| format!("{subject}: {error}")).collect(),
+            warnings: feed.warnings.iter().map(|(subject, warning)| format!("{subject}: {warning}")).collect(),
         };
         let notice = |(name, until): (&String, &Wall)| NoticeLine { endpoint: name.clone(), left_ms: (*until - now).0 };
         let rejected = ReadingRejection::ALL
@@ -39,7 +40,7 @@ impl Market {
             lock(&self.write_error).clone().into_iter().chain(history.map(|(_, why)| why.to_string())).collect();
         CostFeeds {
             api_version: VERSION.to_owned(),
-            feeds: self.polled().into_iter().map(feed).collect(),
+            feeds: self.polled().into_iter().map(feed).chain(self.failing_watchers(model)).collect(),
             pools: pools(model, now),
             notices: economy.notices.iter().map(notice).collect(),
             accepted: economy.accepted,
@@ -58,12 +59,13 @@ impl Market {
             return Vec::new();
         }
         let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} is failing", f.name));
+        let warned = feeds.iter().flat_map(|f| f.warnings.iter().map(|warning| format!("feed {}: {warning}", f.name)));
         let stale = pools.iter().filter(|p| p.stale).map(|p| format!("feed data for {} is stale or missing", p.region));
         let over_budget =
             month(model).into_iter().filter(|s| s.over_budget).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
         let all: [(&str, Vec<String>, String, &str); 6] = [
-            ("the feeds answer", failing.collect(), counted(feeds.len(), "feed"), "feeds"),
+            ("the feeds answer", failing.chain(warned).collect(), counted(feeds.len(), "feed"), "feeds"),
             ("every price is fresh", stale.collect(), counted(pools.len(), "pool"), "feeds"),
             ("readings are believed", suspect, format!("{accepted} accepted since startup"), "unbelieved"),
             ("books and history are kept", persistence_errors, "no write errors".to_owned(), "books"),

@@ -10,15 +10,16 @@ mod meter;
 mod metrics;
 mod notices;
 mod render;
+mod watchers;
 mod what_if;
 
 pub(crate) use export::Span;
-pub(crate) use notices::role_for;
+pub(crate) use notices::{instance_role, role_for};
 pub(crate) use render::{explain, report};
 pub(crate) use what_if::WhatIfQuery;
 
 use crate::lock;
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use meter::Meter;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -70,6 +71,8 @@ pub(crate) struct Market {
     meter: Mutex<Meter>,
     /// Error from the last write, if it failed.
     write_error: Mutex<Option<String>>,
+    watchers: Mutex<watchers::Watchers>,
+    notice_history: Mutex<BTreeMap<String, notices::NoticeHistory>>,
     /// Limits expensive queries to one at a time.
     computing: Arc<Semaphore>,
     /// Limits exports to one at a time.
@@ -80,9 +83,9 @@ impl Market {
     /// `inputs` is the controller's input queue.
     #[must_use]
     pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
-        let (opened, history, newest, meter, write_error) = Default::default();
+        let (opened, history, newest, meter, write_error, watchers, notice_history) = Default::default();
         let (computing, exporting) = (Arc::new(Semaphore::new(1)), Semaphore::new(1));
-        Self { inputs, now, opened, history, newest, meter, write_error, computing, exporting }
+        Self { inputs, now, opened, history, newest, meter, write_error, watchers, notice_history, computing, exporting }
     }
 
     /// Runs a query that may take seconds. Queries run one at a time, so they use at most one core.
@@ -115,15 +118,13 @@ impl Market {
             dir.is_some() || flags.signals.is_none(),
             "--signals requires --cost-dir DIR with this store, for cost state and history"
         );
-        let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|error| anyhow!("feeds: {error}"))?;
+        let (feeds, batches) = Feeds::start(&settings.feeds);
         let saved = dir.as_deref().and_then(cost_state::read);
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
-        // A disk problem with cost records must not block failover. Opening is retried for each record.
-        if flags.signals.is_some()
-            && let Err(error) = self.history()
-        {
-            tracing::warn!("cost history is unavailable for now: {error:#}");
+        if flags.signals.is_some() {
+            // Record from the first reading on. This does no I/O, so an unusable store cannot delay the start.
+            self.history()?;
         }
         Ok((saved.map(Input::CostState), batches))
     }
@@ -136,6 +137,10 @@ impl Market {
     ) {
         let receive = async {
             while let Some(ReadingBatch { feed, readings }) = batches.recv().await {
+                if let (Some(endpoint), Some(model)) = (notices::withdrawn_endpoint(&readings), model()) {
+                    self.end_withdrawn_notice(&model, "server", endpoint).await;
+                    continue;
+                }
                 for reading in &readings {
                     match (figure(&reading.fact), model()) {
                         (Some(key), _) => drop(lock(&self.newest).insert(key, reading.clone())),
@@ -228,12 +233,8 @@ impl Market {
     }
 
     fn history(&self) -> Result<&History> {
-        if let Some(history) = self.history.get() {
-            return Ok(history);
-        }
         let (dir, opened) = (self.dir()?.join("history"), self.opened.get().context("cost tracking has not started")?);
-        let history = History::open(&opened.history, &dir, &opened.server).map_err(|error| anyhow!("{error}"))?;
-        Ok(self.history.get_or_init(|| history))
+        Ok(self.history.get_or_init(|| History::open(&opened.history, &dir, &opened.server)))
     }
 }
 

@@ -1,10 +1,11 @@
-//! Eviction notices: authorization, and journaling each notice once however often it is repeated.
+//! Eviction notices: authorization, journaling each notice once however often it is repeated, and withdrawals.
 
 use crate::cost::Market;
+use crate::lock;
 use tidegate_api::tokens::Role;
-use tidegate_api::{ApiError, Code, Done, NoticeRequest, VERSION};
+use tidegate_api::{ApiError, Code, Done, METADATA_NOTICE_REASON, NoticeRequest, VERSION};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{FeedFact, FeedReading, Millis};
+use tidegate_domain::{FeedFact, FeedReading, Millis, Mono};
 
 /// Minimum duration of a notice that an instance posts for itself, because each start and end causes a decision and a
 /// journal entry.
@@ -13,11 +14,51 @@ const SELF_NOTICE_MIN: Millis = Millis(60_000);
 /// The role required for this request. An instance may only evict itself, which it could also do by stopping.
 #[must_use]
 pub(crate) fn role_for(request: &NoticeRequest, subject: &str, has: Role) -> Role {
-    let evicts_itself = has == Role::Machine && request.endpoint == subject && request.for_ms > 0;
-    if evicts_itself { Role::Machine } else { Role::Operator }
+    if request.for_ms > 0 { instance_role(&request.endpoint, subject, has) } else { Role::Operator }
 }
 
-fn matching_endpoints<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
+/// The role required to speak for `endpoint`.
+#[must_use]
+pub(crate) fn instance_role(endpoint: &str, subject: &str, has: Role) -> Role {
+    if has == Role::Machine && endpoint == subject { Role::Machine } else { Role::Operator }
+}
+
+/// Determines whether a metadata service may end the notice of one endpoint name or host.
+#[derive(Debug, Default)]
+pub(super) struct NoticeHistory {
+    /// End of a notice that was given by hand. An instance cannot override it.
+    manual_until: Option<Mono>,
+    last_withdrawal: Option<Mono>,
+}
+
+impl NoticeHistory {
+    /// Records a withdrawal if it is allowed. Their rate is limited for the same reason as a notice's duration.
+    fn try_withdraw(&mut self, now: Mono) -> bool {
+        let allowed = self.manual_until.is_none_or(|until| until <= now)
+            && self.last_withdrawal.is_none_or(|last| now.since(last) >= SELF_NOTICE_MIN);
+        if allowed {
+            self.last_withdrawal = Some(now);
+        }
+        allowed
+    }
+}
+
+/// The endpoint whose notice a feed's poll has withdrawn.
+pub(super) fn withdrawn_endpoint(readings: &[FeedReading]) -> Option<&str> {
+    match readings {
+        [FeedReading { fact: FeedFact::Eviction { endpoint }, at, fresh_until, .. }] if at == fresh_until => {
+            Some(endpoint)
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn unknown_endpoint(name: &str) -> Box<ApiError> {
+    let why = format!("the fleet has no endpoint or host `{name}`");
+    ApiError::new(Code::NotFound, why, "`tidegate verdicts --all` lists the endpoints").into()
+}
+
+pub(super) fn matching_endpoints<'a>(model: &'a Model, name: &str) -> Vec<&'a str> {
     let all = model.fleet.endpoints.iter().filter(|e| e.name.as_str() == name || e.host == name);
     all.map(|e| e.name.as_str()).collect()
 }
@@ -35,8 +76,7 @@ impl Market {
         let (endpoint, duration) = (request.endpoint.clone(), Millis(request.for_ms));
         let names = matching_endpoints(model, &endpoint).join(", ");
         if names.is_empty() {
-            let why = format!("the fleet has no endpoint or host `{endpoint}`");
-            return Err(ApiError::new(Code::NotFound, why, "`tidegate verdicts --all` lists the endpoints").into());
+            return Err(unknown_endpoint(&endpoint));
         }
         if duration > Millis::HOUR {
             let remedy = "for a longer absence, remove the endpoint from the configuration";
@@ -53,6 +93,15 @@ impl Market {
                 None => format!("no active notice for {endpoint}"),
             },
         };
+        if !request.dry_run && !active {
+            lock(&self.notice_history).remove(&endpoint);
+            // This is also how an operator retires a watcher.
+            lock(&self.watchers).remove(&endpoint);
+        } else if !request.dry_run && request.reason != METADATA_NOTICE_REASON {
+            let mut all = lock(&self.notice_history);
+            let history = all.entry(endpoint.clone()).or_default();
+            history.manual_until = history.manual_until.max(Some((self.now)().mono + duration));
+        }
         if changed {
             let (by, reason) = (by.to_owned(), request.reason.clone());
             let _ = self.inputs.send(Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration }).await;
@@ -62,6 +111,21 @@ impl Market {
             self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at + duration }]).await;
         }
         Ok(Done { api_version: VERSION.to_owned(), changed, messages: vec![message] })
+    }
+
+    /// Ends the notice for `endpoint`, whose metadata service no longer has one. Returns whether it did.
+    pub(super) async fn end_withdrawn_notice(&self, model: &Model, by: &str, endpoint: &str) -> bool {
+        let (endpoint, now) = (endpoint.to_owned(), (self.now)());
+        let ends = model.economy.notices.contains_key(&endpoint)
+            && lock(&self.notice_history).entry(endpoint.clone()).or_default().try_withdraw(now.mono);
+        if ends {
+            let (by, reason) = (by.to_owned(), "its metadata service no longer has a notice".to_owned());
+            let entry = Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration: Millis(0) };
+            let _ = self.inputs.send(entry).await;
+            let (fact, at) = (FeedFact::Eviction { endpoint }, now.wall);
+            self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at }]).await;
+        }
+        ends
     }
 
     /// Journals a notice from a feed if it is new.
@@ -80,6 +144,13 @@ impl Market {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn withdrawal_waits_for_a_manual_notice_and_is_rate_limited() {
+        let mut history = NoticeHistory { manual_until: Some(Mono(0) + Millis(10_000)), last_withdrawal: None };
+        let allowed = [9, 10, 69, 70].map(|seconds| history.try_withdraw(Mono(0) + Millis(seconds * 1000)));
+        assert_eq!(allowed, [false, true, false, true]);
+    }
 
     #[test]
     fn instance_can_only_evict_itself() {

@@ -37,7 +37,7 @@ impl FromRequestParts<Arc<App>> for Caller {
             ApiError::new(Code::Unauthenticated, why, remedy)
         })?;
         let (caller, path) = (Self { subject: holder.subject.clone(), role: holder.role }, parts.uri.path());
-        caller.needs(if path == "/v1/notices" { Role::Machine } else { Role::Viewer }, path)?;
+        caller.needs(if path.starts_with("/v1/notices") { Role::Machine } else { Role::Viewer }, path)?;
         Ok(caller)
     }
 }

@@ -48,3 +48,14 @@ pub(super) async fn notice(
         AuditedWrite::new(&app, &caller, role, format!("a notice for {}", request.endpoint), &request.reason).await?;
     Ok(Json(write.check(app.market.notice(&*app.model()?, &caller.subject, &request).await).await?))
 }
+
+#[utoipa::path(post, path = "/v1/notices/watchers", request_body = api::WatcherReport, responses((status = 200, body = api::Done)))]
+pub(super) async fn watcher_report(
+    caller: Caller,
+    app: Shared,
+    JsonBody(report): JsonBody<api::WatcherReport>,
+) -> JsonResult<api::Done> {
+    // Reports repeat every few seconds, so refusals are not journaled.
+    caller.needs(market::instance_role(&report.endpoint, &caller.subject, caller.role), "a watcher's report")?;
+    Ok(Json(app.market.watcher_report(&*app.model()?, &caller.subject, &report).await?))
+}

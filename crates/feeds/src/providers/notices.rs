@@ -3,21 +3,94 @@
 
 use super::{PollResult, ProviderClient};
 use crate::decimal::ONE;
-use crate::error::{FeedError, malformed};
+use crate::error::{FeedError, FeedErrorKind, malformed};
 use crate::http::{ProviderResponse, join_url};
+use crate::kind::FeedKind;
+use crate::settings::Feed;
 use crate::trace::Measure;
 use crate::validate::{NOTICE_MAX, ProviderValue, ValueTime};
 use crate::{clock, secret};
 use reqwest::{Method, Url};
 use serde::Deserialize;
+use std::time::Duration;
 use tidegate_domain::{Millis, Wall};
 
-fn notice(left: Millis) -> Vec<ProviderValue> {
-    vec![ProviderValue { measure: Measure::Eviction, value: ONE, when: ValueTime::DueIn(left) }]
+/// Azure enables Scheduled Events on the first request, which can take two minutes.
+const AZURE_FIRST_TIMEOUT: Duration = Duration::from_secs(130);
+/// An AWS notice that is overdue by more than this was not carried out.
+const AWS_OVERDUE_MAX: Millis = Millis(600_000);
+/// The same for Azure, whose date is only the earliest start.
+const AZURE_OVERDUE_MAX: Millis = Millis::HOUR;
+/// How long Google holds a request while nothing changes.
+const LONG_POLL: Duration = Duration::from_secs(10);
+
+/// State carried between polls of one metadata service.
+#[derive(Debug, Default)]
+pub(super) struct NoticeState {
+    /// Whether the last successful poll had a notice; `None` before the first.
+    had_notice: Option<bool>,
+    /// Google's version of `FALSE`, while that is the latest answer.
+    etag: Option<String>,
 }
 
-fn left(deadline: Option<Wall>, response: &ProviderResponse) -> Millis {
-    deadline.map_or(Millis(0), |deadline| deadline - response.date.unwrap_or(response.received_at))
+impl ProviderClient {
+    /// Whether the next poll waits at the provider. A pause before it would be a gap in which a notice is not seen.
+    pub(crate) fn is_long_polling(&self) -> bool {
+        self.notices.etag.is_some()
+    }
+}
+
+/// The time left until the eviction, if there is a notice.
+type NoticeResult = Result<Option<Millis>, FeedError>;
+
+/// Polls the metadata service at `base`. A notice that has disappeared gives one withdrawal.
+pub(super) async fn poll(client: &mut ProviderClient, feed: &Feed, base: &Url) -> PollResult {
+    let left = match feed.kind {
+        FeedKind::AwsNotices => aws(client, base).await?,
+        FeedKind::AzureNotices => azure(client, feed, base).await?,
+        _ => gcp(client, feed, base).await?,
+    };
+    let withdrawn = (client.notices.had_notice.replace(left.is_some()) == Some(true)).then_some(ValueTime::Withdrawn);
+    let when = left.map(ValueTime::DueIn).or(withdrawn);
+    Ok(when.map(|when| ProviderValue { measure: Measure::Eviction, value: ONE, when }).into_iter().collect())
+}
+
+/// Replaces hints about keys and settings: a metadata service has no key, and a watcher has no settings file.
+pub(crate) fn with_metadata_hint(kind: FeedKind, error: FeedError) -> FeedError {
+    let fix = match (error.cause, kind) {
+        _ if !kind.is_notices() => return error,
+        (FeedErrorKind::Key, FeedKind::AwsNotices) if error.what.contains("401") => {
+            "the next poll uses a new session token"
+        }
+        (FeedErrorKind::Key, FeedKind::AwsNotices) => {
+            "turn the metadata service on with `aws ec2 modify-instance-metadata-options --http-endpoint enabled`, \
+             and reach it without a proxy"
+        }
+        (FeedErrorKind::Slow, FeedKind::AwsNotices) => {
+            "check the instance's firewall; in a container, set the instance's `HttpPutResponseHopLimit` to 2"
+        }
+        (FeedErrorKind::Key | FeedErrorKind::Refused, _) => {
+            "check that the instance is in this cloud, and that no proxy or metadata filter is in the way"
+        }
+        (FeedErrorKind::Slow | FeedErrorKind::Unreachable, _) => {
+            "check that the instance is in this cloud, and that its firewall allows the metadata address"
+        }
+        (FeedErrorKind::Throttled, _) => "if it persists, look for other programs that poll the metadata service",
+        (FeedErrorKind::Frozen, _) => "check the instance's clock, and that no cache is in the way",
+        _ => return error,
+    };
+    FeedError { fix: fix.to_owned(), ..error }
+}
+
+/// The time until `deadline`. Fails if it passed more than `overdue_max` ago, since the instance is still running.
+fn left(deadline: Option<Wall>, response: &ProviderResponse, overdue_max: Millis) -> Result<Millis, FeedError> {
+    let (Some(deadline), now) = (deadline, response.date.unwrap_or(response.received_at)) else { return Ok(Millis(0)) };
+    if now - deadline > overdue_max {
+        let what = format!("the notice is stale: it was due at {}", clock::iso(deadline));
+        return Err(FeedErrorKind::Implausible
+            .error(what, "it is ignored; if it stays, stop and start or replace the instance"));
+    }
+    Ok(deadline - now)
 }
 
 /// Validates a token or instance name. It is cached, so a bad value would persist.
@@ -34,7 +107,7 @@ struct Action {
 }
 
 /// IMDSv2, `spot/instance-action`: 404 until two minutes before the end.
-pub(super) async fn aws(client: &mut ProviderClient, base: &Url) -> PollResult {
+async fn aws(client: &mut ProviderClient, base: &Url) -> NoticeResult {
     let http = client.http();
     let login = async {
         let request = http.request(Method::PUT, join_url(base, "latest/api/token", &[])).await;
@@ -45,12 +118,12 @@ pub(super) async fn aws(client: &mut ProviderClient, base: &Url) -> PollResult {
     let request = client.get(join_url(base, "latest/meta-data/spot/instance-action", &[])).await;
     let response = client.send(request.header("x-aws-ec2-metadata-token", token)).await?;
     if response.status == 404 {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     let response = response.ensure_success()?;
     let Action { action, time } = response.json()?;
     match action.as_str() {
-        "terminate" | "stop" | "hibernate" => Ok(notice(left(clock::from_iso(&time), &response))),
+        "terminate" | "stop" | "hibernate" => left(clock::from_iso(&time), &response, AWS_OVERDUE_MAX).map(Some),
         _ => Err(malformed("the response's action is not terminate, stop or hibernate")),
     }
 }
@@ -72,26 +145,30 @@ struct Event {
 
 /// Scheduled Events (2020-07-01). Events cover all instances of a set, so the instance's name is fetched to filter
 /// them. Events are never approved, since that would bring them forward.
-pub(super) async fn azure(client: &mut ProviderClient, base: &Url) -> PollResult {
+async fn azure(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeResult {
+    let timeout = feed.access.timeout;
+    let events_timeout = client.notices.had_notice.map_or(timeout.max(AZURE_FIRST_TIMEOUT), |_| timeout);
+    let name_timeout = if timeout == feed.kind.defaults().timeout { events_timeout } else { timeout };
     let http = client.http();
     let fetch_name = async {
         let url =
             join_url(base, "metadata/instance/compute/name", &[("api-version", "2021-02-01"), ("format", "text")]);
-        let request = http.request(Method::GET, url).await.header("metadata", "true");
+        let request = http.request(Method::GET, url).await.header("metadata", "true").timeout(name_timeout);
         validated_text(&http.send(request).await?.ensure_success()?)
     };
     let name = client.provider.token(fetch_name).await?;
     let request = client.get(join_url(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
-    let response = client.send(request.header("metadata", "true")).await;
+    let response = client.send(request.header("metadata", "true").timeout(events_timeout)).await;
     let response = response.inspect_err(|_| clear_cached_name(client))?.ensure_success()?;
-    let last = (response.json::<Scheduled>()?.events.iter())
+    let due: Vec<_> = (response.json::<Scheduled>()?.events.iter())
         .filter(|event| ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&event.event_type.as_str()))
         .filter(|event| event.resources.iter().any(|resource| resource.eq_ignore_ascii_case(&name)))
-        .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &response))
-        // Failing hardware is announced days ahead.
-        .filter(|left| *left <= NOTICE_MAX)
-        .max();
-    Ok(last.map(notice).unwrap_or_default())
+        .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &response, AZURE_OVERDUE_MAX))
+        .collect();
+    // Failing hardware is announced days ahead.
+    let last = due.iter().flatten().copied().filter(|left| *left <= NOTICE_MAX).max();
+    // A stale event must not hide a current one.
+    due.into_iter().find_map(Result::err).filter(|_| last.is_none()).map_or(Ok(last), Err)
 }
 
 /// Clears the cached name: after an outage, another instance may have the address.
@@ -101,12 +178,23 @@ fn clear_cached_name(client: &ProviderClient) {
     }
 }
 
-/// `instance/preempted`: `TRUE` for the last 30 s.
-pub(super) async fn gcp(client: &mut ProviderClient, base: &Url) -> PollResult {
-    let request = client.get(join_url(base, "computeMetadata/v1/instance/preempted", &[])).await;
-    match client.send(request.header("metadata-flavor", "Google")).await?.ensure_success()?.text() {
-        "TRUE" => Ok(notice(Millis(30_000))),
-        "FALSE" => Ok(Vec::new()),
+/// `instance/preempted`: `TRUE` for at most 30 s, but the instance may power off at once. After a `FALSE`, the request
+/// therefore waits at the server for a change.
+async fn gcp(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeResult {
+    let (etag, seconds) = (client.notices.etag.take(), LONG_POLL.as_secs().to_string());
+    let (query, wait) = match &etag {
+        Some(etag) => (vec![("wait_for_change", "true"), ("last_etag", etag), ("timeout_sec", &seconds)], LONG_POLL),
+        None => (Vec::new(), Duration::ZERO),
+    };
+    let request = client.get(join_url(base, "computeMetadata/v1/instance/preempted", &query)).await;
+    let request = request.header("metadata-flavor", "Google").timeout(wait + feed.access.timeout);
+    let response = client.send(request).await?.ensure_success()?;
+    match response.text() {
+        "TRUE" => Ok(Some(Millis(30_000))),
+        "FALSE" => {
+            client.notices.etag = response.etag;
+            Ok(None)
+        }
         _ => Err(malformed("the response is neither TRUE nor FALSE")),
     }
 }
