@@ -239,12 +239,19 @@ pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String,
         SecretError::Unreadable { error, .. } => unusable(format!(": {error}"), format!("set it with {flag}")),
         SecretError::Exposed { .. } => unusable(" can be read by others".to_owned(), format!("chmod 600 {shown}")),
     })?;
-    Ok(text.trim().to_owned())
+    let secret = Some(text.trim().to_owned()).filter(|secret| !secret.is_empty());
+    secret.ok_or_else(|| unusable(" is empty".to_owned(), "restore its content".to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_secret_file_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(read_secret(file.path(), "the token file", "--token-file").unwrap_err().message.ends_with("is empty"));
+    }
 
     #[test]
     fn redirect_prefers_configured_url_and_never_downgrades_tls() {
