@@ -2,6 +2,7 @@
 //!
 //! Servers rebuild the fleet from its stored files, so the result is the old files with the narrowing written in.
 
+use crate::bundle::is_bundle_file;
 use crate::compare::permitted_for_request;
 use crate::read::has_extension;
 use crate::tree::{Node, Value};
@@ -83,7 +84,7 @@ impl Narrowing {
         let (mut files, mut wanted) = (Vec::new(), BTreeMap::new());
         for (path, bytes) in new.1 {
             let text = String::from_utf8_lossy(bytes);
-            if !has_extension(path, "rego") {
+            if !is_policy_file(path) {
                 wanted.extend(documents(&text));
             } else if self.policy {
                 files.push((path.clone(), text.into_owned()));
@@ -93,7 +94,7 @@ impl Narrowing {
         files.extend(policies.map(|((_, name), text)| (format!("policy-{name}.narrowed.yaml"), text.clone())));
         for (path, bytes) in old.1 {
             let text = String::from_utf8_lossy(bytes).into_owned();
-            if has_extension(path, "rego") {
+            if is_policy_file(path) {
                 files.extend((!self.policy).then(|| (path.clone(), text)));
                 continue;
             }
@@ -122,6 +123,10 @@ impl Narrowing {
         }
         Some(files)
     }
+}
+
+fn is_policy_file(path: &str) -> bool {
+    has_extension(path, "rego") || is_bundle_file(path)
 }
 
 /// The class of the requests that match only `selector`, or nothing.

@@ -167,6 +167,30 @@ groups:
           summary: "{{ $labels.instance }} cannot archive or prune history"
           description: Nothing is pruned, so the store grows until this is fixed. Failover still works. `tidegate check` on that server shows the cause.
           runbook: docs/runbooks/archive.md
+      - alert: TidegateBundleFailing
+        expr: tidegate_bundle_failing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the policy bundle"
+          description: The last good policy stays active, so policy changes do not arrive. Failover still works. `tidegate status` on that server shows the cause.
+          runbook: docs/runbooks/opa.md
+      - alert: TidegateBundleWaiting
+        expr: tidegate_bundle_waiting == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has a policy bundle that waits for an admin"
+          description: None of its rules apply until an admin approves it. `tidegate bundle status` shows why it waits.
+          runbook: docs/runbooks/opa.md
+      - alert: TidegateDecisionLogFailing
+        expr: tidegate_decision_log_failing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot upload decisions"
+          description: Decisions wait in memory, and the oldest are dropped when the queue is full. Failover still works. `tidegate status` on that server shows the cause.
+          runbook: docs/runbooks/opa.md
       - alert: TidegateBackupOld
         # A restarted server forgets the last backup time, but Prometheus keeps it. Also fires for a new fleet with no backup.
         expr: max(max_over_time(tidegate_last_backup_seconds[7d])) < time() - 7 * 86400

@@ -1159,6 +1159,43 @@ tests:
               summary: "A workload's volumes cannot get to where they are needed"
               description: 'The workload may be down. `tidegate volumes` shows the cause.'
               runbook: 'docs/runbooks/volume-blocked.md'
+  - name: bundle and decision-log alerts fire, and not for a brief problem
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_bundle_failing{instance="s1"}', values: '1x3 0 1x10' }
+      - { series: 'tidegate_bundle_waiting{instance="s1"}', values: '1x3 0 1x10' }
+      - { series: 'tidegate_decision_log_failing{instance="s1"}', values: '1x3 0 1x10' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: TidegateBundleFailing
+      - eval_time: 12m
+        alertname: TidegateBundleFailing
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 cannot load the policy bundle'
+              description: 'The last good policy stays active, so policy changes do not arrive. Failover still works. `tidegate status` on that server shows the cause.'
+              runbook: 'docs/runbooks/opa.md'
+      - eval_time: 8m
+        alertname: TidegateBundleWaiting
+      - eval_time: 12m
+        alertname: TidegateBundleWaiting
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 has a policy bundle that waits for an admin'
+              description: 'None of its rules apply until an admin approves it. `tidegate bundle status` shows why it waits.'
+              runbook: 'docs/runbooks/opa.md'
+      - eval_time: 8m
+        alertname: TidegateDecisionLogFailing
+      - eval_time: 12m
+        alertname: TidegateDecisionLogFailing
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 cannot upload decisions'
+              description: 'Decisions wait in memory, and the oldest are dropped when the queue is full. Failover still works. `tidegate status` on that server shows the cause.'
+              runbook: 'docs/runbooks/opa.md'
   - name: TidegateVolumeAtRisk fires, and not for a brief problem
     interval: 5s
     input_series:

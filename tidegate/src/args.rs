@@ -204,6 +204,11 @@ pub(crate) enum Verb {
     /// Check, test and compare policies.
     #[command(subcommand)]
     Policy(PolicyVerb),
+    /// Show and approve the policy that an OPA bundle server offers.
+    #[command(subcommand)]
+    Bundle(crate::opa::BundleVerb),
+    /// Print the policy's current answers and the latest decisions in OPA's decision-log format.
+    DecisionLog(crate::opa::DecisionLog),
     /// Generate a bootstrap file for an edge.
     #[command(subcommand)]
     Bootstrap(BootstrapVerb),
@@ -532,6 +537,9 @@ pub(crate) struct RolloutArgs {
     /// Commit without first probing new and changed endpoints.
     #[arg(long)]
     pub(crate) skip_probes: bool,
+    /// Use the configuration's own policy instead of the active OPA bundle.
+    #[arg(long)]
+    pub(crate) drop_bundle: bool,
     /// Preview the result without changing anything. Exits with 3 if there are changes.
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -24,6 +24,7 @@ mod init;
 mod kubernetes;
 mod locks;
 mod notice;
+mod opa;
 mod patroni;
 mod pki;
 mod plan;
@@ -121,10 +122,13 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Events { follow: false, .. }
         | Verb::Config(ConfigVerb::Check { .. } | ConfigVerb::Diff { .. } | ConfigVerb::History)
         | Verb::Policy(_)
+        | Verb::Bundle(opa::BundleVerb::Status { .. })
+        | Verb::DecisionLog(_)
         | Verb::Check { .. }
         | Verb::Version => None,
         Verb::Cost(cost::CostVerb::Export { .. }) => Some("omit -w; `tidegate cost report -w` shows the totals"),
         Verb::Cost(_) => None,
+        Verb::Bundle(opa::BundleVerb::Approve(_)) => Some("omit -w: the command already waits for the rollout"),
         Verb::Notice(_) => Some("omit -w; `tidegate cost feeds -w` shows active notices"),
         Verb::Drain(_) => Some("pass --wait to wait for the drain, or watch it with `tidegate drains -w`"),
         Verb::Migrate(_) => Some("pass --wait to wait for the move, or watch it with `tidegate volumes -w`"),
@@ -201,6 +205,8 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Config(verb) => config::config(client, out, verb).await,
         Verb::Backtest(args) => backtest::command::backtest(out, args),
         Verb::Policy(verb) => policy::policy(out, verb),
+        Verb::Bundle(verb) => opa::bundle(&client()?, out, verb).await,
+        Verb::DecisionLog(args) => opa::decision_log(&client()?, args).await,
         Verb::Bootstrap(args::BootstrapVerb::Envoy(args)) => bootstrap::envoy(args, &cli.global).await,
         Verb::Bootstrap(args::BootstrapVerb::Grpc(args)) => bootstrap::grpc(args, &cli.global),
         Verb::Patroni(verb) => patroni::command::patroni(&cli.global, verb).await,

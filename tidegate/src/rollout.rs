@@ -40,7 +40,8 @@ pub(crate) async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
 /// Compares `dir` with the active configuration.
 pub(crate) async fn diff(client: &Client, out: Output, dir: &Path) -> Result<u8, Failure> {
     let new = load(dir)?;
-    diff::report(out, &between(&live(client).await?.1, &new)?)
+    let (_, old) = live(client).await?;
+    diff::report(out, &between(&old, &new.or_bundle_of(&old.policy))?)
 }
 
 /// JSON output of a rollout.
@@ -56,7 +57,7 @@ pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &Ro
     let new = crate::config::load_to_apply(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
-    send(client, out, (new, documents), options, progress).await
+    send(client, out, (new, documents), options, options.drop_bundle, progress).await
 }
 
 /// Shows the changes, asks for confirmation, starts the rollout and waits for it.
@@ -65,10 +66,13 @@ async fn send(
     out: Output,
     (new, documents): (Loaded, Vec<Document>),
     options: &RolloutArgs,
+    drop_bundle: bool,
     progress: Progress,
 ) -> Result<u8, Failure> {
     let (from, old) = live(client).await?;
-    let mut diff = between(&old, &new)?;
+    // Released servers refuse the field, and never have a bundle.
+    let drop_bundle = drop_bundle && old.has_bundle();
+    let mut diff = between(&old, &if drop_bundle { new } else { new.or_bundle_of(&old.policy) })?;
     diff.refusals.retain(|_| !options.yes_remove);
     if out == Output::Table {
         diff::print(&diff);
@@ -91,6 +95,7 @@ async fn send(
         yes_remove: options.yes_remove,
         accept_gap: options.accept_gap,
         skip_probes: options.skip_probes,
+        drop_bundle,
         dry_run,
         reason: options.reason.clone(),
     };
@@ -128,7 +133,7 @@ async fn send(
 }
 
 /// Prints the success line, or fails if the rollout was rolled back.
-fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>) -> Result<(), Failure> {
     let RolloutLine { id, edge, to, why, stage, .. } = rollout;
     if stage == "rolled back" {
         let code = Code::RolledBack;
@@ -168,7 +173,7 @@ fn confirm() -> Result<(), Failure> {
 
 /// Waits until the rollout is applied or rolled back. Retries while the server is unreachable, because the next leader
 /// finishes it.
-async fn wait_for_rollout(client: &Client, id: u64, status: &StatusLine) -> Result<RolloutLine, Failure> {
+pub(crate) async fn wait_for_rollout(client: &Client, id: u64, status: &StatusLine) -> Result<RolloutLine, Failure> {
     let mut last_printed = String::new();
     loop {
         let progress = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
@@ -224,7 +229,8 @@ pub(crate) async fn rollback(
     let wanted = earlier(&found.rollouts, revision)?;
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
-    send(client, out, (loaded, old.documents), options, progress).await
+    // A revision is restored with the policy that it had.
+    send(client, out, (loaded, old.documents), options, true, progress).await
 }
 
 /// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had

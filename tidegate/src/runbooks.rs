@@ -59,6 +59,7 @@ pages!(
     "no-driver",
     "no-place",
     "not-enforced",
+    "opa",
     "override-ends",
     "paging",
     "path-failure",

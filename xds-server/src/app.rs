@@ -63,10 +63,12 @@ pub(crate) struct App {
     pub(crate) misplaced: ArcSwap<Vec<String>>,
     /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
-    /// Sends active alerts to Alertmanagers.
     /// Why the last run of the health query was of no use.
     pub(crate) health_query_problem: std::sync::Mutex<Option<String>>,
+    /// Sends active alerts to Alertmanagers.
     pub(crate) paging: Arc<Paging>,
+    /// The state of the policy bundle and the decision log.
+    pub(crate) opa: crate::opa::Opa,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) volumes: crate::volumes::Volumes,
@@ -122,6 +124,7 @@ impl App {
             addresses: Arc::default(),
             health_query_problem: std::sync::Mutex::default(),
             paging,
+            opa: crate::opa::Opa::default(),
             databases: Arc::default(),
             volumes: crate::volumes::Volumes::default(),
             protection: crate::http::Protection::default(),

@@ -108,6 +108,8 @@ pub(crate) struct Serve {
     pub(crate) tls: TlsArgs,
     #[command(flatten)]
     pub(crate) paging: crate::alerting::AlertmanagerFlags,
+    #[command(flatten)]
+    pub(crate) opa: crate::opa::Flags,
     /// Accept plaintext as well as TLS while a fleet migrates to certificates. Non-loopback addresses also need
     /// --insecure-plaintext.
     #[arg(long)]

@@ -145,7 +145,8 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
         let model = for_alerts.model.load_full()?;
         let (database_outages, cells) = (for_alerts.databases.outages(), cells::problems::all(&for_alerts, &model));
         let volumes = crate::volumes::render::problems(&for_alerts, &model);
-        Some((model, OtherProblems { database_outages, global_store, cells, volumes }))
+        let opa = for_alerts.opa.problems(&model);
+        Some((model, OtherProblems { database_outages, global_store, cells, volumes, opa }))
     };
     tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
     let App { flags, databases, .. } = &**app;
@@ -173,6 +174,7 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
         tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));
     }
+    crate::opa::spawn(app, tasks);
     tasks.spawn(retention::run(Arc::clone(app)));
     tasks.spawn(crate::service_history::run(Arc::clone(app)).map(Ok));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());

@@ -21,6 +21,7 @@ use tidegate_store::{Embedded, Options, Store};
 pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
     flags.paging.check(flags.insecure_plaintext)?;
+    flags.opa.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
     identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
     let global_certificate = &flags.global.global_store_cert;
@@ -147,7 +148,7 @@ pub(crate) fn initial_candidate(
         Ok(active) => active,
         Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
     };
-    if let Some(differs) = differs(dir, fresh, (active.fleet.revision, active.bundle.hash())) {
+    if let Some(differs) = differs(dir, fresh, (active.fleet.revision, &active.bundle)) {
         let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
         tracing::error!("{differs}; {remedy}");
     }
@@ -176,17 +177,18 @@ fn fallback_candidate(
     Ok(from_dir)
 }
 
-/// Describes how the configuration in `dir` differs from the active revision and policy hash. Returns `None` if they
-/// match, however the active one was applied.
+/// Describes how the configuration in `dir` differs from the active revision and policy. Returns `None` if they match,
+/// however the active one was applied. An OPA bundle is no difference, because a reload keeps it.
 pub(crate) fn differs(
     dir: &Path,
     from_dir: Result<Loaded, impl Display>,
-    active: (Revision, [u8; 32]),
+    active: (Revision, &Bundle),
 ) -> Option<String> {
     let dir = dir.display();
     let other = from_dir.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|from_dir| {
+        let from_dir = from_dir.or_bundle_of(active.1.files());
         let bundle = Bundle::compile(from_dir.policy).map_err(|error| format!("the policy: {error}"))?;
-        if (from_dir.fleet.revision, bundle.hash()) == active {
+        if (from_dir.fleet.revision, bundle.hash()) == (active.0, active.1.hash()) {
             return Ok(None);
         }
         evaluate_policy(&bundle, &from_dir.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;

@@ -2,6 +2,7 @@
 //!
 //! Every body carries `api_version`. Within a version, fields may be added but never renamed or removed.
 
+pub mod bundle;
 pub mod cells;
 pub mod checks;
 pub mod cost;
@@ -19,6 +20,7 @@ pub mod tokens;
 pub mod volumes;
 pub mod write;
 
+pub use bundle::*;
 pub use cells::*;
 pub use cost::*;
 pub use databases::*;

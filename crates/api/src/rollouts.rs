@@ -39,6 +39,9 @@ pub struct RolloutRequest {
     /// Commit without first probing new and changed endpoints.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_probes: bool,
+    /// Use the documents' own policy. By default, an active OPA bundle stays unless the documents contain one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drop_bundle: bool,
     /// Preview the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,

@@ -24,6 +24,7 @@ pub(crate) struct OtherProblems {
     pub(crate) cells: Vec<(crate::cells::problems::ProblemKind, String)>,
     /// The volumes that are blocked, and those at risk.
     pub(crate) volumes: [Vec<String>; 2],
+    pub(crate) opa: crate::opa::Problems,
 }
 
 /// All active alerts, each with its message.
@@ -58,8 +59,13 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
             add(rule, vec![], messages.join("; "));
         }
     }
-    if let Some(message) = &other.global_store {
-        add("TidegateGlobalStoreUnreachable", vec![], message.clone());
+    for (rule, problem) in [
+        ("TidegateGlobalStoreUnreachable", &other.global_store),
+        ("TidegateBundleFailing", &other.opa.bundle_failing),
+        ("TidegateBundleWaiting", &other.opa.bundle_waiting),
+        ("TidegateDecisionLogFailing", &other.opa.decision_log_failing),
+    ] {
+        problem.iter().for_each(|message| add(rule, vec![], message.clone()));
     }
     for kind in crate::cells::problems::ProblemKind::ALL {
         let messages: Vec<&str> =

@@ -5,16 +5,16 @@ use crate::alerting::active::{OtherProblems, active_alerts};
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
 use crate::lock;
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use crate::outbound::{self, ProxySettings};
+use anyhow::{Context, Result, ensure};
 use backon::BackoffBuilder;
-use reqwest::{Certificate, Url};
+use reqwest::Url;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::checks::AlertmanagerStatus;
 use tidegate_controller::{Model, Now};
 use tidegate_domain::Mono;
-use tidegate_identity::{error_chain, is_local_address};
 use tidegate_process::secret;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -43,6 +43,12 @@ pub(crate) struct AlertmanagerFlags {
     /// File (mode 0600) with one line, `USER:PASSWORD`, for Alertmanager basic authentication.
     #[arg(long, value_name = "FILE")]
     pub alertmanager_user: Option<PathBuf>,
+    /// File (mode 0600) with a bearer token for Alertmanagers. It is read for each request.
+    #[arg(long, value_name = "FILE", conflicts_with = "alertmanager_user")]
+    pub alertmanager_token: Option<PathBuf>,
+    /// Tenant of a Mimir or Cortex Alertmanager, sent as the header X-Scope-OrgID.
+    #[arg(long, value_name = "ID")]
+    pub alertmanager_tenant: Option<String>,
 }
 
 /// An HTTP client and credentials built from the files' current contents.
@@ -52,40 +58,29 @@ struct Client {
 }
 
 impl AlertmanagerFlags {
-    /// Validates the flags and reads the files they name.
+    /// Validates the flags and reads the files they name, except the token, which another program may write later.
     pub(crate) fn check(&self, insecure_plaintext: bool) -> Result<()> {
         for address in &self.alertmanagers {
             let form = "use https://HOST:9093, or http:// for this host";
             let url = Url::parse(address).with_context(|| format!("--alertmanager {address}: {form}"))?;
             ensure!(matches!(url.scheme(), "http" | "https") && url.has_host(), "--alertmanager {address}: {form}");
-            let (host, anonymous) =
-                (url.host_str().unwrap_or(""), url.username().is_empty() && url.password().is_none());
-            ensure!(anonymous, "--alertmanager {host}: put the user and password in --alertmanager-user FILE");
-            ensure!(
-                url.scheme() == "https" || is_local_address(address) || insecure_plaintext,
-                "--alertmanager {address}: plaintext to another host; use https://, or --insecure-plaintext on a trusted network"
-            );
+            let credentials = "user and password in --alertmanager-user FILE";
+            outbound::check_url("--alertmanager", &url, credentials, insecure_plaintext)?;
+            self.client(address, &ProxySettings::default())?;
         }
-        if self.alertmanagers.is_empty() { Ok(()) } else { self.client().map(|_| ()) }
+        let is_tenant = |id: &str| {
+            (1..=150).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"!-_.*'()".contains(&b))
+        };
+        ensure!(
+            self.alertmanager_tenant.as_deref().is_none_or(is_tenant),
+            "--alertmanager-tenant must name one tenant, in 1 to 150 letters, digits or characters of !-_.*'()"
+        );
+        Ok(())
     }
 
-    fn client(&self) -> Result<Client> {
-        // Do not follow redirects: a login page must not count as successful delivery.
-        let http =
-            reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
-        let cas = match &self.alertmanager_ca {
-            Some(file) => {
-                let shown = format!("--alertmanager-ca {}", file.display());
-                let text = tidegate_process::text::read_lossy(file).with_context(|| shown.clone())?;
-                let found = Certificate::from_pem_bundle(text.as_bytes()).with_context(|| shown.clone())?;
-                ensure!(!found.is_empty(), "{shown} holds no certificate");
-                Some(found)
-            }
-            // Plaintext needs no root certificates, and some hosts have none.
-            None if self.alertmanagers.iter().all(|a| a.starts_with("http://")) => Some(vec![]),
-            None => None,
-        };
-        let http = cas.into_iter().fold(http, reqwest::ClientBuilder::tls_certs_only);
+    fn client(&self, address: &str, proxy: &ProxySettings) -> Result<Client> {
+        let cas = self.alertmanager_ca.as_deref().map(|file| outbound::certificates("--alertmanager-ca", file));
+        let http = outbound::client(address, cas.transpose()?, proxy)?.timeout(REQUEST_TIMEOUT);
         let user = self.alertmanager_user.as_deref().map(|file| {
             let text = secret::read(file).context("--alertmanager-user")?;
             let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
@@ -206,19 +201,20 @@ impl Paging {
     async fn post(&self, address: &str, client: &mut Option<Client>, alerts: &[Alert]) -> Result<()> {
         let Client { http, user } = match client {
             Some(client) => client,
-            None => client.insert(self.flags.client()?),
+            None => client.insert(self.flags.client(address, &ProxySettings::from_env())?),
         };
         let mut request = http.post(format!("{address}/api/v2/alerts")).json(alerts);
         if let Some((user, password)) = user {
             request = request.basic_auth(user, Some(password));
         }
-        let response = request.send().await.map_err(|error| anyhow!(error_chain(&error.without_url())))?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(());
+        if let Some(file) = self.flags.alertmanager_token.clone() {
+            let token = tokio::task::spawn_blocking(move || outbound::bearer("--alertmanager-token", &file)).await??;
+            request = request.header(reqwest::header::AUTHORIZATION, token);
         }
-        let body_text: String = response.text().await.unwrap_or_default().trim().chars().take(200).collect();
-        bail!("{}", format!("HTTP {status} {body_text}").trim_end())
+        if let Some(tenant) = &self.flags.alertmanager_tenant {
+            request = request.header("x-scope-orgid", tenant);
+        }
+        outbound::send(request).await.map(drop)
     }
 
     fn record_result(&self, target: &AlertmanagerTarget, result: Result<()>) {

@@ -159,6 +159,39 @@ async fn hung_alertmanager_does_not_block_others() {
     running.abort();
 }
 
+#[tokio::test]
+async fn tenant_and_token_are_sent_once_the_token_file_appears() {
+    use std::os::unix::fs::PermissionsExt;
+    crypto();
+    let (listener, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
+    let (file, (sender, mut requests)) = (dir.path().join("token"), tokio::sync::mpsc::unbounded_channel());
+    let mut flags = AlertmanagerFlags {
+        alertmanager_token: Some(file.clone()),
+        alertmanager_tenant: Some("team-a".to_owned()),
+        ..flags(&[&format!("http://{}/alertmanager", listener.local_addr().unwrap())])
+    };
+    let record = move |headers: http::HeaderMap| async move { sender.send(headers).unwrap() };
+    let routes = axum::Router::new().route("/alertmanager/api/v2/alerts", axum::routing::post(record));
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    flags.check(false).expect("a missing token does not stop the server");
+    let paging = Arc::new(Paging::new("server-1", &flags, || at(0)));
+    tokio::spawn(Arc::clone(&paging).run(|| None));
+    let received = tokio::time::timeout(Duration::from_secs(30), async {
+        while !paging.statuses()[0].error.as_ref().is_some_and(|why| why.starts_with("--alertmanager-token")) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        std::fs::write(&file, "t0ken\r\n").unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o440)).unwrap();
+        requests.recv().await.unwrap()
+    });
+    let headers = received.await.unwrap();
+    assert!(headers["authorization"] == "Bearer t0ken" && headers["x-scope-orgid"] == "team-a", "{headers:?}");
+    for tenant in ["", "a|b", "a\r\nx-other: 1"] {
+        flags.alertmanager_tenant = Some(tenant.to_owned());
+        assert!(flags.check(false).unwrap_err().to_string().contains("one tenant"), "{tenant}");
+    }
+}
+
 #[test]
 fn payload_matches_alertmanager_format() {
     let mut tracker = AlertTracker::new("server-1".to_owned(), BTreeMap::new());

@@ -45,7 +45,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have
 /// changed.
 async fn directory(app: &App, model: &Model) -> Option<String> {
-    let (dir, active) = (app.flags.config.clone()?, (model.fleet.revision, model.mask.bundle));
-    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), active);
+    let (dir, revision, policy) = (app.flags.config.clone()?, model.fleet.revision, model.bundle.clone());
+    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), (revision, &policy));
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

@@ -12,6 +12,7 @@ mod history;
 mod kubernetes;
 mod listener;
 mod locks;
+mod opa;
 mod protection;
 mod reads;
 mod render;
@@ -20,6 +21,7 @@ mod volumes;
 mod writes;
 
 pub(crate) use listener::ApiListener;
+pub(crate) use opa::apply_bundle_unattended;
 pub(crate) use protection::Protection;
 
 use crate::app::App;
@@ -108,6 +110,7 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         cost::feeds,
         cost::export,
         cost::notice,
+        cost::watcher_report,
         history::events,
         history::audit,
         history::decisions,
@@ -129,6 +132,9 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         rollouts::sent,
         rollouts::begin,
         rollouts::withdraw,
+        opa::bundle_status,
+        opa::approve_bundle,
+        opa::decision_log,
         writes::join,
     ),
     modifiers(&AuthAndErrors)
@@ -172,6 +178,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/cost/feeds", get(cost::feeds))
         .route("/v1/cost/export/{what}", get(cost::export))
         .route("/v1/notices", post(cost::notice))
+        .route("/v1/notices/watchers", post(cost::watcher_report))
         .route("/v1/events", get(history::events))
         .route("/v1/audit", get(history::audit))
         .route("/v1/decisions", get(history::decisions))
@@ -190,6 +197,9 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/config/rollouts/{id}", get(rollouts::one))
         .route("/v1/config/rollouts/{id}/documents", get(rollouts::sent))
         .route("/v1/config/withdraw", post(rollouts::withdraw))
+        .route("/v1/bundle", get(opa::bundle_status))
+        .route("/v1/bundle/approve", post(opa::approve_bundle))
+        .route("/v1/decision-log", get(opa::decision_log))
         .route("/v1/joins", post(writes::join))
         .route("/v1/openapi.json", get(|| async { Json(openapi()) }))
         .route("/metrics", get(metrics))
@@ -229,7 +239,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
             cell_problems: &model.map(|model| crate::cells::problems::all(&app, model)).unwrap_or_default(),
         })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
-        .map(|page| page + &crate::volumes::metrics::page(&app, model))
+        .map(|page| page + &crate::volumes::metrics::page(&app, model) + &app.opa.page(model))
         .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 

@@ -41,6 +41,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     alarms.extend(app.misplaced.load().iter().cloned());
     alarms.extend(crate::lock(&app.global_problem).clone());
     alarms.extend(app.databases.alarms(model));
+    alarms.extend(app.opa.problems(model).messages());
     alarms.extend(crate::volumes::render::problems(app, model).concat());
     alarms.extend(crate::cells::problems::all(app, model).into_iter().map(|(_, message)| message));
     let leader_status = leader(app, model);

@@ -96,8 +96,18 @@ pub(super) async fn begin(
     app: Shared,
     JsonBody(request): JsonBody<api::RolloutRequest>,
 ) -> JsonResult<api::RolloutBegun> {
-    let api::RolloutRequest { documents, from, edge, at_once, yes_remove, accept_gap, skip_probes, dry_run, reason } =
-        request;
+    let api::RolloutRequest {
+        documents,
+        from,
+        edge,
+        at_once,
+        yes_remove,
+        accept_gap,
+        skip_probes,
+        drop_bundle,
+        dry_run,
+        reason,
+    } = request;
     let description = if dry_run { "a preview of a configuration" } else { "a configuration" };
     let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let model = app.model()?;
@@ -114,9 +124,17 @@ pub(super) async fn begin(
     let canary = || RolloutMode::Canary { named: edge, edges: app.peers.canary_candidates() };
     let mode = if at_once { RolloutMode::All } else { canary() };
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, mode, ..ReloadCommand::default() };
-    let (answer, narrowed_to) = apply(&app, &write, &model, documents, options, skip_probes).await?;
+    let steps = ApplyOptions { skip_probes, drop_bundle };
+    let (answer, narrowed_to) = apply(&app, &write, &model, documents, options, steps).await?;
     let (CommandReply { id, changed, messages, .. }, narrowed_to) = (answer, narrowed_to.map(|to| to.to_string()));
     Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, narrowed_to, messages }))
+}
+
+/// Options of a change that the controller does not see.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ApplyOptions {
+    pub(super) skip_probes: bool,
+    pub(super) drop_bundle: bool,
 }
 
 /// How a change narrows residency.
@@ -138,9 +156,9 @@ pub(super) async fn apply(
     model: &Arc<Model>,
     documents: Vec<api::Document>,
     options: ReloadCommand,
-    skip_probes: bool,
+    ApplyOptions { skip_probes, drop_bundle }: ApplyOptions,
 ) -> Result<(CommandReply, Option<Revision>), HttpError> {
-    let (mut command, mut notes) = write.check(prepare(app, documents, model, options).await).await?;
+    let (mut command, mut notes) = write.check(prepare(app, documents, model, options, drop_bundle).await).await?;
     let discovered = Arc::clone(&app.discovery.samples().borrow());
     let mut changed = changed_targets(&model.fleet, &command.candidate.fleet, &discovered);
     // A follower only redirects the command.
@@ -170,6 +188,7 @@ pub(super) async fn apply(
             let narrowed = &first.candidate.fleet;
             let applied = format!("the narrowing of residency is in force as revision {}", narrowed.revision);
             (command.from, narrowed_to) = (narrowed.revision, Some(narrowed.revision));
+            command.from_policy = Some(first.candidate.bundle.hash());
             let rest = tidegate_config::compare(narrowed, &command.candidate.fleet);
             command.changes = rest.to_string().lines().filter(|_| !rest.same).map(str::to_owned).collect();
             if matches!(&command.mode, RolloutMode::Canary { edges, .. } if !edges.is_empty()) {
@@ -219,7 +238,10 @@ async fn narrowing_step(
     let documents = configuration(narrowed.fleet.revision, narrowed.sources).0.documents;
     // The whole change is checked for gaps. One that exists only until the rest is applied must not stop a narrowing.
     let options = ReloadCommand { yes_remove: command.yes_remove, accept_gap: true, ..ReloadCommand::default() };
-    let Ok((first, _)) = prepare(app, documents, model, options).await else { return Ok(NarrowingStep::Inseparable) };
+    // These documents already have the right policy.
+    let Ok((first, _)) = prepare(app, documents, model, options, true).await else {
+        return Ok(NarrowingStep::Inseparable);
+    };
     let [narrowed, whole] = [&first, command].map(|c| (c.candidate.fleet.revision, c.candidate.bundle.hash()));
     Ok(if narrowed == whole { NarrowingStep::Whole } else { NarrowingStep::First(Box::new(first)) })
 }

@@ -265,7 +265,8 @@ pub(super) async fn reload(
     let description = if dry_run { "a preview of a configuration reload" } else { "a configuration reload" };
     let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, ..ReloadCommand::default() };
-    done(super::rollouts::apply(&app, &write, &app.model()?, documents, options, skip_probes).await?.0)
+    let steps = super::rollouts::ApplyOptions { skip_probes, drop_bundle: false };
+    done(super::rollouts::apply(&app, &write, &app.model()?, documents, options, steps).await?.0)
 }
 
 /// Completes `options` into a reload command from the submitted documents, or from the server's directory if there are
@@ -275,9 +276,10 @@ pub(super) async fn prepare(
     documents: Vec<api::Document>,
     model: &Arc<Model>,
     options: ReloadCommand,
+    drop_bundle: bool,
 ) -> Result<(ReloadCommand, Vec<String>), Box<ApiError>> {
     let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.whole_fleet));
-    let widenings_refused = app.metrics.widenings_refused.clone();
+    let (widenings_refused, policy) = (app.metrics.widenings_refused.clone(), Arc::clone(&model.bundle));
     let read = tokio::task::spawn_blocking(move || {
         let loaded = match (documents.is_empty(), dir) {
             (true, Some(dir)) => tidegate_config::load_dir(&dir),
@@ -289,19 +291,31 @@ pub(super) async fn prepare(
             let next = "`tidegate config check DIR` prints the same list";
             Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
         })?;
+        let had_bundle = loaded.has_bundle();
+        let loaded = if drop_bundle { loaded } else { loaded.or_bundle_of(policy.files()) };
         let change = tidegate_config::compare(&active, &loaded.fleet);
         let removals = tidegate_config::guard(&change, false).err().unwrap_or_default();
         let removals = removals.iter().map(ToString::to_string).collect();
         let changes = if change.same { Vec::new() } else { change.to_string().lines().map(str::to_owned).collect() };
         let mut notes: Vec<String> = change.widenings.iter().map(|w| format!("WIDENS {w}")).collect();
         notes.extend(loaded.warnings.iter().map(ToString::to_string));
+        if loaded.has_bundle() && !had_bundle {
+            notes.push("the active OPA bundle stays, so this configuration's own policy is not used".to_owned());
+        }
         let candidate = start::candidate(loaded, &widenings_refused).map_err(|errors| {
             let what = format!("{} in the policy; nothing was changed", api_render::counted(errors.len(), "error"));
             let next = "`tidegate policy check DIR` shows more";
             Box::new(ApiError::new(Code::PolicyFaults, what, next).with_details(errors))
         })?;
         Ok::<_, Box<ApiError>>((
-            ReloadCommand { candidate, from: active.revision, removals, changes, ..options },
+            ReloadCommand {
+                candidate,
+                from: active.revision,
+                from_policy: Some(policy.hash()),
+                removals,
+                changes,
+                ..options
+            },
             notes,
         ))
     });

@@ -312,6 +312,10 @@ pub struct ReloadCommand {
     pub candidate: Candidate,
     /// The revision that the candidate was compared with, which may no longer be current.
     pub from: Revision,
+    /// The hash of the policy that it was compared with. A change of policy alone leaves the revision as it is.
+    pub from_policy: Option<[u8; 32]>,
+    /// No operator has reviewed the change. It is refused if it lifts a denial, opens a new gap or strands a class.
+    pub unattended: bool,
     /// Removals that the comparison found too large. They are refused unless `yes_remove` is set.
     pub removals: Vec<String>,
     pub yes_remove: bool,

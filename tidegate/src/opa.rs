@@ -1,0 +1,100 @@
+//! `bundle status`, `bundle approve` and `decision-log`.
+
+use crate::args::Output;
+use crate::client::Client;
+use crate::failure::{Failure, PENDING};
+use crate::rollout::{report_outcome, wait_for_rollout};
+use crate::ui::progress::Progress;
+use crate::ui::{out, print_each, print_json, print_page, short, show, state, when};
+use clap::{Args, Subcommand};
+use tidegate_api::{BundleApproval, BundleStatus, OfferedBundle, RolloutBegun};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BundleVerb {
+    /// Show the active bundle, and why a newer one is not active.
+    Status {
+        /// Also print the files of the bundle that is not active.
+        #[arg(long)]
+        files: bool,
+    },
+    /// Roll out a bundle that waits for an admin.
+    Approve(Approve),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Approve {
+    /// The ID that `bundle status` shows.
+    id: String,
+    /// Apply to all edges at once, without a canary.
+    #[arg(long)]
+    at_once: bool,
+    /// Allow a bundle under which a failure scenario has no authorised plan.
+    #[arg(long)]
+    accept_gap: bool,
+    /// Preview the result without changing anything. Exits with 3 if there are changes.
+    #[arg(long)]
+    dry_run: bool,
+    /// Reason, recorded in the audit log.
+    #[arg(long)]
+    reason: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DecisionLog {
+    /// Number of the latest planner decisions to include.
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    last: u16,
+}
+
+pub(crate) async fn bundle(client: &Client, out: Output, verb: &BundleVerb) -> Result<u8, Failure> {
+    match verb {
+        BundleVerb::Status { files } => {
+            show(out, &client.get::<BundleStatus>("/v1/bundle").await?, |status| print_status(status, *files))
+        }
+        BundleVerb::Approve(args) => approve(client, out, args).await,
+    }
+}
+
+fn print_status(status: &BundleStatus, with_files: bool) {
+    let contact = status.downloaded_ms.map_or("never reached".to_owned(), |at| format!("last reached {}", when(at)));
+    match &status.url {
+        Some(url) => out!("source   {url}, {contact}"),
+        None => out!("source   none: the leader has no --bundle-url"),
+    }
+    match &status.active {
+        Some(active) => out!("active   bundle {}, revision `{}`", short(&active.id), active.revision),
+        None => out!("active   the configuration's own policy"),
+    }
+    print_each(&format!("{} ", state("failed")), &status.error);
+    let Some(OfferedBundle { id, revision, state, reasons, files }) = &status.offered else { return };
+    out!("{state:8} bundle {}, revision `{revision}`", short(id));
+    print_each("  ", reasons);
+    for file in files.iter().filter(|_| with_files) {
+        out!("\n==> {} <==", file.name);
+        print_page(&file.text);
+    }
+    if state == "waiting" {
+        out!("\nan admin can run: tidegate bundle approve {id} --reason WHY");
+    }
+}
+
+async fn approve(client: &Client, out: Output, args: &Approve) -> Result<u8, Failure> {
+    let &Approve { ref id, at_once, accept_gap, dry_run, ref reason } = args;
+    let request = BundleApproval { id: id.clone(), at_once, accept_gap, dry_run, reason: reason.clone() };
+    let begun: RolloutBegun = client.post("/v1/bundle/approve", &request).await?;
+    if !begun.changed {
+        show(out, &begun, |begun| print_each("", &begun.messages))?;
+        let is_active = begun.messages.iter().any(|message| message.starts_with("nothing to change"));
+        return Ok(if is_active { 0 } else { PENDING });
+    }
+    begun.messages.iter().for_each(|message| eprintln!("{message}"));
+    let rollout = wait_for_rollout(client, begun.id, &Progress::new(out).spinner("starting the rollout")).await?;
+    show(out, &rollout, |_| {})?;
+    report_outcome(out, &rollout, None)?;
+    crate::cells::report_revision(client, out, Some(&rollout.to)).await;
+    Ok(0)
+}
+
+pub(crate) async fn decision_log(client: &Client, args: &DecisionLog) -> Result<u8, Failure> {
+    print_json(&client.get::<serde_json::Value>(&format!("/v1/decision-log?last={}", args.last)).await?)
+}

@@ -1,0 +1,156 @@
+//! Endpoints for the policy bundle and the decision log. A bundle takes the same steps as any configuration change.
+
+use super::auth::Caller;
+use super::extract::{JsonBody, QueryParams};
+use super::history::read;
+use super::rollouts::{self, ApplyOptions};
+use super::writes::AuditedWrite;
+use super::{HttpError, JsonResult, Shared};
+use crate::app::App;
+use crate::opa::{ActivePolicy, DecisionEvent, VerifiedBundle, needs_approval, revision_in};
+use crate::{lock, outbound};
+use axum::Json;
+use serde::Deserialize;
+use std::sync::Arc;
+use tidegate_api as api;
+use tidegate_api::tokens::{Role, hex};
+use tidegate_api::{ApiError, Code};
+use tidegate_config::BUNDLE_PREFIX;
+use tidegate_controller::{CommandReply, Model, ReloadCommand, RolloutMode, history, persist};
+use tidegate_domain::RolloutStage;
+use utoipa::IntoParams;
+
+/// The audit log's name for the poller. No token can have it, because of the colon.
+const POLLER: &str = "opa:bundle";
+/// Minimum digits of a bundle's ID.
+const ID_MIN: usize = 12;
+
+/// The start of the reason of a bundle's rollout, by which the history shows that the bundle was active.
+fn label(id: &str) -> String {
+    format!("bundle {id:.ID_MIN$}: ")
+}
+
+fn documents(files: &[(String, String)]) -> impl Iterator<Item = api::Document> {
+    files.iter().cloned().map(|(name, text)| api::Document { name, text })
+}
+
+/// Applies the active configuration with `bundle` as its policy.
+async fn apply(
+    app: &Arc<App>,
+    write: &AuditedWrite<'_>,
+    model: &Arc<Model>,
+    bundle: &VerifiedBundle,
+    command: ReloadCommand,
+) -> Result<CommandReply, HttpError> {
+    let stored = read(app, |store| Ok(persist::documents(store)?)).await?;
+    let not_ready = || ApiError::new(Code::NotReady, "no configuration is stored yet", "try again").retryable();
+    let own = stored.ok_or_else(not_ready)?.into_iter().filter(|(name, _)| !name.starts_with(BUNDLE_PREFIX));
+    let own = own.map(|(name, text)| api::Document { name, text: String::from_utf8_lossy(&text).into() });
+    let all = own.chain(documents(&bundle.documents)).collect();
+    Ok(rollouts::apply(app, write, model, all, command, ApplyOptions::default()).await?.0)
+}
+
+/// Applies a bundle, unless it needs an admin. There is no canary, because such a bundle either narrows residency,
+/// which all edges get at once, or changes nothing that they are served.
+pub(crate) async fn apply_bundle_unattended(
+    app: &Arc<App>,
+    model: &Arc<Model>,
+    bundle: &VerifiedBundle,
+) -> Result<(), Box<ApiError>> {
+    let (caller, label) = (Caller { subject: POLLER.to_owned(), role: Role::Admin }, label(&bundle.id()));
+    let reason = format!("{label}revision `{:.150}`", bundle.revision);
+    let attempt = async {
+        let write = AuditedWrite::new(app, &caller, Role::Admin, "a policy bundle".to_owned(), &reason).await?;
+        // Otherwise the next poll would undo a rollback, and an old signed bundle could be replayed.
+        let history = read(app, |store| Ok(persist::rollouts(store)?)).await?;
+        if let Some(row) = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label)) {
+            let why = format!("it was active before, as rollout {}, and was replaced", row.id);
+            return Err(write.refused(ApiError::new(Code::GapRefused, why, "an admin must approve it")).await);
+        }
+        let command = ReloadCommand { unattended: true, accept_gap: true, ..ReloadCommand::default() };
+        apply(app, &write, model, bundle, command).await
+    };
+    attempt.await.map(drop).map_err(|HttpError(error)| error)
+}
+
+fn require_leader(model: &Model) -> Result<(), HttpError> {
+    if model.is_leader {
+        return Ok(());
+    }
+    let error = ApiError::new(Code::NotLeader, "only the leader applies bundles", "send the request to the leader");
+    Err(error.with_redirect(model.leader.as_ref().map(|leader| leader.api.clone())).retryable().into())
+}
+
+#[utoipa::path(get, path = "/v1/bundle", responses((status = 200, body = api::BundleStatus)))]
+pub(super) async fn bundle_status(_: Caller, app: Shared) -> JsonResult<api::BundleStatus> {
+    let model = app.model()?;
+    require_leader(&model)?;
+    let revision = revision_in(model.bundle.files());
+    let state = lock(&app.opa.bundle);
+    let refusal = state.refusal(&model);
+    let offered = state.offered.as_ref().filter(|offered| offered.hash != model.mask.bundle);
+    let offered = offered.map(|bundle| api::OfferedBundle {
+        id: bundle.id(),
+        revision: bundle.revision.clone(),
+        state: refusal.map_or("pending", |why| if needs_approval(why) { "waiting" } else { "refused" }).to_owned(),
+        reasons: refusal.iter().flat_map(|why| [&why.message].into_iter().chain(&why.details)).cloned().collect(),
+        files: documents(&bundle.documents).collect(),
+    });
+    Ok(Json(api::BundleStatus {
+        api_version: api::VERSION.to_owned(),
+        url: app.flags.opa.bundle_server().map(|server| outbound::shown(&server.url).to_owned()),
+        downloaded_ms: state.downloaded.map(|at| at.0),
+        error: state.error.clone(),
+        active: revision.map(|revision| api::ActiveBundle { id: hex(&model.mask.bundle), revision }),
+        offered,
+    }))
+}
+
+#[utoipa::path(post, path = "/v1/bundle/approve", request_body = api::BundleApproval, responses((status = 200, body = api::RolloutBegun)))]
+pub(super) async fn approve_bundle(
+    caller: Caller,
+    app: Shared,
+    JsonBody(request): JsonBody<api::BundleApproval>,
+) -> JsonResult<api::RolloutBegun> {
+    let api::BundleApproval { id, at_once, accept_gap, dry_run, reason } = request;
+    let model = app.model()?;
+    require_leader(&model)?;
+    let reason = if reason.trim().is_empty() { reason } else { label(&id) + reason.trim() };
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, "the approval of a bundle".to_owned(), &reason).await?;
+    let remedy = "`tidegate bundle status` shows the bundle that is offered now";
+    if id.len() < ID_MIN {
+        return Err(write.bad_request(format!("a bundle's ID needs at least {ID_MIN} digits"), remedy).await);
+    }
+    // The ID ties the approval to the contents that the admin reviewed.
+    let offered = lock(&app.opa.bundle).offered.clone().filter(|offered| offered.id().starts_with(&id));
+    let missing = || Box::new(ApiError::new(Code::NotFound, format!("bundle {id:.64} is not offered"), remedy));
+    let bundle = write.check(offered.ok_or_else(missing)).await?;
+    let canary = || RolloutMode::Canary { named: None, edges: app.peers.canary_candidates() };
+    let mode = if at_once { RolloutMode::All } else { canary() };
+    let command = ReloadCommand { accept_gap, dry_run, mode, ..ReloadCommand::default() };
+    let CommandReply { id, changed, messages, .. } = apply(&app, &write, &model, &bundle, command).await?;
+    Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, narrowed_to: None, messages }))
+}
+
+#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LogQuery {
+    /// Number of the latest planner decisions to include, from 1 to 1,000. Defaults to 100.
+    last: Option<usize>,
+}
+
+#[utoipa::path(get, path = "/v1/decision-log", params(LogQuery), responses((status = 200, body = Vec<DecisionEvent>)))]
+pub(super) async fn decision_log(
+    _: Caller,
+    app: Shared,
+    QueryParams(query): QueryParams<LogQuery>,
+) -> JsonResult<Vec<DecisionEvent>> {
+    let (shared, model) = (Arc::clone(&app), app.model()?);
+    let events = read(&app, move |store| {
+        let policy = ActivePolicy::read(&shared, &model)?;
+        let plans = history::decisions(store, None, ActivePolicy::newest_decision(&model), query.last.unwrap_or(100))?;
+        let plans = plans.iter().map(|decision| policy.plan_event(decision));
+        Ok(policy.residency_events(&model).chain(policy.economics_events(&model)).chain(plans).collect())
+    });
+    Ok(Json(events.await?))
+}

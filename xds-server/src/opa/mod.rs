@@ -1,0 +1,144 @@
+//! Interfaces to OPA's management APIs: signed bundles and decision logs.
+//!
+//! A bundle is committed as part of the configuration, so the store keeps the last good one, and followers and other
+//! cells receive it like any other revision. Nothing here runs on the main loop, and no failure here ends a task.
+
+mod bundle;
+mod decision_log;
+mod flags;
+mod json;
+mod poller;
+mod signature;
+#[cfg(test)]
+pub(crate) mod tests;
+mod upload;
+
+pub(crate) use bundle::{VerifiedBundle, revision_in};
+pub(crate) use decision_log::{ActivePolicy, DecisionEvent};
+pub(crate) use flags::Flags;
+pub(crate) use poller::Poller;
+pub(crate) use upload::export;
+
+use crate::app::App;
+use crate::lock;
+use anyhow::Result;
+use backon::BackoffBuilder;
+use futures::FutureExt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tidegate_api::{ApiError, Code};
+use tidegate_controller::Model;
+use tidegate_domain::{Revision, Wall};
+use tokio::task::JoinSet;
+
+/// Starts the tasks that the flags ask for.
+pub(crate) fn spawn(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) {
+    if let Some(server) = app.flags.opa.bundle_server() {
+        tasks.spawn(Poller::new(Arc::clone(app), server).run().map(Ok));
+    }
+    if let Some(service) = app.flags.opa.decision_log() {
+        tasks.spawn(export(Arc::clone(app), service).map(Ok));
+    }
+}
+
+/// Retry delays that double up to `limit`.
+fn backoff(limit: Duration) -> backon::ExponentialBackoff {
+    let builder = backon::ExponentialBuilder::default().with_jitter().without_max_times();
+    builder.with_min_delay(Duration::from_millis(500)).with_max_delay(limit).build()
+}
+
+/// The configuration revision and the policy hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Basis(Revision, [u8; 32]);
+
+impl Basis {
+    fn of(model: &Model) -> Self {
+        Self(model.whole_fleet.revision, model.mask.bundle)
+    }
+}
+
+/// Why a bundle was not applied. It is not tried again, or journaled again, until the configuration changes.
+#[derive(Debug)]
+struct Refusal {
+    bundle: [u8; 32],
+    basis: Basis,
+    error: ApiError,
+}
+
+/// The results of polling the bundle server.
+#[derive(Debug, Default)]
+pub(crate) struct BundleState {
+    /// The bundle that the bundle server last offered, if it is valid.
+    pub(crate) offered: Option<Arc<VerifiedBundle>>,
+    pub(crate) downloaded: Option<Wall>,
+    /// Why the last poll failed.
+    pub(crate) error: Option<String>,
+    refusal: Option<Refusal>,
+}
+
+impl BundleState {
+    /// Why the offered bundle was refused under the active configuration.
+    pub(crate) fn refusal(&self, model: &Model) -> Option<&ApiError> {
+        let current = (self.offered.as_ref()?.hash, Basis::of(model));
+        self.refusal.as_ref().filter(|r| model.is_leader && (r.bundle, r.basis) == current).map(|r| &r.error)
+    }
+}
+
+/// Whether an admin's approval overcomes this refusal.
+pub(crate) fn needs_approval(refusal: &ApiError) -> bool {
+    refusal.catalogued() == Code::GapRefused
+}
+
+/// The active alarms.
+#[derive(Debug, Default)]
+pub(crate) struct Problems {
+    pub(crate) bundle_failing: Option<String>,
+    pub(crate) bundle_waiting: Option<String>,
+    pub(crate) decision_log_failing: Option<String>,
+}
+
+impl Problems {
+    pub(crate) fn messages(self) -> impl Iterator<Item = String> {
+        [self.bundle_failing, self.bundle_waiting, self.decision_log_failing].into_iter().flatten()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Opa {
+    pub(crate) bundle: Mutex<BundleState>,
+    log: Mutex<upload::Queue>,
+}
+
+impl Opa {
+    pub(crate) fn problems(&self, model: &Model) -> Problems {
+        let decision_log_failing = lock(&self.log).error.clone();
+        let state = lock(&self.bundle);
+        let refused = |waits: bool, outcome: &str| {
+            let refusal = state.refusal(model).filter(|refusal| needs_approval(refusal) == waits)?;
+            let (id, why) = (state.offered.as_ref()?.id(), &refusal.message);
+            Some(format!("policy bundle {id:.12} {outcome}: {why}; see `tidegate bundle status`"))
+        };
+        Problems {
+            bundle_failing: state.error.clone().or_else(|| refused(false, "was refused")),
+            bundle_waiting: refused(true, "waits for an admin"),
+            decision_log_failing,
+        }
+    }
+
+    /// Renders the metrics in Prometheus text format.
+    pub(crate) fn page(&self, model: Option<&Model>) -> String {
+        let problems = model.map(|model| self.problems(model)).unwrap_or_default();
+        let metric = |name: &str, kind: &str, help: &str, value: u64| {
+            format!("# HELP tidegate_{name} {help}\n# TYPE tidegate_{name} {kind}\ntidegate_{name} {value}\n")
+        };
+        let gauge = |name, help, problem: Option<String>| metric(name, "gauge", help, problem.is_some().into());
+        let dropped = lock(&self.log).dropped;
+        [
+            gauge("bundle_failing", "1 if the policy bundle cannot be downloaded or used.", problems.bundle_failing),
+            gauge("bundle_waiting", "1 if a policy bundle waits for an admin's approval.", problems.bundle_waiting),
+            gauge("decision_log_failing", "1 if decisions cannot be uploaded.", problems.decision_log_failing),
+            metric("decision_log_dropped_total", "counter", "Decisions dropped from the full upload queue.", dropped),
+        ]
+        .concat()
+    }
+}

@@ -1,0 +1,140 @@
+//! Sends the leader's decisions to a decision-log service. It reads snapshots and the journal, so the controller never
+//! waits for it.
+
+use super::decision_log::{ActivePolicy, DecisionEvent};
+use super::{Basis, backoff};
+use crate::app::App;
+use crate::lock;
+use crate::outbound::{self, Service};
+use anyhow::Result;
+use flate2::write::GzEncoder;
+use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use std::collections::VecDeque;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_controller::{Model, history};
+use tokio::time::sleep;
+
+/// Maximum bytes of queued events. Beyond it, the oldest are dropped.
+pub(super) const QUEUE_MAX: usize = 32 << 20;
+/// An upload ends with the event that reaches this many bytes, before compression.
+const BATCH_BYTES: usize = 256 << 10;
+/// Planner decisions that a new leader sends again, because the previous one may not have uploaded them.
+const RESENT: u64 = 100;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Serialised events that wait for their upload, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    events: VecDeque<String>,
+    bytes: usize,
+    pub(super) dropped: u64,
+    /// Why the last upload failed.
+    pub(super) error: Option<String>,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, event: String) {
+        self.bytes += event.len();
+        self.events.push_back(event);
+        while self.bytes > QUEUE_MAX && self.pop().is_some() {
+            self.dropped += 1;
+        }
+    }
+
+    fn pop(&mut self) -> Option<String> {
+        self.events.pop_front().inspect(|event| self.bytes -= event.len())
+    }
+
+    /// Removes the oldest events, as a JSON array.
+    pub(super) fn batch(&mut self) -> Option<String> {
+        let mut array = format!("[{}", self.pop()?);
+        while array.len() < BATCH_BYTES
+            && let Some(event) = self.pop()
+        {
+            array.extend([",", &event]);
+        }
+        Some(array + "]")
+    }
+}
+
+/// Runs until the program exits.
+pub(crate) async fn export(app: Arc<App>, service: Service) {
+    tokio::join!(collect(&app), upload(&app, &service));
+}
+
+/// How far this leader has queued events.
+#[derive(Debug, Clone, Default)]
+struct Cursor {
+    policy: Option<(Basis, ActivePolicy)>,
+    decision: Option<u64>,
+    evaluations: u64,
+}
+
+async fn collect(app: &Arc<App>) {
+    let mut cursor = Cursor::default();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(model) = app.model.load_full().filter(|model| model.is_leader) else {
+            cursor = Cursor::default();
+            continue;
+        };
+        let (app, from) = (Arc::clone(app), cursor.clone());
+        // A store that cannot be read has its own alarm. The next round starts from the same cursor.
+        if let Ok(Ok(next)) = tokio::task::spawn_blocking(move || enqueue(&app, &model, from)).await {
+            cursor = next;
+        }
+    }
+}
+
+/// Queues the events after `cursor`, or none if it fails. Blocks.
+fn enqueue(app: &App, model: &Model, cursor: Cursor) -> Result<Cursor> {
+    let basis = Basis::of(model);
+    let known = cursor.policy.filter(|(before, _)| *before == basis).map(|(_, policy)| policy);
+    let is_new = known.is_none();
+    let policy = known.map_or_else(|| ActivePolicy::read(app, model), Ok)?;
+    let newest = ActivePolicy::newest_decision(model);
+    let after = cursor.decision.unwrap_or(newest.saturating_sub(RESENT));
+    let plans = history::decisions(&*app.store, Some(after), newest, history::SLICE_MAX)?;
+    let push = |event: DecisionEvent| serde_json::to_string(&event).map(|text| lock(&app.opa.log).push(text));
+    if is_new {
+        policy.residency_events(model).try_for_each(push)?;
+    }
+    let evaluations = model.economy.evaluations;
+    if evaluations != cursor.evaluations {
+        policy.economics_events(model).try_for_each(push)?;
+    }
+    plans.iter().map(|decision| policy.plan_event(decision)).try_for_each(push)?;
+    let decision = Some(plans.last().map_or(after, |decision| decision.id));
+    Ok(Cursor { policy: Some((basis, policy)), decision, evaluations })
+}
+
+async fn upload(app: &App, service: &Service) {
+    loop {
+        let batch = lock(&app.opa.log).batch();
+        let Some(batch) = batch else {
+            sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        let mut delays = backoff(RETRY_MAX);
+        while let Err(error) = post(service, &batch).await {
+            let error = format!("cannot upload decisions to {}: {error:#}", outbound::shown(&service.url));
+            if lock(&app.opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
+                tracing::warn!("{error}");
+            }
+            sleep(delays.next().unwrap_or(RETRY_MAX)).await;
+        }
+        lock(&app.opa.log).error = None;
+    }
+}
+
+async fn post(service: &Service, batch: &str) -> Result<()> {
+    let mut gzip = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(batch.as_bytes())?;
+    let request = service.client().await?.timeout(REQUEST_TIMEOUT).build()?.post(service.url.clone());
+    let request = request.header(CONTENT_TYPE, "application/json").header(CONTENT_ENCODING, "gzip");
+    outbound::send(request.body(gzip.finish()?)).await.map(drop)
+}
