@@ -87,7 +87,7 @@ mod tests {
 
     fn outcome(status: u16, body: &str) -> Result<Vec<FailingSeries>, String> {
         let (status, body) = (status.try_into().unwrap(), body.as_bytes().to_vec());
-        let response = ProviderResponse { status, date: None, age: Millis(0), received_at: Wall(0), body };
+        let response = ProviderResponse { status, date: None, age: Millis(0), etag: None, received_at: Wall(0), body };
         parse(response, "anna:s3cret").map_err(|error| with_flag_hint(error).to_string())
     }
 

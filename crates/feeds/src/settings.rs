@@ -94,7 +94,16 @@ impl Settings {
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
             let line = error.location().map_or(1, |at| at.line());
-            refuse(format!("{line}: {error}: docs/reference/feeds.md lists every key"))
+            let no_break_space =
+                text.lines().position(|line| line.split('#').next().is_some_and(|l| l.contains('\u{a0}')));
+            refuse(match (error, no_break_space) {
+                (_, Some(at)) => format!("{}: the line has a no-break space: replace it with a plain space", at + 1),
+                (serde_saphyr::Error::Eof { .. }, _) => {
+                    format!("{line}: the file has no settings: see docs/reference/feeds.md")
+                }
+                (serde_saphyr::Error::NullIntoString { .. }, _) => format!("{line}: a key has no value: give it one"),
+                _ => format!("{line}: {error}: docs/reference/feeds.md lists every key"),
+            })
         })?;
         let mut check =
             SettingsValidator { file, key_path: String::new(), errors: Vec::new(), declared: BTreeMap::new() };

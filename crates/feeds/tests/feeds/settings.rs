@@ -61,6 +61,21 @@ async fn every_error_has_file_line_field_and_fix() {
 }
 
 #[test]
+fn syntax_errors_name_their_cause() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, example) = (directory.path().join("signals.yaml"), include_str!("../../example.yaml"));
+    for (text, cause) in [
+        (example.replace("apiVersion: ", "apiVersion:\u{a0}"), ":2: the line has a no-break space"),
+        (example.replace("name: production", "name:"), "a key has no value"),
+        (String::new(), "the file has no settings"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let message = Settings::load(&file).unwrap_err().to_string();
+        assert!(message.contains(cause), "{message}");
+    }
+}
+
+#[test]
 fn inline_key_is_rejected_and_not_echoed() {
     let directory = tempfile::tempdir().unwrap();
     let message =
