@@ -132,7 +132,8 @@ fn feeds(all: &CostFeeds) {
     let rows = all.feeds.iter().map(|f| {
         let grade = match (f.polls, f.failing.len()) {
             (0, _) => "unknown",
-            (_, 0) => "ok",
+            (_, 0) if f.warnings.is_empty() => "ok",
+            (_, 0) => "warning",
             _ => "failed",
         };
         let last = or_dash(f.success_age_ms, |ms| format!("{} ago", age(ms)));
@@ -145,6 +146,7 @@ fn feeds(all: &CostFeeds) {
     }
     for feed in &all.feeds {
         print_each(&format!("{} {}: ", state("failed"), feed.name), &feed.failing);
+        print_each(&format!("{} {}: ", state("warning"), feed.name), &feed.warnings);
     }
     let rows = all.pools.iter().map(|p| {
         vec![
