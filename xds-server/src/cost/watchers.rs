@@ -30,7 +30,7 @@ impl Watcher {
         if silence <= SILENCE_MAX {
             return self.error.clone();
         }
-        let fix = "start `tidegate notice watch` on the instance (docs/runbooks/eviction.md)";
+        let fix = "restart the watcher on the instance (docs/runbooks/eviction.md)";
         is_serving().then(|| format!("its watcher has been silent for {} s: {fix}", silence.0 / 1000))
     }
 }

@@ -62,8 +62,8 @@ fn date_and_clock(text: &str) -> Option<([u32; 3], &str)> {
 pub(super) fn is_day_first(text: &str) -> Option<bool> {
     match date_and_clock(text)?.0 {
         [13..=31, ..] => Some(true),
-        [..=12, 13..=31, _] => Some(false),
-        [..=12, ..] if text.split(' ').next()?.contains('.') => Some(true),
+        [0..=12, 13..=31, _] => Some(false),
+        [0..=12, ..] if text.split(' ').next()?.contains('.') => Some(true),
         _ => None,
     }
 }
