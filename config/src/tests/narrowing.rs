@@ -72,6 +72,18 @@ fn stricter_policy_is_applied_without_the_rest() {
 }
 
 #[test]
+fn bundle_counts_as_the_policy_of_a_narrowing() {
+    let bundle =
+        |data: &str| [(".bundle/a.rego", "package a"), (".bundle/data.json", data)].map(|(n, t)| (n.into(), t.into()));
+    let old = load(example_payroll()).or_bundle_of(&bundle("{}"));
+    let new = load(edited(&[&[(SERVICE, EU, "permitted: [DE]")], &REST[..]].concat()));
+    let other = new.clone().or_bundle_of(&bundle(r#"{"a":1}"#));
+    assert_eq!(narrowed(&old, &other, false).unwrap().policy, bundle("{}"));
+    assert_eq!(narrowed(&old, &other, true).unwrap().policy, other.policy);
+    assert_eq!(narrowed(&old, &new, true).unwrap().policy, new.policy);
+}
+
+#[test]
 fn narrowing_to_a_country_with_only_new_endpoints_cannot_be_separated() {
     let new = edited(&[(SERVICE, EU, "permitted: [FR]"), ("places.yaml", "jurisdiction: BE", "jurisdiction: FR")]);
     assert_eq!(narrowed(&load(example_payroll()), &load(new), false), None);

@@ -47,7 +47,9 @@ async fn apply(
     let own = stored.ok_or_else(not_ready)?.into_iter().filter(|(name, _)| !name.starts_with(BUNDLE_PREFIX));
     let own = own.map(|(name, text)| api::Document { name, text: String::from_utf8_lossy(&text).into() });
     let all = own.chain(documents(&bundle.documents)).collect();
-    Ok(rollouts::apply(app, write, model, all, command, ApplyOptions::default()).await?.0)
+    // A policy changes no endpoint.
+    let options = ApplyOptions { skip_probes: true, drop_bundle: false };
+    Ok(rollouts::apply(app, write, model, all, command, options).await?.0)
 }
 
 /// Applies a bundle, unless it needs an admin. There is no canary, because such a bundle either narrows residency,
@@ -63,12 +65,19 @@ pub(crate) async fn apply_bundle_unattended(
         let write = AuditedWrite::new(app, &caller, Role::Admin, "a policy bundle".to_owned(), &reason).await?;
         // Otherwise the next poll would undo a rollback, and an old signed bundle could be replayed.
         let history = read(app, |store| Ok(persist::rollouts(store)?)).await?;
-        if let Some(row) = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label)) {
-            let why = format!("it was active before, as rollout {}, and was replaced", row.id);
-            return Err(write.refused(ApiError::new(Code::GapRefused, why, "an admin must approve it")).await);
-        }
-        let command = ReloadCommand { unattended: true, accept_gap: true, ..ReloadCommand::default() };
-        apply(app, &write, model, bundle, command).await
+        let earlier = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label));
+        let (accept_gap, dry_run) = (!model.gaps.is_empty(), earlier.is_some());
+        let command = ReloadCommand { unattended: true, accept_gap, dry_run, ..ReloadCommand::default() };
+        let result = apply(app, &write, model, bundle, command).await;
+        let Some(earlier) = earlier else { return result };
+        let why = format!("it was active before, as rollout {}, and was replaced", earlier.id);
+        Err(match result {
+            Ok(_) => write.refused(ApiError::new(Code::GapRefused, why, "an admin must approve it")).await,
+            Err(HttpError(mut error)) => {
+                error.details.push(why);
+                HttpError(error)
+            }
+        })
     };
     attempt.await.map(drop).map_err(|HttpError(error)| error)
 }

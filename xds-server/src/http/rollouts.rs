@@ -131,7 +131,7 @@ pub(super) async fn begin(
 }
 
 /// Options of a change that the controller does not see.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct ApplyOptions {
     pub(super) skip_probes: bool,
     pub(super) drop_bundle: bool,

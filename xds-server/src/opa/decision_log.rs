@@ -92,7 +92,7 @@ impl ActivePolicy {
         economy.policy_answers.iter().map(move |answer| {
             let input = serde_json::from_str(&answer.input).unwrap_or_default();
             let outcome = answer.result.as_ref().map(result).map_err(String::as_str);
-            self.event("tidegate/economics/decision", self.hash, model.cycled_at, input, outcome)
+            self.event("tidegate/economics/decision", economy.policy_hash, economy.evaluated_at, input, outcome)
         })
     }
 

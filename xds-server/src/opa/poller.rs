@@ -98,10 +98,14 @@ impl Poller {
 
     async fn apply(&self, bundle: &Arc<VerifiedBundle>) -> Result<()> {
         let Some(model) = self.app.model.load_full() else { return Ok(()) };
+        if model.mask.bundle == bundle.hash {
+            lock(&self.app.opa.bundle).refusal = None;
+            return Ok(());
+        }
         // Any change would end an operator's canary.
         let is_canary = model.rollout.as_ref().is_some_and(|rollout| rollout.stage.is_canary());
-        let is_settled = model.mask.bundle == bundle.hash || lock(&self.app.opa.bundle).refusal(&model).is_some();
-        if !model.is_leader || model.plan.is_none() || is_canary || is_settled {
+        let is_refused = lock(&self.app.opa.bundle).refusal(&model).is_some();
+        if !model.is_leader || model.plan.is_none() || is_canary || is_refused {
             return Ok(());
         }
         match http::apply_bundle_unattended(&self.app, &model, bundle).await {

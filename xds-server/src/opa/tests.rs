@@ -67,7 +67,7 @@ fn assert_refused(archive: &[u8], verifier: &Verifier, expected: &str) {
 
 #[test]
 fn bundles_that_opa_signed_load_with_the_same_data() {
-    let (hmac, mut ids) = (secret_file(SECRET), Vec::new());
+    let (hmac, mut all_data) = (secret_file(SECRET), Vec::new());
     for (algorithm, key, scope) in [
         ("RS256", fixture("rsa.pub"), ""),
         ("RS256", fixture("rsa-pkcs1.pub"), ""),
@@ -81,10 +81,10 @@ fn bundles_that_opa_signed_load_with_the_same_data() {
         let bundle = VerifiedBundle::open(&archive(algorithm), &verifier(algorithm, &[(None, &key)], scope));
         let bundle = bundle.unwrap_or_else(|error| panic!("{algorithm}: {error:#}"));
         assert_eq!(bundle.revision, "r1");
-        ids.push(bundle.documents.last().cloned().unwrap());
+        all_data.push(bundle.documents.last().cloned().unwrap());
     }
-    ids.dedup();
-    let [(name, data)] = &ids[..] else { panic!("{ids:#?}") };
+    all_data.dedup();
+    let [(name, data)] = &all_data[..] else { panic!("{all_data:#?}") };
     assert!(name == ".bundle/data.json" && data.contains(r#""countries":["NL","NO"]"#), "{name}: {data}");
 }
 

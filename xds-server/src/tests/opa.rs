@@ -174,6 +174,7 @@ async fn narrowing_bundle_is_applied_once_and_audited() -> Result<()> {
     assert_eq!((active.id, active.revision), (hex(&model.mask.bundle), "r1".to_owned()));
     let audit: Audit = fixture.server.get("/v1/audit").await?;
     assert!(audit.actions.iter().any(|a| a.by.as_deref() == Some("opa:bundle") && a.text.contains("r1")), "{audit:?}");
+    assert!(!format!("{audit:?}").contains("--accept-gap"), "{audit:?}");
     assert_eq!(fixture.alarms().await?, "");
     Ok(())
 }
@@ -232,6 +233,10 @@ async fn widening_bundle_waits_for_an_admin_who_names_it() -> Result<()> {
     assert_eq!((fixture.active().await?.as_deref(), fixture.alarms().await?), (Some("r3"), String::new()));
     let history: Rollouts = fixture.server.get("/v1/config/rollouts").await?;
     assert!(history.rollouts.last().is_some_and(|r| r.by == "root" && r.changes[0].starts_with("WIDENS")));
+    // An old bundle that is served again has both reasons to wait.
+    fixture.publish("r4", &[NARROW]).await?;
+    let replayed = held(fixture.publish("r3", &[]).await?, "waiting", "it was active before");
+    assert!(replayed.reasons[1].starts_with("WIDENS"), "{replayed:?}");
     Ok(())
 }
 

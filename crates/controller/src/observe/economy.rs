@@ -35,6 +35,9 @@ pub struct Economy {
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
     /// The economics policy's answers at the last tick.
     pub policy_answers: Arc<Vec<EconomicsAnswer>>,
+    /// The hash of the policy that gave those answers, and the time of that tick.
+    pub policy_hash: [u8; 32],
+    pub evaluated_at: Wall,
     /// Expiry of the eviction notice for each endpoint or host.
     pub notices: BTreeMap<String, Wall>,
     pub accepted: u64,
@@ -106,6 +109,7 @@ impl Economy {
     /// Runs one cost evaluation, with the quotes stored here and the bundle's economics rule.
     pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
         let (previous, answers) = &*self.solved;
+        (self.policy_hash, self.evaluated_at) = (bundle.hash(), input.view.wall);
         let rule = EconomicsRule::of(bundle);
         let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
         let input = CostInput { quotes: &self.quotes, policy, ..input };

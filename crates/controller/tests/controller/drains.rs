@@ -248,4 +248,7 @@ fn narrowing_to_a_dead_region_warns_that_requests_will_fail() {
         let answer = preview(&mut w, accept_gap);
         assert!(answer.contains(warning), "{answer}");
     }
+    let options = ReloadCommand { from: w.fleet().revision, accept_gap: true, unattended: true, ..Default::default() };
+    let refusal = format!("{:?}", w.command(reload_with(&narrowed, options)).unwrap_err());
+    assert!(refusal.contains(warning) && refusal.contains("an admin must approve"), "{refusal}");
 }
