@@ -6,8 +6,17 @@ use tidegate::backtest::study::Study;
 use tidegate::backtest::summary::quantile;
 use tidegate::backtest::traces::Availability;
 use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, fleets, recipe};
-use tidegate_domain::{Millis, Permitted};
+use tidegate_controller::policy::{Bundle, EconomicsRule};
+use tidegate_domain::{Bps, Millis, MoveBasis, MoveEvidence, Permitted, PicoDollars, Wall};
+use tidegate_planner::cost::{MovePolicy, ProposedMove, RegionFacts};
 
+const ECONOMICS_POLICY: &str = r#"package tidegate.economics
+default decision := {"allow": true, "reason": ""}
+decision := {"allow": false, "reason": sprintf("%s is too dirty", [to.region])} if {
+    input.volume_gb > 100
+    some to in input.to
+    to.carbon > 300
+}"#;
 const SERVICES: u32 = 200;
 const TICK: Millis = Millis(195_000);
 
@@ -22,7 +31,8 @@ pub(crate) fn all(gates: &mut Gates) -> Result<(), BacktestError> {
     let (services, evaluations) = (study.cells.len(), study.policy_evaluations);
     let what = format!("45 days × {services} services × 6 sites, all players, {evaluations} policy evaluations: s");
     gates.at_most(&what, began.elapsed().as_secs_f64(), 60.0);
-    rego(gates)
+    rego(gates)?;
+    economics_rule(gates)
 }
 
 /// A mask takes at least three evaluations, so this is an upper bound for one.
@@ -37,5 +47,28 @@ fn rego(gates: &mut Gates) -> Result<(), BacktestError> {
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
     gates.at_most("Rego, three new decisions together: p99, ms", quantile(&mut times, 990).unwrap_or(f64::MAX), 1.0);
+    Ok(())
+}
+
+/// Times the rule together with the building of its input.
+fn economics_rule(gates: &mut Gates) -> Result<(), BacktestError> {
+    let files = [("residency.rego", tidegate_config::DEFAULT_POLICY), ("economics.rego", ECONOMICS_POLICY)];
+    let bundle = Bundle::compile(files.map(|(name, text)| (name.to_owned(), text.to_owned())).into())
+        .map_err(|error| BacktestError::Policy(error.to_string()))?;
+    let fleet = fleets::synthetic(&[fleets::site("aws", "us-east-1")], 0, &[1.0], TICK);
+    let (cost, basis) = (PicoDollars::DOLLAR, MoveBasis::Forecast);
+    let (accumulated, required, regret, saving) = (cost, cost, cost, cost);
+    let evidence = MoveEvidence { basis, accumulated, required, regret, cost, saving, horizon: Millis::HOUR };
+    let time = |n: u64| {
+        let (share, intensity) = (Bps::FULL, Some(n * 100));
+        let from = vec![RegionFacts { region: 0.into(), share, instance_price: Some(cost), hourly: cost, intensity }];
+        let (class, wall) = (0.into(), Wall(0) + Millis(n * TICK.0));
+        let proposed = ProposedMove { class, group: None, wall, volume: n << 30, evidence, to: from.clone(), from };
+        let (rule, began) = (EconomicsRule::of(&bundle).expect("the rule is declared"), Instant::now());
+        assert_eq!(rule.veto(&fleet, &proposed).is_some(), n > 3_000);
+        began.elapsed().as_secs_f64() * 1e3
+    };
+    let mut times: Vec<f64> = (0..5_000).map(time).collect();
+    gates.at_most("Rego, one economics decision: p99, ms", quantile(&mut times, 990).unwrap_or(f64::MAX), 1.0);
     Ok(())
 }

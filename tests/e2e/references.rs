@@ -163,7 +163,7 @@ fn configuration_keys_page_is_current() -> Result<()> {
 }
 
 /// Sections of the metrics page: the title, the prefix of the names, and the files that define the metrics.
-const METRIC_SOURCES: [(&str, &str, &[&str]); 11] = [
+const METRIC_SOURCES: [(&str, &str, &[&str]); 12] = [
     (
         "xds-server",
         "tidegate_",
@@ -172,6 +172,7 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 11] = [
     ("xds-server: cost", "tidegate_cost_", &["xds-server/src/cost/metrics.rs"]),
     ("xds-server: databases", "tidegate_databases_", &["xds-server/src/databases/metrics.rs"]),
     ("xds-server: volumes", "tidegate_volumes_", &["xds-server/src/volumes/metrics.rs"]),
+    ("xds-server: OPA", "tidegate_", &["xds-server/src/opa/mod.rs"]),
     ("health-prober", "tidegate_", &["health-prober/src/metrics.rs"]),
     ("edge-proxy", "tidegate_edge_", &["edge-proxy/src/metrics.rs"]),
     ("replica-agent", "tidegate_database_", &["replica-agent/src/metrics.rs", "replica-agent/src/postgres.rs"]),

@@ -128,16 +128,17 @@ impl Opa {
     /// Renders the metrics in Prometheus text format.
     pub(crate) fn page(&self, model: Option<&Model>) -> String {
         let problems = model.map(|model| self.problems(model)).unwrap_or_default();
-        let metric = |name: &str, kind: &str, help: &str, value: u64| {
+        let metric = |name: &str, help: &str, value: u64| {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
             format!("# HELP tidegate_{name} {help}\n# TYPE tidegate_{name} {kind}\ntidegate_{name} {value}\n")
         };
-        let gauge = |name, help, problem: Option<String>| metric(name, "gauge", help, problem.is_some().into());
+        let gauge = |name, help, problem: Option<String>| metric(name, help, problem.is_some().into());
         let dropped = lock(&self.log).dropped;
         [
             gauge("bundle_failing", "1 if the policy bundle cannot be downloaded or used.", problems.bundle_failing),
             gauge("bundle_waiting", "1 if a policy bundle waits for an admin's approval.", problems.bundle_waiting),
             gauge("decision_log_failing", "1 if decisions cannot be uploaded.", problems.decision_log_failing),
-            metric("decision_log_dropped_total", "counter", "Decisions dropped from the full upload queue.", dropped),
+            metric("decision_log_dropped_total", "Decisions dropped from the full upload queue.", dropped),
         ]
         .concat()
     }

@@ -36,10 +36,8 @@ pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
         (Some(StayReason::Evidence), Some(e)) if e.basis == MoveBasis::Free => {
             (format!("it saves less than the required {margin}"), e)
         }
-        (Some(StayReason::Evidence), Some(e)) => (evidence_message(e), e),
-        (Some(StayReason::Regret(least)), Some(e)) => {
-            (format!("past savings alone count for {}, and a move needs at least {least}", e.regret), e)
-        }
+        (Some(StayReason::Evidence), Some(e)) => (too_soon(e.accumulated, e.required), e),
+        (Some(StayReason::Regret(least)), Some(e)) => (too_soon(e.regret, *least), e),
         (Some(StayReason::ReturnBudget(left)), Some(e)) => {
             (format!("traffic left there recently and may return in {} min", minutes(*left)), e)
         }
@@ -59,8 +57,9 @@ fn cause(evidence: &MoveEvidence, margin: Bps) -> String {
         MoveBasis::Limits => "there, the class is within its limits again".to_owned(),
         MoveBasis::CarbonCeiling => "a region in use is above the carbon ceiling".to_owned(),
         MoveBasis::Free => format!("it saves at least the required {margin}"),
-        MoveBasis::Forecast | MoveBasis::Overflow => "it has been cheaper there for long enough".to_owned(),
-        MoveBasis::RegretLimit => evidence_message(evidence),
+        MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => {
+            "it has been cheaper there for long enough".to_owned()
+        }
     }
 }
 
@@ -87,18 +86,10 @@ fn duration(span: Millis) -> String {
     }
 }
 
-/// Compares the evidence for a move with its threshold.
-fn evidence_message(MoveEvidence { basis, accumulated, required, .. }: &MoveEvidence) -> String {
-    let evidence = match basis {
-        MoveBasis::Forecast => format!("past and forecast savings count for {accumulated}"),
-        MoveBasis::RegretLimit => {
-            format!("forecasts are ignored after costing too much; losses count for {accumulated}")
-        }
-        MoveBasis::Overflow | MoveBasis::Limits | MoveBasis::CarbonCeiling | MoveBasis::Free => {
-            format!("staying has cost {accumulated} extra")
-        }
-    };
+/// Compares the evidence for a move with the amount that it still has to reach.
+fn too_soon(has: PicoDollars, needs: PicoDollars) -> String {
     // Both amounts are rounded, and too little must not look like enough.
-    let looks_equal = accumulated < required && accumulated.to_string() == required.to_string();
-    format!("{evidence}, and the move triggers {} {required}", if looks_equal { "just above" } else { "at" })
+    let almost = if has.to_string() == needs.to_string() { "almost " } else { "" };
+    let has = has.max(PicoDollars::ZERO);
+    format!("it has not been cheaper there for long enough (savings count for {almost}{has} of the {needs} needed)")
 }

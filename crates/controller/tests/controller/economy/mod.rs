@@ -30,8 +30,8 @@ fn after(fleet: Fleet, spot: [u64; 4], minutes: u64) -> EconomyFixture {
 #[test]
 fn lasting_spike_moves_traffic_once_and_brief_spike_does_not() {
     let mut fixture = after(fleet(1), SPIKE, 60);
-    fixture.waits_for("not moving to azure/westeurope yet: past and forecast savings count for $");
-    fixture.waits_for("the move triggers at $2.36");
+    fixture.waits_for("not moving to azure/westeurope yet: it has not been cheaper there for long enough");
+    fixture.waits_for("of the $2.36 needed");
     fixture.spot = [50, 200, 250, 10];
     fixture.minutes(120);
     assert_eq!((fixture.moves(), fixture.model().waits()), (vec![], vec![]));
