@@ -191,6 +191,14 @@ groups:
           summary: "{{ $labels.instance }} cannot upload decisions"
           description: Decisions wait in memory, and the oldest are dropped when the queue is full. Failover still works. `tidegate status` on that server shows the cause.
           runbook: docs/runbooks/opa.md
+      - alert: TidegateEconomicsPolicyFailing
+        expr: tidegate_economics_policy_failing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot evaluate the economics policy"
+          description: Every economic move that it fails on is vetoed. Failover still works. `tidegate status` shows the error.
+          runbook: docs/runbooks/opa.md
       - alert: TidegateBackupOld
         # A restarted server forgets the last backup time, but Prometheus keeps it. Also fires for a new fleet with no backup.
         expr: max(max_over_time(tidegate_last_backup_seconds[7d])) < time() - 7 * 86400

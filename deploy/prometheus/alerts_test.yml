@@ -1165,7 +1165,18 @@ tests:
       - { series: 'tidegate_bundle_failing{instance="s1"}', values: '1x3 0 1x10' }
       - { series: 'tidegate_bundle_waiting{instance="s1"}', values: '1x3 0 1x10' }
       - { series: 'tidegate_decision_log_failing{instance="s1"}', values: '1x3 0 1x10' }
+      - { series: 'tidegate_economics_policy_failing{instance="s1"}', values: '1x3 0 1x10' }
     alert_rule_test:
+      - eval_time: 8m
+        alertname: TidegateEconomicsPolicyFailing
+      - eval_time: 12m
+        alertname: TidegateEconomicsPolicyFailing
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 cannot evaluate the economics policy'
+              description: 'Every economic move that it fails on is vetoed. Failover still works. `tidegate status` shows the error.'
+              runbook: 'docs/runbooks/opa.md'
       - eval_time: 8m
         alertname: TidegateBundleFailing
       - eval_time: 12m

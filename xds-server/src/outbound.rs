@@ -1,8 +1,8 @@
 //! HTTP clients for the services that flags name: Alertmanagers, the bundle server and the decision-log service.
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use reqwest::header::HeaderValue;
-use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy, RequestBuilder, Response, Url};
+use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy, RequestBuilder, Response, StatusCode, Url};
 use std::path::{Path, PathBuf};
 use tidegate_identity::{error_chain, is_local_address};
 use tidegate_process::{secret, text};
@@ -81,12 +81,27 @@ pub(crate) fn client(url: &str, cas: Option<Vec<Certificate>>, proxy: &ProxySett
 pub(crate) async fn send(request: RequestBuilder) -> Result<Response> {
     let mut response = request.send().await.map_err(transport_error)?;
     let status = response.status();
-    if status.is_success() || status == reqwest::StatusCode::NOT_MODIFIED {
+    if status.is_success() || status == StatusCode::NOT_MODIFIED {
         return Ok(response);
     }
     let start = response.chunk().await.ok().flatten().unwrap_or_default();
-    let quoted: String = String::from_utf8_lossy(&start).trim().chars().take(QUOTED_MAX).collect();
-    bail!("{}", format!("HTTP {status} {quoted}").trim_end())
+    Err(StatusError::new(status, &String::from_utf8_lossy(&start)).into())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct StatusError {
+    pub(crate) status: StatusCode,
+    message: String,
+}
+
+impl StatusError {
+    /// Quotes the start of `body`, but not where a server may have echoed the token.
+    fn new(status: StatusCode, body: &str) -> Self {
+        let is_about_token = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        let end = if is_about_token { 0 } else { body.to_ascii_lowercase().find("bearer").unwrap_or(body.len()) };
+        Self { status, message: format!("HTTP {status} {:.QUOTED_MAX$}", body[..end].trim()).trim_end().to_owned() }
+    }
 }
 
 pub(crate) fn transport_error(error: reqwest::Error) -> anyhow::Error {
@@ -156,6 +171,13 @@ mod tests {
         assert_eq!(first_hop("http", "alerts.example.test", None).await?.0, "origin");
         assert_eq!(first_hop("https", "localhost", None).await?.0, "origin");
         Ok(())
+    }
+
+    #[test]
+    fn echoed_token_is_not_quoted() {
+        let message = |status, body| StatusError::new(status, body).to_string();
+        assert_eq!(message(StatusCode::UNAUTHORIZED, "bad token s3cret"), "HTTP 401 Unauthorized");
+        assert_eq!(message(StatusCode::BAD_REQUEST, "got Bearer s3cret"), "HTTP 400 Bad Request got");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::error::{FeedError, FeedErrorKind};
 use crate::http::{ProviderAccess, ProviderResponse, RateLimitedClient, join_url};
-use crate::providers::prometheus::{NO_PARTIAL_RESPONSE, QUERY_HINT, ensure_complete, result, result_type};
+use crate::providers::prometheus::{QUERY_HINT, ensure_complete, result, result_type};
 use reqwest::{Method, Url};
 use serde::Deserialize;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ impl HealthQuery {
     pub fn new(prometheus: &Url, query: &str, key_file: Option<PathBuf>) -> Self {
         let access = ProviderAccess { key_file, tenant: None, timeout: TIMEOUT, per_minute: 60 };
         let client = RateLimitedClient::new(&access, BODY_MAX, PAUSE_MAX);
-        Self { client, url: join_url(prometheus, "api/v1/query", &[("query", query), NO_PARTIAL_RESPONSE]) }
+        Self { client, url: join_url(prometheus, "api/v1/query", &[("query", query)]) }
     }
 
     /// Runs the query, at most once a second. Returns the series, sorted.
@@ -55,7 +55,9 @@ impl HealthQuery {
 }
 
 fn parse(response: ProviderResponse, key: &str) -> Result<Vec<FailingSeries>, FeedError> {
-    let response = ensure_complete(response, key)?;
+    // A failed region may take its own store with it, so the failures that the other stores report still count.
+    let has_series = response.status.is_success() && result::<Vec<Series>>(&response).is_ok_and(|all| !all.is_empty());
+    let response = if has_series { response } else { ensure_complete(response, key)? };
     if result_type(&response)? != "vector" {
         let fix = "make --health-query return an instant vector, such as rate(errors[1m]) > 1";
         return Err(FeedErrorKind::Malformed.error("the query returns a range, a scalar or a string", fix));
@@ -113,6 +115,7 @@ mod tests {
     fn partial_result_is_not_read_as_healthy() {
         let body = r#"{"data":{"resultType":"vector","result":[]},"warnings":["remote read failed"]}"#;
         assert!(outcome(200, body).unwrap_err().contains("partial (remote read failed)"));
+        assert_eq!(outcome(200, &body.replace("[]", r#"[{"metric":{"region":"a/b"}}]"#)).unwrap().len(), 1);
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct Replay {
     pub mask: PolicyMask,
     /// Number of policy evaluations that were not cached.
     pub evaluations: usize,
+    /// The first failure of the economics rule.
+    pub policy_error: Option<String>,
     /// Plans that the linter refused.
     pub refused: u64,
     /// Rejected readings, by reason.
@@ -170,6 +172,10 @@ impl<'a> ReplayRunner<'a> {
             if effects.is_empty() {
                 effects = self.controller.step(now);
             }
+        }
+        if self.done.policy_error.is_none() {
+            self.done.policy_error =
+                self.controller.economy().policy_answers.iter().find_map(|a| a.result.clone().err());
         }
         if !self.ramps.is_empty() {
             self.note_ramps();

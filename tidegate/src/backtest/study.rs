@@ -229,6 +229,11 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
     let (subjects, unserved): (Vec<_>, Vec<_>) = MoveUnit::all(case, &market).into_iter().partition(served);
     let context = CaseContext { market: &market, known: known.as_ref(), own: &own, others: &others, against };
     let caveats = fleets::unknown_country_notes(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
+    let failure =
+        own.policy_error.as_ref().map(|why| format!("the economics policy failed, which vetoed moves: {why}"));
+    let has_ceiling = case.economics().workloads.iter().any(|workload| workload.carbon_ceiling.is_some());
+    let ceiling = has_ceiling.then(|| "the optimum and the baselines ignore carbon ceilings".to_owned());
+    let caveats = caveats.chain(failure).chain(ceiling);
     Ok(Study {
         policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
         refused_plans: own.refused,

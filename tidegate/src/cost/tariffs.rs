@@ -13,17 +13,22 @@ const REVIEW_AFTER_DAYS: i64 = 365;
 pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
     let day = |row: &TariffRow| when(row.date.0)[..10].to_owned();
     let days = |row: &TariffRow| (now_ms() - row.date.0).max(0) / 86_400_000;
-    let lines = rows.iter().map(|row| {
+    let line = |row: &TariffRow| {
         let tiers: Vec<_> =
             row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
-        json!({"provider": row.provider, "region": row.region, "item": row.item, "unit": row.unit, "tiers": tiers,
-            "source": row.source, "date": day(row), "unverified": row.unverified})
-    });
-    show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": lines.collect::<Vec<_>>()}), |_| {
+        let mut line = json!({"provider": row.provider, "item": row.item, "unit": row.unit, "tiers": tiers,
+            "source": row.source, "date": day(row), "unverified": row.unverified});
+        row.region.iter().for_each(|region| line["region"] = json!(region));
+        line
+    };
+    // Scripts expect one entry for each provider and item in `tariffs`.
+    let (regional, general): (Vec<_>, Vec<_>) = rows.iter().map(line).partition(|line| line.get("region").is_some());
+    show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": general, "regional_tariffs": regional}), |_| {
         if rows.is_empty() {
             return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows the built-in ones");
         }
         let tier = |tier: &PriceTier| match tier.from_gb {
+            0 if tier.per_gb.0 == 0 => "free".to_owned(),
             0 => exact_dollars(tier.per_gb),
             from => format!("{} from {from} GB", exact_dollars(tier.per_gb)),
         };

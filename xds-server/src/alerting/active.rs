@@ -64,6 +64,7 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
         ("TidegateBundleFailing", &other.opa.bundle_failing),
         ("TidegateBundleWaiting", &other.opa.bundle_waiting),
         ("TidegateDecisionLogFailing", &other.opa.decision_log_failing),
+        ("TidegateEconomicsPolicyFailing", &other.opa.economics_failing),
     ] {
         problem.iter().for_each(|message| add(rule, vec![], message.clone()));
     }

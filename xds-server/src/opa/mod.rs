@@ -95,11 +95,14 @@ pub(crate) struct Problems {
     pub(crate) bundle_failing: Option<String>,
     pub(crate) bundle_waiting: Option<String>,
     pub(crate) decision_log_failing: Option<String>,
+    pub(crate) economics_failing: Option<String>,
 }
 
 impl Problems {
     pub(crate) fn messages(self) -> impl Iterator<Item = String> {
-        [self.bundle_failing, self.bundle_waiting, self.decision_log_failing].into_iter().flatten()
+        [self.bundle_failing, self.bundle_waiting, self.decision_log_failing, self.economics_failing]
+            .into_iter()
+            .flatten()
     }
 }
 
@@ -118,7 +121,9 @@ impl Opa {
             let (id, why) = (state.offered.as_ref()?.id(), &refusal.message);
             Some(format!("policy bundle {id:.12} {outcome}: {why}; see `tidegate bundle status`"))
         };
+        let failure = model.economy.policy_answers.iter().find_map(|answer| answer.result.as_ref().err());
         Problems {
+            economics_failing: failure.map(|why| format!("the economics policy fails, which vetoes moves: {why}")),
             bundle_failing: state.error.clone().or_else(|| refused(false, "was refused")),
             bundle_waiting: refused(true, "waits for an admin"),
             decision_log_failing,
@@ -138,7 +143,8 @@ impl Opa {
             gauge("bundle_failing", "1 if the policy bundle cannot be downloaded or used.", problems.bundle_failing),
             gauge("bundle_waiting", "1 if a policy bundle waits for an admin's approval.", problems.bundle_waiting),
             gauge("decision_log_failing", "1 if decisions cannot be uploaded.", problems.decision_log_failing),
-            metric("decision_log_dropped_total", "Decisions dropped from the full upload queue.", dropped),
+            gauge("economics_policy_failing", "1 if the economics rule fails.", problems.economics_failing),
+            metric("decision_log_dropped_total", "Decisions that were too large, or overflowed the queue.", dropped),
         ]
         .concat()
     }

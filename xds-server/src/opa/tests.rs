@@ -206,6 +206,18 @@ fn full_queue_drops_and_counts_its_oldest_events() {
         queue.push(format!("{n}{}", " ".repeat(size - n.to_string().len())));
     }
     assert_eq!(queue.dropped, 3);
-    assert_eq!(serde_json::from_str::<Vec<usize>>(&queue.batch().unwrap()).unwrap(), [3, 4]);
-    assert_eq!(std::iter::from_fn(|| queue.batch()).count(), QUEUE_MAX / size / 2 - 1);
+    assert_eq!(serde_json::from_str::<Vec<usize>>(&format!("[{}]", queue.batch().join(","))).unwrap(), [3, 4]);
+    assert_eq!(std::iter::from_fn(|| queue.batch().pop()).count(), QUEUE_MAX / size / 2 - 1);
+}
+
+#[tokio::test]
+async fn upload_that_is_too_large_is_split() {
+    let (events, sent) = (["1", "2", "33333", "4", "5"].map(str::to_owned), std::sync::Mutex::new(String::new()));
+    let fits = |array: String| {
+        let fits = array.len() <= 5;
+        sent.lock().unwrap().push_str(if fits { &array } else { "" });
+        std::future::ready(fits)
+    };
+    assert_eq!(super::upload::deliver(&events, fits).await, 1);
+    assert_eq!(*sent.lock().unwrap(), "[1,2][4][5]");
 }

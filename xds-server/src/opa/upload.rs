@@ -5,9 +5,10 @@ use super::decision_log::{ActivePolicy, DecisionEvent};
 use super::{Basis, backoff};
 use crate::app::App;
 use crate::lock;
-use crate::outbound::{self, Service};
+use crate::outbound::{self, Service, StatusError};
 use anyhow::Result;
 use flate2::write::GzEncoder;
+use reqwest::StatusCode;
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use std::collections::VecDeque;
 use std::io::Write;
@@ -49,15 +50,10 @@ impl Queue {
         self.events.pop_front().inspect(|event| self.bytes -= event.len())
     }
 
-    /// Removes the oldest events, as a JSON array.
-    pub(super) fn batch(&mut self) -> Option<String> {
-        let mut array = format!("[{}", self.pop()?);
-        while array.len() < BATCH_BYTES
-            && let Some(event) = self.pop()
-        {
-            array.extend([",", &event]);
-        }
-        Some(array + "]")
+    /// Removes the oldest events.
+    pub(super) fn batch(&mut self) -> Vec<String> {
+        let end = self.bytes.saturating_sub(BATCH_BYTES);
+        std::iter::from_fn(|| if self.bytes > end { self.pop() } else { None }).collect()
     }
 }
 
@@ -115,20 +111,46 @@ fn enqueue(app: &App, model: &Model, cursor: Cursor) -> Result<Cursor> {
 async fn upload(app: &App, service: &Service) {
     loop {
         let batch = lock(&app.opa.log).batch();
-        let Some(batch) = batch else {
+        if batch.is_empty() {
             sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        let mut delays = backoff(RETRY_MAX);
-        while let Err(error) = post(service, &batch).await {
-            let error = format!("cannot upload decisions to {}: {error:#}", outbound::shown(&service.url));
-            if lock(&app.opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
-                tracing::warn!("{error}");
-            }
-            sleep(delays.next().unwrap_or(RETRY_MAX)).await;
         }
-        lock(&app.opa.log).error = None;
+        let dropped = deliver(&batch, |array| post_until_answered(app, service, array)).await;
+        lock(&app.opa.log).dropped += dropped;
     }
+}
+
+/// Sends `events` as JSON arrays, which it halves while `fits` finds them too large. Returns how many events were too
+/// large even alone.
+pub(super) async fn deliver<F: Future<Output = bool>>(mut events: &[String], fits: impl Fn(String) -> F) -> u64 {
+    let (mut count, mut dropped) = (events.len(), 0);
+    while !events.is_empty() {
+        let (part, rest) = events.split_at(count.min(events.len()));
+        match (fits(format!("[{}]", part.join(","))).await, part.len()) {
+            (true, _) => events = rest,
+            (false, 1) => (events, dropped) = (rest, dropped + 1),
+            (false, length) => count = length / 2,
+        }
+    }
+    dropped
+}
+
+/// Retries until the service accepts the array, or refuses it as too large. Returns whether it was accepted.
+async fn post_until_answered(app: &App, service: &Service, array: String) -> bool {
+    let mut delays = backoff(RETRY_MAX);
+    while let Err(error) = post(service, &array).await {
+        let is_too_large =
+            error.downcast_ref().is_some_and(|e: &StatusError| e.status == StatusCode::PAYLOAD_TOO_LARGE);
+        let error = format!("cannot upload decisions to {}: {error:#}", outbound::shown(&service.url));
+        if lock(&app.opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
+            tracing::warn!("{error}");
+        }
+        if is_too_large {
+            return false;
+        }
+        sleep(delays.next().unwrap_or(RETRY_MAX)).await;
+    }
+    lock(&app.opa.log).error = None;
+    true
 }
 
 async fn post(service: &Service, batch: &str) -> Result<()> {

@@ -346,5 +346,6 @@ async fn economics_answers_and_errors_are_in_the_decision_log() -> Result<()> {
     let found: Value =
         events.map(|e| json!([e["input"]["hour"], e["result"]["reason"], e["error"]["message"]])).collect();
     assert_eq!(found, json!([[2, "at night", null], [3, null, "undefined"]]));
+    assert!(server.text("/metrics").await?.1.contains("\ntidegate_economics_policy_failing 1\n"));
     Ok(())
 }

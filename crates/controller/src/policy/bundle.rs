@@ -9,6 +9,7 @@ use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
@@ -134,7 +135,6 @@ impl Bundle {
 
     /// Evaluates one JSON input, given with its hash.
     pub(crate) fn query(&self, input: &str, input_hash: [u8; 32]) -> PolicyEvaluation {
-        // The lock is poisoned if the engine panicked. The next `set_input` resets the engine's state.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(answer) = inner.cache.get(&input_hash) {
             return PolicyEvaluation::Cached(answer.clone());
@@ -163,6 +163,7 @@ pub(crate) fn engine(files: &[(String, String)]) -> Result<(Engine, Vec<String>)
     }
     let mut engine = Engine::new();
     engine.set_rego_v0(false);
+    super::ranges::install(&mut engine).map_err(|e| compile_error(&e))?;
     engine.set_strict_builtin_errors(true);
     engine.set_execution_timer_config(ExecutionTimerConfig {
         limit: Duration::from_millis(EVALUATION_MAX_MS),
@@ -225,13 +226,16 @@ pub(crate) fn compile_error(message: &str) -> PolicyError {
 struct EvaluationError(String);
 
 fn evaluate(engine: &mut Engine, rule: &str, input: &str) -> Result<PolicyAnswer, EvaluationError> {
+    // This also resets the state that a panic left behind.
     engine.set_input_json(input).map_err(|e| EvaluationError(format!("the input was rejected: {e}")))?;
     let describe = |error: &str| match compile_error(error) {
         PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
         PolicyError::Compile { message, .. } => message,
         other => other.to_string(),
     };
-    answer(&engine.eval_rule(rule.to_owned()).map_err(|e| EvaluationError(describe(&e.to_string())))?)
+    let result = catch_unwind(AssertUnwindSafe(|| engine.eval_rule(rule.to_owned())))
+        .map_err(|_| EvaluationError("the Rego engine panicked".to_owned()))?;
+    answer(&result.map_err(|e| EvaluationError(describe(&e.to_string())))?)
 }
 
 /// Parses an answer, which must be exactly `{"allow": bool, "reason": string}`, with a reason on a denial.

@@ -11,6 +11,7 @@ mod input;
 mod lifted;
 mod mask;
 mod purity;
+mod ranges;
 mod recursion;
 mod rego_tests;
 #[cfg(test)]

@@ -79,11 +79,22 @@ impl CostSubject<'_> {
         weights.iter().map(|w| w.region).find(|r| evaluator.intensity(*r).is_some_and(|mg| mg > ceiling))
     }
 
-    /// An unknown intensity is a reason neither to enter a region nor to leave it.
-    fn avoids_for_carbon(&self, evaluator: &CostContext, region: RegionIx) -> bool {
-        let is_unused = || share(&self.current, region) == Bps::ZERO;
-        let is_above = |ceiling| evaluator.intensity(region).map_or_else(is_unused, |mg| mg > ceiling);
-        self.model.workload.carbon_ceiling.is_some_and(is_above)
+    /// Adjusts the regions' ranks for the carbon ceiling.
+    fn rank_by_carbon(&self, evaluator: &CostContext, max_share: &[Bps], ranks: &mut [(bool, u16)]) {
+        let Some(ceiling) = self.model.workload.carbon_ceiling else { return };
+        let is_clean =
+            |r: usize| max_share[r] > Bps::ZERO && evaluator.intensity(r.into()).is_some_and(|mg| mg <= ceiling);
+        let avoids_unknown = (0..ranks.len()).any(is_clean) || self.above_ceiling(evaluator, &self.current).is_some();
+        let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].1).max().unwrap_or(0);
+        for (region, (is_avoided, ring)) in ranks.iter_mut().enumerate() {
+            let (intensity, is_unused) =
+                (evaluator.intensity(region.into()), share(&self.current, region.into()) == Bps::ZERO);
+            *is_avoided = intensity.map_or(is_unused && avoids_unknown, |mg| mg > ceiling);
+            // Being nearer must not force a return to a region that hovers around the ceiling.
+            if is_unused && intensity.is_none_or(|mg| mg > ceiling - ceiling / 10) {
+                *ring = farthest_used.max(*ring);
+            }
+        }
     }
 }
 
@@ -125,8 +136,11 @@ impl Feasible {
         let by_ring = workload.rtt_mean_max.is_none() && workload.rtt_max.is_none();
         let busiest = subject.splits.iter().rev().max_by_key(|s| cx.demand[**s]).copied().unwrap_or_default();
         let ring = |region| if by_ring { cx.ring(cx.group_of(busiest), region) } else { 0 };
-        let ranks: Vec<_> = regions().map(|r| (subject.avoids_for_carbon(evaluator, r), ring(r))).collect();
-        this.fill_by_rank(&ranks, &providers, bound);
+        let mut ranks: Vec<_> = regions().map(|r| (false, ring(r))).collect();
+        subject.rank_by_carbon(evaluator, &this.max_share, &mut ranks);
+        let is_slow =
+            |r: usize| workload.rtt_mean_max.is_some_and(|mean| evaluator.rtt(subject, r.into()) > Some(mean));
+        this.fill_by_rank(&ranks, &providers, bound, is_slow);
         this
     }
 
@@ -147,13 +161,19 @@ impl Feasible {
     }
 
     /// Adds constraints so that only load that does not fit within a rank goes beyond it. A region's rank is whether it
-    /// is avoided for its carbon intensity, then its ring.
-    fn fill_by_rank(&mut self, ranks: &[(bool, u16)], providers: &[usize], bound: u64) {
+    /// is avoided for its carbon intensity, then its ring. Load is never forced into a slow region.
+    fn fill_by_rank(
+        &mut self,
+        ranks: &[(bool, u16)],
+        providers: &[usize],
+        bound: u64,
+        is_slow: impl Fn(usize) -> bool,
+    ) {
         let last = ranks.iter().copied().max().unwrap_or_default();
         let farthest = ranks.iter().map(|(_, ring)| *ring).max().unwrap_or(0);
         let all = [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| (is_avoided, ring)));
         for rank in all.take_while(|rank| *rank < last) {
-            let beyond = 10_000 - self.capacity(providers, bound, |r| ranks[r] <= rank);
+            let beyond = 10_000 - self.capacity(providers, bound, |r| ranks[r] <= rank && !is_slow(r));
             let coefficients = ranks.iter().map(|r| u64::from(*r > rank)).collect();
             self.limits.push(LinearConstraint { coefficients, bound: beyond });
             if beyond == 0 {

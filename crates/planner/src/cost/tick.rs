@@ -147,7 +147,14 @@ fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) 
 impl CostTick<'_> {
     /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
+        let is_pointless = |decision: &CostDecision| {
+            decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling)
+                && subject
+                    .above_ceiling(evaluator, &gains(&subject.current, &decision.goal).collect::<Vec<_>>())
+                    .is_some()
+        };
         last_move_decision(evaluator, subject)
+            .filter(|decision| !is_pointless(decision))
             .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
     }
 
@@ -221,6 +228,7 @@ impl CostTick<'_> {
         {
             let resumed = || self.resumes(evaluator, subject, account, to);
             let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
+            let stay = stay.or_else(|| awaits_proposal(evaluator, subject, evidence.basis));
             let stay = stay.or_else(|| veto(evaluator, subject, &account.layouts[to].weights, evidence));
             match stay {
                 None => {
@@ -349,6 +357,13 @@ fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) ->
         }
     };
     evaluator.cx.all_regions().map(rate).collect()
+}
+
+/// Holds a move for the first tick of a carbon breach, because the solver's proposal is always one tick old.
+fn awaits_proposal(evaluator: &CostContext, subject: &CostSubject, basis: MoveBasis) -> Option<StayReason> {
+    let last = evaluator.cx.q.view.cost.decision(subject.key.0, evaluator.cx.group_of(subject.splits[0]));
+    let is_new = basis == MoveBasis::CarbonCeiling && last.and_then(|d| d.evidence).is_none_or(|e| e.basis != basis);
+    is_new.then(|| StayReason::Held("the cheapest layout below the carbon ceiling is being computed".to_owned()))
 }
 
 /// The rule that blocks an otherwise worthwhile move, if any.

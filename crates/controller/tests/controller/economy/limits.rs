@@ -85,7 +85,12 @@ fn policy_sees_live_facts_and_a_veto_lets_the_next_best_move_go() {
 
 #[test]
 fn policy_error_vetoes_and_no_veto_stops_a_failover() {
-    let failing = ["decision := 1 / 0", "decision := true", "decision := 1 if input.missing"];
+    let failing = [
+        "decision := 1 / 0",
+        "decision := true",
+        "decision := 1 if input.missing",
+        "decision := numbers.range(0, 9000000000000000000)",
+    ];
     for rules in failing.into_iter().chain([DENY]) {
         let mut fixture = under_policy(fleet(1), SPIKE, rules, 180);
         fixture.waits_for(if rules == DENY { "vetoes it: never" } else { "vetoes it: its evaluation failed" });
@@ -131,6 +136,37 @@ fn breach_is_reported_when_only_a_forbidden_region_is_clean() {
     fixture.waits_for("aws/eu-central-1 is above the carbon ceiling, but no region below it can take the load");
     assert_eq!(fixture.shares(0), [100, 0, 0, 0]);
     under_policy(with_ceiling([300, 100, 300, 10]), CALM, DENY, 60).waits_for("vetoes it: never");
+}
+
+#[test]
+fn region_that_hovers_around_the_ceiling_is_left_once() {
+    let mut fleet = with_ceiling([100, 100, 300, 10]);
+    fleet.regions[AZURE.at()].area = fleet.areas[fleet.regions[AWS.at()].area.at()].rings[1][0];
+    let mut fixture = after(fleet, CALM, 40);
+    for minute in 0..360 {
+        fixture.quote(AWS, FeedValue::Carbon([201_000, 199_000][minute / 60 % 2], CarbonMethod::default()));
+        fixture.minutes(1);
+    }
+    assert_eq!((fixture.moves().len(), fixture.shares(0)), (1, [0, 100, 0, 0]));
+}
+
+#[test]
+fn ceiling_has_no_effect_without_carbon_figures() {
+    let mut fleet = with_ceiling([0; 4]);
+    economics_mut(&mut fleet).pools.iter_mut().for_each(|pool| pool.carbon = None);
+    economics_mut(&mut fleet).payback_window = None;
+    assert_eq!(after(fleet, SPIKE, 240).moves(), after(self::fleet(1), SPIKE, 240).moves());
+}
+
+#[test]
+fn ceiling_never_forces_load_into_a_slow_region() {
+    let mut fleet = with_ceiling([300, 300, 100, 10]);
+    let economics = economics_mut(&mut fleet);
+    (economics.workloads[0].rtt_mean_max, economics.payback_window) = (Some(Millis(20)), None);
+    let mut fixture = EconomyFixture::new(fleet, SPIKE);
+    fixture.rtt[GCP.at()] = 8;
+    fixture.minutes(240);
+    assert_eq!(fixture.shares(0), [0, 100, 0, 0]);
 }
 
 #[test]
