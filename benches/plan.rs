@@ -66,8 +66,12 @@ fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
             on_demand: Some(AcceptedValue { value, at: Wall(0), fresh_until: Wall(1) }),
             ..Quote::default()
         }];
-        let evaluation =
-            evaluate(&CostInput { fleet, mask, state, view, quotes, policy: None, now: *now }, cost_state, &[], Millis(60_000));
+        let evaluation = evaluate(
+            &CostInput { fleet, mask, state, view, quotes, policy: None, now: *now },
+            cost_state,
+            &[],
+            Millis(60_000),
+        );
         evaluation.decisions.iter().filter(|r| r.evidence.is_some()).count() == fleet.classes.len()
     }
 }

@@ -85,7 +85,19 @@ impl Market {
     pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
         let (opened, history, newest, meter, write_error, watchers, notice_history) = Default::default();
         let (computing, exporting) = (Arc::new(Semaphore::new(1)), Semaphore::new(1));
-        Self { inputs, now, opened, history, newest, meter, write_error, watchers, notice_history, computing, exporting }
+        Self {
+            inputs,
+            now,
+            opened,
+            history,
+            newest,
+            meter,
+            write_error,
+            watchers,
+            notice_history,
+            computing,
+            exporting,
+        }
     }
 
     /// Runs a query that may take seconds. Queries run one at a time, so they use at most one core.
