@@ -66,16 +66,16 @@ fn has_status(written: &str, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backtest_counts_cases_only_on_a_terminal_and_never_with_json() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let (dir, report) = (tempfile::tempdir()?, tempfile::NamedTempFile::new()?);
     fs::write(dir.path().join("t.csv"), "elapsed_s,us-east-1a,us-east-1b\n0,0,1\n3600,0,1\n7200,0,1\n")?;
     let mut cli = std::process::Command::new(program("tidegate")?);
     let piped = cli.env("DIR", dir.path()).args(["backtest", "--traces"]).arg(dir.path()).output()?;
     ensure!(piped.status.success() && piped.stderr.is_empty(), "{piped:?}");
     let backtest = r#""$T" backtest --traces "$DIR""#;
 
-    let written = Terminal::run(&cli, &format!(r#"{backtest} > "$DIR/report""#))?.end(0).await?;
+    let written = Terminal::run(&cli, &format!(r#"{backtest} > "{}""#, report.path().display()))?.end(0).await?;
     ensure!(has_status(&written, "] 0/") && has_status(&written, "Spot instances"), "{written:?}");
-    ensure!(fs::read(dir.path().join("report"))? == piped.stdout, "the terminal changed the report");
+    ensure!(fs::read(report.path())? == piped.stdout, "the terminal changed the report");
 
     for line in [format!("{backtest} -o json"), format!("TERM=dumb {backtest}"), format!("{backtest} 2>&1 | cat")] {
         let written = Terminal::run(&cli, &line)?.end(0).await?;
