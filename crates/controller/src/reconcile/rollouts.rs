@@ -69,6 +69,10 @@ pub(crate) struct RunningCanary {
 
 impl RunningCanary {
     fn regression(&self, after: Millis) -> Option<String> {
+        // The first complete report can be late, so its absence counts only at the end of the shortest watch.
+        if self.since.period == Millis(0) && self.since.issued == 0 && after < WATCH_MIN {
+            return None;
+        }
         regression(&self.before, &self.since, after).or_else(|| {
             let mut classes = self.classes.iter();
             classes.find_map(|(class, (before, since))| Some(format!("{class}: {}", class_regression(before, since)?)))

@@ -199,6 +199,18 @@ fn commands_preempt_a_canary_but_a_second_canary_is_rejected() {
 }
 
 #[test]
+fn canary_without_reports_is_rolled_back_only_at_the_end_of_its_watch() {
+    let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
+    let id = begin(&mut w, &repriced());
+    acknowledge(&mut w, id);
+    w.edges = false;
+    w.run(4_900);
+    assert!(running_canary(&w).is_some());
+    w.run(1_100);
+    assert_rolled_back(&mut w, old, "0 requests were passed on");
+}
+
+#[test]
 fn rollback_needs_no_store() {
     let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
     let id = begin(&mut w, &repriced());
