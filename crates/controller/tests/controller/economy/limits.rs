@@ -151,6 +151,20 @@ fn region_that_hovers_around_the_ceiling_is_left_once() {
 }
 
 #[test]
+fn breach_waits_one_tick_and_its_move_ends_when_the_target_is_dirty_too() {
+    let mut fixture = after(with_ceiling([100, 300, 150, 10]), CALM, 40);
+    let dirty = FeedValue::Carbon(250_000, CarbonMethod::default());
+    fixture.quote(AWS, dirty);
+    fixture.minutes(1);
+    fixture.waits_for("the cheapest layout below the carbon ceiling is being computed");
+    fixture.minutes(1);
+    assert_eq!(fixture.steps.len(), 1);
+    fixture.quote(GCP, dirty);
+    fixture.minutes(2);
+    assert!(fixture.shares(0)[GCP.at()] < 100, "{:?}", fixture.steps);
+}
+
+#[test]
 fn ceiling_has_no_effect_without_carbon_figures() {
     let mut fleet = with_ceiling([0; 4]);
     economics_mut(&mut fleet).pools.iter_mut().for_each(|pool| pool.carbon = None);
