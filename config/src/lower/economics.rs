@@ -95,7 +95,8 @@ pub(super) fn lower(
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, fleet, &economics.pools, sink);
     economics.tariffs = tariffs;
     // `tidegate init` sets a payback window ahead of any prices.
-    if economics.payback_window.is_some() && raw.pools.is_empty() && raw.workloads.is_empty() {
+    if economics.payback_window.is_some() && raw.pools.is_empty() && raw.workloads.is_empty() && raw.tariffs.is_empty()
+    {
         return None;
     }
     if !built.incomplete {

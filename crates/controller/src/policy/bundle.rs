@@ -1,6 +1,5 @@
 //! Compiles a set of Rego files into a bundle: load-time validation, the bundle hash, and cached evaluation.
 
-use crate::policy::economics::ECONOMICS_RULE;
 use crate::policy::purity::{forbidden, too_deep};
 use crate::policy::recursion::recursive;
 use regorus::utils::limits::ExecutionTimerConfig;
@@ -28,6 +27,8 @@ const NESTING_MAX: usize = 12;
 pub(crate) const RULE: &str = "data.tidegate.residency.decision";
 /// The package that must declare it.
 const PACKAGE: &str = "data.tidegate.residency";
+/// The optional rule that can veto an economic move, and its package.
+const ECONOMICS_RULE: &str = "data.tidegate.economics.decision";
 const ECONOMICS_PACKAGE: &str = "data.tidegate.economics";
 
 /// Why a bundle was rejected. Retrying with the same files will not help.
@@ -128,7 +129,7 @@ impl Bundle {
     }
 
     /// Evaluates the economics rule. Its inputs rarely repeat, so its answers are not cached.
-    pub fn query_economics(&self, input: &str) -> Result<PolicyAnswer, String> {
+    pub(crate) fn query_economics(&self, input: &str) -> Result<PolicyAnswer, String> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         evaluate(&mut inner.engine, ECONOMICS_RULE, input).map_err(|why| why.0)
     }

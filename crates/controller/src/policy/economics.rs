@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 use tidegate_domain::{Fleet, GB, Millis, MoveBasis, PicoDollars, PolicyAnswer};
 use tidegate_planner::cost::{MovePolicy, ProposedMove, RegionFacts};
 
-/// The rule that can veto an economic move.
-pub const ECONOMICS_RULE: &str = "data.tidegate.economics.decision";
 /// The total evaluation time in one tick, because a safety move waits for the tick.
 const TICK_TIME_MAX: Duration = Duration::from_millis(EVALUATION_MAX_MS);
 /// 1970-01-01 was a Thursday.

@@ -18,7 +18,7 @@ mod rego_tests;
 mod tests;
 
 pub use bundle::{Bundle, EVALUATION_MAX_MS, PolicyError, SIZE_MAX_BYTES};
-pub use economics::{ECONOMICS_RULE, EconomicsAnswer, EconomicsRule};
+pub use economics::{EconomicsAnswer, EconomicsRule};
 pub use input::policy_input;
 pub use lifted::lifted_denials;
 pub use mask::{AnswerOrigin, DecisionLogEntry, MaskOutcome, PolicyEvaluationError};

@@ -145,16 +145,17 @@ fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) 
 }
 
 impl CostTick<'_> {
-    /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again.
+    /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again, and
+    /// so is a move for the carbon ceiling whose target has risen above the ceiling too.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
-        let is_pointless = |decision: &CostDecision| {
+        let has_target_above_ceiling = |decision: &CostDecision| {
             decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling)
                 && subject
                     .above_ceiling(evaluator, &gains(&subject.current, &decision.goal).collect::<Vec<_>>())
                     .is_some()
         };
         last_move_decision(evaluator, subject)
-            .filter(|decision| !is_pointless(decision))
+            .filter(|decision| !has_target_above_ceiling(decision))
             .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
     }
 
@@ -215,7 +216,7 @@ impl CostTick<'_> {
         let violated = (!feasible.admits(&subject.current, margin)).then_some(limit);
         let payback_window = evaluator.economics.payback_window;
         let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violated, payback_window };
-        let (open_tasks, refused) = without_refused(evaluator, subject, account, &round);
+        let (open_tasks, refused) = suspend_refused_layouts(evaluator, subject, account, &round);
         let round = AccountTick { tasks: &open_tasks, ..round };
         round.record(account);
         let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
@@ -319,7 +320,7 @@ impl CostTick<'_> {
 
 /// Suspends the layouts that the payback window or the policy keeps refusing, so that the next best one can gather
 /// evidence. Also returns the refused move that would save most.
-fn without_refused<'a>(
+fn suspend_refused_layouts<'a>(
     evaluator: &CostContext,
     subject: &CostSubject,
     account: &CostAccount,

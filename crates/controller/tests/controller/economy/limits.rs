@@ -169,7 +169,8 @@ fn ceiling_has_no_effect_without_carbon_figures() {
     let mut fleet = with_ceiling([0; 4]);
     economics_mut(&mut fleet).pools.iter_mut().for_each(|pool| pool.carbon = None);
     economics_mut(&mut fleet).payback_window = None;
-    assert_eq!(after(fleet, SPIKE, 240).moves(), after(self::fleet(1), SPIKE, 240).moves());
+    let (with, without) = (after(fleet, SPIKE, 240).moves(), after(self::fleet(1), SPIKE, 240).moves());
+    assert_eq!((with.len(), with), (1, without));
 }
 
 #[test]
