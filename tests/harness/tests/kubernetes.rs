@@ -1,6 +1,6 @@
 //! The Kubernetes harness itself, against a real control plane.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeGateway, FakeNodes, NodeOptions, Rates};
 
@@ -27,15 +27,15 @@ async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result
     cluster.apply(&kubernetes::workload_manifest("shop", "web", 8080)).await?;
     let gateway = FakeGateway::start(&cluster, "shop", "web").await?;
     let url = format!("http://{}/", gateway.address());
-    wait_for_status(&url, 503).await?;
+    wait_for_status(&url, 503).await.context("without pods")?;
 
     cluster.kubectl(&["-n", "shop", "scale", "deployment/web", "--replicas=2"]).await?;
-    wait_for_status(&url, 200).await?;
+    wait_for_status(&url, 200).await.context("with two pods")?;
     ensure!(gateway.requests_by_class()["eu"] >= 2);
     if http_port.is_some() {
         let addresses = cluster.kubectl(&["-n", "shop", "get", "pods", "-o=jsonpath={.items[*].status.podIP}"]).await?;
         let address = addresses.split_whitespace().next().unwrap_or_default();
-        wait_for_status(&format!("http://{address}:8080/"), 200).await?;
+        wait_for_status(&format!("http://{address}:8080/"), 200).await.context("asking a pod")?;
     }
 
     cluster.kubectl(&["-n", "kube-node-lease", "wait", "--for=create", "lease/fake-0", "--timeout=120s"]).await?;
@@ -45,10 +45,10 @@ async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result
     ensure!(refused.is_err_and(|error| error.to_string().contains("system:serviceaccount:shop:default")));
 
     cluster.restart_api_server().await?;
+    // One write only: after a restart, the controllers see writes to different kinds of object in any order.
+    cluster.kubectl(&["-n", "shop", "scale", "deployment/web", "--replicas=0"]).await?;
+    wait_for_status(&url, 503).await.context("after the restart")?;
     nodes.break_image("registry.invalid/web:2");
-    cluster.kubectl(&["-n", "shop", "set", "image", "deployment/web", "app=registry.invalid/web:2"]).await?;
-    cluster.kubectl(&["-n", "shop", "delete", "replicasets", "--all"]).await?;
-    wait_for_status(&url, 503).await?;
     let reason = "--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImagePull";
     cluster.kubectl(&["-n", "shop", "run", "broken", "--image=registry.invalid/web:2"]).await?;
     cluster.kubectl(&["-n", "shop", "wait", "pod/broken", reason, "--timeout=120s"]).await?;
