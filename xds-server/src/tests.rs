@@ -1,5 +1,6 @@
 //! Tests of the controller, an on-disk store and the API handlers together, without sockets.
 
+mod notices;
 mod opa;
 mod outages;
 mod retention;

@@ -21,7 +21,7 @@ pub(crate) use what_if::WhatIfQuery;
 use crate::lock;
 use anyhow::{Context, Result, ensure};
 use meter::Meter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -34,6 +34,8 @@ use tokio::task::JoinError;
 
 /// Interval between polls of the controller's snapshot. No tick is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between attempts to end a notice that a feed has withdrawn.
+const WITHDRAWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Cost state is saved after this many evaluations, which bounds what a crash loses.
 const SAVE_EVERY: u64 = 5;
 
@@ -148,12 +150,21 @@ impl Market {
         model: impl Fn() -> Option<Arc<Model>>,
     ) {
         let receive = async {
-            while let Some(ReadingBatch { feed, readings }) = batches.recv().await {
-                if let (Some(endpoint), Some(model)) = (notices::withdrawn_endpoint(&readings), model()) {
-                    self.end_withdrawn_notice(&model, "server", endpoint).await;
+            let mut withdrawn = BTreeSet::new();
+            loop {
+                if let Some(model) = model() {
+                    self.end_withdrawn_notices(&model, &mut withdrawn).await;
+                }
+                let Ok(batch) = tokio::time::timeout(WITHDRAWAL_INTERVAL, batches.recv()).await else { continue };
+                let Some(ReadingBatch { feed, readings }) = batch else { break };
+                if let Some(endpoint) = notices::withdrawn_endpoint(&readings) {
+                    withdrawn.insert(endpoint.to_owned());
                     continue;
                 }
                 for reading in &readings {
+                    if let FeedFact::Eviction { endpoint } = &reading.fact {
+                        withdrawn.remove(endpoint);
+                    }
                     match (figure(&reading.fact), model()) {
                         (Some(key), _) => drop(lock(&self.newest).insert(key, reading.clone())),
                         (None, Some(model)) => self.journal_feed_notice(&model, &feed, reading).await,

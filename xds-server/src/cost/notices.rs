@@ -2,6 +2,7 @@
 
 use crate::cost::Market;
 use crate::lock;
+use std::collections::BTreeSet;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code, Done, METADATA_NOTICE_REASON, NoticeRequest, VERSION};
 use tidegate_controller::{Input, Model};
@@ -126,6 +127,18 @@ impl Market {
             self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at }]).await;
         }
         ends
+    }
+
+    /// Ends the notices of the `withdrawn` endpoints. Those that may not end yet stay in the set, because a feed reports
+    /// a withdrawal only once.
+    pub(super) async fn end_withdrawn_notices(&self, model: &Model, withdrawn: &mut BTreeSet<String>) {
+        for endpoint in std::mem::take(withdrawn) {
+            if model.economy.notices.contains_key(&endpoint)
+                && !self.end_withdrawn_notice(model, "server", &endpoint).await
+            {
+                withdrawn.insert(endpoint);
+            }
+        }
     }
 
     /// Journals a notice from a feed if it is new.
