@@ -6,6 +6,7 @@ mod outages;
 mod retention;
 mod rollouts;
 mod store;
+mod volumes;
 mod writes;
 
 use crate::admission::Groups;

@@ -319,7 +319,8 @@ pub(super) async fn prepare(
             notes,
         ))
     });
-    let (reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
+    let (mut reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
+    reload.removals.extend(app.volumes.interrupted_moves(&model.whole_fleet, &reload.candidate.fleet));
     notes.extend(app.databases.residency_warnings(&reload.candidate.fleet));
     notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
     Ok((reload, notes))

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Input, VolumeHolder};
-use tidegate_domain::DeploymentName;
+use tidegate_domain::{DeploymentName, Fleet};
 use tidegate_volumes::{Facts, Request, VolumeRecord};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -52,7 +52,19 @@ impl Volumes {
         lock(&self.statuses).iter().find(|(name, _)| name.to_string() == workload)?.1.blocked.clone()
     }
 
-    fn publish(&self, workload: &DeploymentName, record: Option<&VolumeRecord>) {
+    /// Describes each move that would be left half done if `new` replaced `old`.
+    pub(crate) fn interrupted_moves(&self, old: &Fleet, new: &Fleet) -> Vec<String> {
+        let describe = |workload| {
+            let to = self.records.borrow().get(workload)?.migration.as_ref()?.to.clone();
+            Some(format!(
+                "the volumes of {workload} are moving to {to}; without `volumes` the move stops, which can leave it \
+                 without pods. Wait for the move, or end it with `tidegate migrate --abort`"
+            ))
+        };
+        managed(old).filter(|workload| !managed(new).any(|kept| kept == *workload)).filter_map(describe).collect()
+    }
+
+    pub(crate) fn publish(&self, workload: &DeploymentName, record: Option<&VolumeRecord>) {
         self.records.send_if_modified(|all| {
             let changed = all.get(workload).map(Arc::as_ref) != record;
             match record.filter(|_| changed) {
@@ -63,6 +75,11 @@ impl Volumes {
             changed
         });
     }
+}
+
+/// The workloads whose volumes `fleet` manages.
+fn managed(fleet: &Fleet) -> impl Iterator<Item = &DeploymentName> {
+    fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some()).map(|p| &p.deployment)
 }
 
 /// Carries out an operator's request, or with `dry_run` only checks it. Returns the resulting record.
@@ -86,8 +103,7 @@ pub(crate) async fn run(app: Arc<App>) -> anyhow::Result<()> {
     let (mut tasks, mut records, mut sent) = (BTreeMap::new(), app.volumes.records(), BTreeMap::new());
     loop {
         let model = app.model.load_full();
-        let placements = model.iter().flat_map(|model| &model.fleet.kubernetes.placements);
-        let configured: Vec<_> = placements.filter(|p| p.volumes.is_some()).map(|p| &p.deployment).collect();
+        let configured: Vec<_> = model.iter().flat_map(|model| managed(&model.fleet)).collect();
         tasks.retain(|name, _| configured.contains(&name));
         lock(&app.volumes.workers).retain(|name, _| configured.contains(&name));
         for name in configured {
