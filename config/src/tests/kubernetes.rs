@@ -155,3 +155,26 @@ fn every_key_changes_the_revision() {
         assert!(!compare(&before, &load(&[(from, to)]).unwrap().fleet).same, "{to}");
     }
 }
+
+const VOLUMES: &str = "replicas: 6, scaledBy: tidegate, volumes: { \
+    backupLocation: { name: eu, bucket: pay-eu, regions: [gcp/europe-west4] }, lossMax: 1h }";
+
+#[test]
+fn bad_volume_settings_name_the_key_and_the_cause() {
+    load(&[("replicas: 6", VOLUMES)]).unwrap();
+    for (from, to, expected) in [
+        ("[gcp/europe-west4]", "[gcp/europe-west1]", "backups would be stored in `gcp/europe-west1` (BE)"),
+        ("[gcp/europe-west4]", "[]", "backupLocation.regions: is empty"),
+        ("[gcp/europe-west4]", "[gcp/nowhere]", "there is no Region `gcp/nowhere`"),
+        ("pay-eu", "s3://pay-eu", "backupLocation.bucket: is not a bucket's name"),
+        ("lossMax: 1h", "lossMax: 1h, lease: 1s", "volumes.lease: is too short"),
+        ("lossMax: 1h", "lossMax: 1h, copyRate: 0 MB", "volumes.copyRate: is zero"),
+        ("lossMax: 1h", "lossMax: 1h, keepFor: 10min", "each backup would expire before the next"),
+        ("replicas: 6", "replicas: 6, safeToRunTwice: true", "spec.safeToRunTwice: does not apply with `volumes`"),
+        ("podsMax: 100", "podsMax: 100, witness: 10.0.0.1", "is not a URL with a host and a port"),
+        ("podsMax: 100", "podsMax: 100, snapshots: { regions: [gcp/europe-west1] }", "`nl` stores snapshots in"),
+    ] {
+        let error = load(&[("replicas: 6", VOLUMES), (from, to)]).unwrap_err();
+        assert!(error.contains(expected), "{to}: {error}");
+    }
+}

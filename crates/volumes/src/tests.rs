@@ -1,4 +1,5 @@
-//! Cases that the model check leaves out: changes of configuration, and claims or pods that never become ready.
+//! Cases that the model check leaves out: changes of configuration, operators' requests, and claims or pods that never
+//! become ready.
 
 use crate::*;
 use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
@@ -126,4 +127,46 @@ fn holder_whose_pods_are_overdue_is_backed_up_to_the_bucket() {
     assert!(world.step().unwrap().contains("are not ready"));
     let task = order(Some(&world.record), &world.facts.settings, "a", false).task;
     assert!(matches!(task, Some(Task::Backup(backup)) if !backup.snapshots));
+}
+
+#[test]
+fn abort_returns_the_volumes_to_the_source_until_the_target_may_have_written() {
+    let mut world = World::new();
+    world.step();
+    let abort =
+        |record: &VolumeRecord| Coordinator::request(record, &world.facts, &Request::Abort { cause: Cause::Drain });
+    assert_eq!(abort(&world.record).unwrap_err(), "no move is in progress");
+    let request = Request::Move { to: "b".into(), cause: Cause::Drain };
+    let mut moving = Coordinator::request(&world.record, &world.facts, &request).unwrap().record.unwrap();
+    moving.epoch += 1;
+    for phase in [Phase::Copying, Phase::Stopping, Phase::Fencing, Phase::FinalBackup, Phase::Restoring] {
+        moving.enter(phase, Wall(0));
+        let ended = abort(&moving).unwrap().record.unwrap();
+        assert_eq!((ended.phase, &*ended.holder, ended.holder_epoch), (Phase::Serving, "a", moving.epoch));
+    }
+    for phase in [Phase::Starting, Phase::Routing] {
+        moving.enter(phase, Wall(0));
+        assert!(abort(&moving).unwrap_err().contains("may already have written"));
+    }
+}
+
+#[test]
+fn accepting_loss_raises_the_bound_but_never_overrides_residency() {
+    let mut world = World::new();
+    world.step();
+    let claims = world.record.claims.clone();
+    world.record.backups = vec![Backup { name: "old".into(), bucket: "eu".into(), point_ms: 0, claims }];
+    world.facts.wall = Wall(0) + Millis::HOUR;
+    let fail_over = |world: &World, accept_loss| {
+        let request = Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss };
+        Coordinator::request(&world.record, &world.facts, &request).map(|step| step.record.unwrap())
+    };
+    for too_little in [None, Some(Millis(Millis::HOUR.0 - 1))] {
+        assert!(fail_over(&world, too_little).unwrap_err().contains("--accept-loss"));
+    }
+    let enough = Millis(2 * Millis::HOUR.0);
+    let record = fail_over(&world, Some(enough)).unwrap();
+    assert_eq!((record.phase, record.migration.unwrap().loss_max_ms), (Phase::Fencing, Some(enough.0)));
+    world.facts.clusters.get_mut("b").unwrap().permitted = false;
+    assert!(fail_over(&world, Some(enough)).unwrap_err().contains("residency"));
 }
