@@ -19,7 +19,7 @@ use tidegate_domain::{
 #[must_use]
 pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
     match reason {
-        Reason::Chosen => "nearest and cheapest with headroom".to_owned(),
+        Reason::Chosen => "chosen from the permitted, healthy regions".to_owned(),
         Reason::NotPermitted { jurisdiction } => format!("{jurisdiction} is outside the class's permitted set"),
         Reason::DeniedByPolicy { kind, reason } if reason.is_empty() => {
             format!("policy denies {} moves there", kind.as_str())

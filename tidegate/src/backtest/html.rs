@@ -82,7 +82,11 @@ fn study(study: &Study) -> String {
     let marks = "Dot: the mean, with its 95 % confidence interval. Cross: the worst case. Hollow: disqualified.";
     let plots = [
         figure("Distance from the optimum", marks, &plots::ranking(rows)),
-        figure("By migration cost", "The mean for each migration cost.", &plots::by_migration(rows)),
+        figure(
+            "By migration cost",
+            "The mean for each fixed cost of a move, without transfer and overlap.",
+            &plots::by_migration(rows),
+        ),
         front("Cost and carbon", "kg CO2e", |row| row.total.carbon_kg),
         if coloured.iter().any(|(row, _)| row.total.slo_minutes > 0.0) {
             front("Cost and slow responses", "SLO minutes", |row| row.total.slo_minutes)

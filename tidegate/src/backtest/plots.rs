@@ -96,7 +96,8 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
     let rows = coloured(rows);
     svg(HALF, |area| {
         let y = excess_axis(rows.iter().flat_map(|(row, _)| &row.by_migration).map(|(_, spread)| spread.mean));
-        let x: Axis = ("cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at));
+        let x: Axis =
+            ("fixed cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at));
         let mut chart = chart(area, 80, x, y)?;
         for (row, colour) in rows.iter().rev() {
             let points = row.by_migration.iter().enumerate().map(|(at, (_, spread))| (at as f64, excess(spread.mean)));

@@ -304,7 +304,7 @@ impl CaseContext<'_> {
         };
         let migration = case.fleet.classes[subject.class().at()].migration_cost;
         TimelineData {
-            caption: format!("{} on {}, at {migration} a move", subject.name(), case.origin.trace),
+            caption: format!("{} on {}, at a fixed {migration} a move", subject.name(), case.origin.trace),
             end: case.time(case.ticks),
             lanes: (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only).map(lane).collect(),
             paths: [path, layouts::path(&game, &Oracle::Optimum.route(&game))],

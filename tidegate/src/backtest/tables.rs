@@ -102,7 +102,11 @@ impl Study {
         let stays_header = "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden region|within dwell time|in a freeze";
         vec![
             table("Cost divided by the lowest cost in hindsight (1.000 is optimal)", ratio_header, &ratios),
-            table("The same ratio by the cost of one move: mean / p95 / worst", &migrations.join("|"), &by_migration),
+            table(
+                "The same ratio by `migrationCost`, the fixed part of a move's cost: mean / p95 / worst",
+                &migrations.join("|"),
+                &by_migration,
+            ),
             table("Total cost in dollars, by cost term", &columns.join("|"), &by_term),
             table("Number of moves (a return flap goes back to a region within 4 h)", moves_header, &moves),
             table("Moves by the time since the previous move, and moves that broke a rule", stays_header, &stays),
