@@ -58,7 +58,7 @@ impl Volumes {
             let to = self.records.borrow().get(workload)?.migration.as_ref()?.to.clone();
             Some(format!(
                 "the volumes of {workload} are moving to {to}; without `volumes` the move stops, which can leave it \
-                 without pods. Wait for the move, or end it with `tidegate migrate --abort`"
+                 without pods. Wait for the move, or end it with `tidegate migrate {workload} --abort --reason WHY`"
             ))
         };
         managed(old).filter(|workload| !managed(new).any(|kept| kept == *workload)).filter_map(describe).collect()
