@@ -68,7 +68,8 @@ impl CellObservations {
         true
     }
 
-    fn silence(&self, cell: &str, now: Mono) -> Millis {
+    /// The time since `cell` was last heard, or since this server began to listen.
+    pub(crate) fn silence(&self, cell: &str, now: Mono) -> Millis {
         now.since(self.heard.get(cell).copied().unwrap_or(self.since))
     }
 

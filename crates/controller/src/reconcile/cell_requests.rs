@@ -1,5 +1,6 @@
 //! Operators' requests in a fleet with cells: denies, lifts, evictions, and changes to the cells themselves.
 
+use crate::observe::cells::CELL_REACHABLE_WITHIN;
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::Now;
 use crate::state::change::{CommandAction, Requester, StateChange, ValidatedConfig};
@@ -122,11 +123,12 @@ pub(crate) fn request_evict(
     now: Now,
 ) -> Result<CommandAction, Denial> {
     let cell = own_cell(cx)?;
-    if name == cell.name || cx.observed.cells.agreeing(cell, now.mono).contains(&name) {
-        let why = format!("cell {name} is running, so its edges may be too");
+    let is_member = cell.others().any(|(other, _)| other == name);
+    if name == cell.name || (is_member && cx.observed.cells.silence(&name, now.mono) < CELL_REACHABLE_WITHIN) {
+        let why = format!("cell {name} is not silent, so its edges may be running");
         return Err(Denial::new(DenialKind::Cells, why, "stop its edges and servers first, then ask another cell"));
     }
-    if cell.others().all(|(other, _)| other != name) {
+    if !is_member {
         return match cell.head.declares(&name) {
             true => Ok(CommandAction::unchanged(format!("cell {name} is already evicted, or has never started"))),
             false => Err(Denial::unknown_name("cell", &name, cell.head.configuration.cells.keys())),

@@ -8,7 +8,6 @@ use crate::cells::fleet::{CAPACITY_PERCENT, Revision, group};
 use crate::cells::{CELLS, CellScenario, PROVIDERS};
 use crate::clock::now_ns;
 use crate::fleet_dir;
-use crate::process::until;
 use crate::raw::MarkKind;
 use crate::timeline::Icon;
 use anyhow::{Context, Result, ensure};
@@ -205,14 +204,8 @@ impl ScenarioRunner<'_> {
     }
 
     async fn eviction(&mut self) -> Result<()> {
-        // A server that has just started may not have polled the global store yet.
-        let evict = || async {
-            let result = self.deployment.tidegate(AWS, &["cell", "evict", "gcp", "--reason", "practice"]).await;
-            Some(result.map(drop)).filter(|result| !result.as_ref().is_err_and(|e| e.to_string().contains("TG-3006")))
-        };
-        self.log(Icon::Act, "in aws: tidegate cell evict gcp");
-        let refusal = until("cell aws reaches the global store", Duration::from_secs(30), evict).await?;
-        self.expect_refusal(refusal, "is running")?;
+        let refusal = self.operate(AWS, &["cell", "evict", "gcp"]).await;
+        self.expect_refusal(refusal, "is not silent")?;
         self.log(Icon::Fault, "cell gcp stops with its proxies, and loses its store");
         self.deployment.stop_groups(only(GCP)).await;
         self.deployment.stop_servers(only(GCP)).await;

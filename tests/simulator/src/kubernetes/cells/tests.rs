@@ -151,6 +151,21 @@ fn client_group_never_moves_between_cells_and_a_serving_cell_is_not_evicted() {
 }
 
 #[test]
+fn restarted_server_evicts_a_cell_only_after_listening_for_it() {
+    let world = &mut settled(&[]);
+    world.isolated.insert("gcp");
+    let server = world.servers.get_mut("aws").unwrap();
+    server.controller = Controller::new().in_cell("aws", "aws");
+    let loaded = persist::load(&server.store, fleet(&[]), "simulated").unwrap();
+    world.feed("aws", vec![Input::Loaded(Box::new(loaded))]);
+    let evict = || OperatorCommand::Evict { cell: "gcp".to_owned() };
+    world.run(1);
+    assert_eq!(world.request("aws", evict()).unwrap_err().kind, DenialKind::Cells);
+    world.run(3);
+    assert!(world.request("aws", evict()).unwrap().messages[0].starts_with("cell gcp is evicted"));
+}
+
+#[test]
 fn only_a_cell_that_has_joined_coordinates_databases() {
     let world = &mut World::new(&[]);
     world.isolated.insert("gcp");
