@@ -468,7 +468,7 @@ pub(crate) enum ConfigVerb {
         /// Directory to send. By default the server rereads its own.
         #[arg(long)]
         dir: Option<PathBuf>,
-        /// Allow the removals that TG-2002 refuses, such as a class or over a quarter of the endpoints.
+        /// Confirm risky removals, such as a class or more than a quarter of the endpoints.
         #[arg(long)]
         yes_remove: bool,
         /// Allow a revision under which a failure scenario has no authorised plan.
@@ -528,7 +528,7 @@ pub(crate) struct RolloutArgs {
     /// Skip the confirmation prompt.
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Allow the removals that TG-2002 refuses, such as a class or over a quarter of the endpoints.
+    /// Confirm risky removals, such as a class or more than a quarter of the endpoints.
     #[arg(long)]
     pub(crate) yes_remove: bool,
     /// Allow a revision under which a failure scenario has no authorised plan.

@@ -12,7 +12,7 @@ use crate::verdict::{Health, Slowness, Subject};
 /// The reason for a region's share of traffic, or for a delayed move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// Receives load, and nothing speaks against it. It need not be the nearest or the cheapest.
+    /// Receives load, and is permitted and healthy. It need not be the nearest or the cheapest region.
     Chosen,
     /// The region's `jurisdiction` is outside the class's permitted set.
     NotPermitted { jurisdiction: Jurisdiction },

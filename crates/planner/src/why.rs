@@ -50,7 +50,7 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         Reason::NoEndpoint => "the service has no endpoint there".to_owned(),
         Reason::Full { limit } => format!("full up to its safe utilisation ({limit})"),
         Reason::FartherRing { ring } => format!("farther away (ring {ring}); nearer regions have headroom"),
-        Reason::MoreExpensive => "cheaper regions in the same ring have headroom".to_owned(),
+        Reason::MoreExpensive => "other regions in the same ring have headroom".to_owned(),
         Reason::ProviderShare { max } => format!("its provider already carries the maximum share ({max})"),
         Reason::ShareCap { cap, left } => format!("a step moves at most {cap}; the next may follow in {left}"),
         Reason::DwellTime { left } => format!("an economic move must wait {left} more for the dwell time"),

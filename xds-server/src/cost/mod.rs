@@ -153,7 +153,7 @@ impl Market {
             let mut withdrawn = BTreeSet::new();
             loop {
                 if let Some(model) = model() {
-                    self.end_withdrawn_notices(&model, &mut withdrawn).await;
+                    self.apply_withdrawals(&model, &mut withdrawn).await;
                 }
                 let Ok(batch) = tokio::time::timeout(WITHDRAWAL_INTERVAL, batches.recv()).await else { continue };
                 let Some(ReadingBatch { feed, readings }) = batch else { break };

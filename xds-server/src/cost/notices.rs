@@ -131,7 +131,7 @@ impl Market {
 
     /// Ends the notices of the `withdrawn` endpoints. Those that may not end yet stay in the set, because a feed reports
     /// a withdrawal only once.
-    pub(super) async fn end_withdrawn_notices(&self, model: &Model, withdrawn: &mut BTreeSet<String>) {
+    pub(super) async fn apply_withdrawals(&self, model: &Model, withdrawn: &mut BTreeSet<String>) {
         for endpoint in std::mem::take(withdrawn) {
             if model.economy.notices.contains_key(&endpoint)
                 && !self.end_withdrawn_notice(model, "server", &endpoint).await

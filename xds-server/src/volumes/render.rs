@@ -152,7 +152,7 @@ pub(crate) fn checks(app: &App, model: &Model) -> Vec<api::CheckLine> {
         hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
     };
     let mut all: Vec<_> = problems(app, model).concat().into_iter().map(|found| line("failed", found)).collect();
-    let managed = model.fleet.kubernetes.placements.iter().filter(|placement| placement.volumes.is_some()).count();
+    let managed = super::managed(&model.fleet).count();
     all.extend((all.is_empty() && managed > 0).then(|| line("ok", api::render::counted(managed, "workload"))));
     all.extend(pinned(app, &model.fleet).into_iter().map(|found| line("warning", found)));
     all
