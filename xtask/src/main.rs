@@ -2,11 +2,13 @@
 //!
 //! Depends on no workspace crate, so it builds on a bare machine and can install what the others need.
 
+mod ci;
 mod package;
 mod prober;
 mod run;
 mod setup;
 mod shell;
+mod test;
 mod tidy;
 mod upgrade;
 
@@ -34,13 +36,10 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Runs all tests, including those with real Envoy and real faults.
-    Test {
-        /// Only tests whose name contains this.
-        filter: Option<String>,
-    },
-    /// Runs everything that must pass before a change lands: formatting, repository checks, tests, lints and
-    /// documentation.
+    /// Runs the default tier of tests: every unit, property and simulator test, and some with real processes.
+    Test(test::Options),
+    /// Runs everything that must pass before a change lands: first formatting, repository checks and lints, then the
+    /// default tier of tests.
     Ci,
     /// Runs the repository checks: crate dependencies, size limits, leftover macros, error pages and licences.
     Tidy,
@@ -79,8 +78,8 @@ fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Setup { dry_run } => setup::setup(setup::Purpose::Tests, dry_run),
         Verb::Demo { args } => run::demo(&args),
-        Verb::Test { filter } => run::test(filter.as_deref()),
-        Verb::Ci => run::ci(),
+        Verb::Test(options) => test::test(&options),
+        Verb::Ci => ci::ci(),
         Verb::Tidy => tidy::tidy(),
         Verb::Bench { name, args } => run::bench(&name, &args),
         Verb::Simulate { args } => run::simulate(&args),

@@ -1,16 +1,17 @@
-//! The commands that build and run something: test, ci, demo, simulate, bench and schemas.
+//! The commands that build and run something: demo, simulate, bench and schemas.
 
 use crate::package::PROGRAMS;
 use crate::setup::Purpose;
-use crate::shell::{output, root, run, run_with};
-use crate::{prober, setup, tidy, upgrade};
+use crate::shell::{root, run};
+use crate::{prober, setup, upgrade};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
 /// The whole workspace. All commands use the same features, because another set causes a rebuild.
 pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
 
-fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
+/// Runs a cargo command on the whole workspace.
+pub(crate) fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
     run("cargo", &[&[verb], ALL, rest].concat())
 }
 
@@ -114,75 +115,6 @@ pub(crate) fn simulate(args: &[String]) -> Result<()> {
 pub(crate) fn verify_run(dir: &str) -> Result<()> {
     let dir = std::path::absolute(dir).with_context(|| dir.to_owned())?;
     harness(&["verify-run", &dir.to_string_lossy()])
-}
-
-pub(crate) fn test(filter: Option<&str>) -> Result<()> {
-    setup::setup(Purpose::Tests, false)?;
-    let binaries = build_tests()?;
-    run_tests(&binaries, filter)?;
-    if filter.is_none() { doc_tests() } else { Ok(()) }
-}
-
-/// Builds all programs and tests. Returns the flags with which nextest runs them without calling cargo again.
-fn build_tests() -> Result<[String; 2]> {
-    cargo("build", &["--bins", "--tests"]).context("the workspace does not build")?;
-    let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
-    let save = |flag: &str, json: String| -> Result<String> {
-        let path = root().join(target_dir()).join(format!("{flag}.json"));
-        std::fs::write(&path, json).with_context(|| path.display().to_string())?;
-        Ok(format!("--{flag}={}", path.display()))
-    };
-    Ok([
-        save("binaries-metadata", output("cargo-nextest", &[&list, ALL].concat())?)?,
-        save("cargo-metadata", output("cargo", &["metadata", "--format-version", "1", "--all-features"])?)?,
-    ])
-}
-
-fn run_tests([binaries, metadata]: &[String; 2], filter: Option<&str>) -> Result<()> {
-    // With this variable, a test that lacks a real service fails instead of being skipped.
-    let env = [("TIDEGATE_REAL_PARTS", "required")];
-    run_with("cargo-nextest", &[&["nextest", "run", binaries, metadata], filter.as_slice()].concat(), &env)
-}
-
-/// nextest does not run the examples in documentation.
-fn doc_tests() -> Result<()> {
-    cargo("test", &["--doc", "--quiet"])
-}
-
-/// The features that expose entry points to fuzz targets. Only the lints compile them.
-const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fuzzing,\
-    tidegate-detector/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
-
-pub(crate) fn ci() -> Result<()> {
-    run("cargo", &["fmt", "--all", "--", "--check"])?;
-    setup::debian_packages(&["build-essential", "cmake"], false)?;
-    // Most of the setup waits for downloads, so it runs beside the build. If apt replaces a library under the linker, this
-    // build fails and `build_tests` finishes it.
-    let (_built, installed) = std::thread::scope(|scope| {
-        let installing = scope.spawn(|| setup::setup(Purpose::Tests, false));
-        (cargo("build", &["--bins", "--tests"]), installing.join())
-    });
-    installed.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    tidy::tidy()?;
-    let binaries = build_tests()?;
-    // The lints do not run beside the tests. Even at idle priority they slow the tests that assert on time.
-    let tested = run_tests(&binaries, None).and_then(|()| doc_tests());
-    let linted = lint();
-    if let (Err(_), Err(too)) = (&tested, &linted) {
-        eprintln!("xtask: {too:#}");
-    }
-    tested.and(linted.map(|()| eprintln!("clippy, rustdoc, tsc and eslint: no warnings")))
-}
-
-/// Runs clippy, rustdoc and the console's checks. They print only findings.
-fn lint() -> Result<()> {
-    let check = |verb: &str, rest: &[&str]| {
-        let cargo = ["RUSTDOCFLAGS=-D warnings", "cargo", verb, "--quiet"];
-        output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
-    };
-    check("clippy", &["--all-targets", "--", "-D", "warnings"])?;
-    check("doc", &["--no-deps"])?;
-    run("npm", &["run", "--silent", "--prefix", "console", "check"])
 }
 
 /// Rebuilds the console's bundle, which the server embeds.

@@ -1,0 +1,233 @@
+//! The two tiers of tests.
+//!
+//! A test is in the default tier unless a slow suite names its module. Each suite also names a few of its tests that stay
+//! in the default tier, so that every change is tried against every real dependency.
+
+use super::nextest::Test;
+use anyhow::{Context, Result, ensure};
+use std::fmt;
+
+const END_TO_END: &str = "tidegate-e2e";
+
+#[derive(Debug)]
+pub(super) struct Suite {
+    name: &'static str,
+    about: &'static str,
+    package: &'static str,
+    /// Top-level modules of the package's tests. The suite has every test in them.
+    modules: &'static [&'static str],
+    /// Tests of the suite that the default tier runs too. They must pass on a slow or busy machine.
+    also_by_default: &'static [&'static str],
+}
+
+const SUITES: &[Suite] = &[
+    Suite {
+        name: "proxies",
+        about: "Envoy and edge-proxy carry the same traffic",
+        package: END_TO_END,
+        modules: &["dataplane", "edge", "outlier", "tls"],
+        also_by_default: &[
+            "dataplane::residency::requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium",
+            "edge::a_drain_reweights_a_real_envoy_and_loses_nothing",
+        ],
+    },
+    Suite {
+        name: "failover",
+        about: "probers, servers and whole clouds fail under load",
+        package: END_TO_END,
+        modules: &["clocks", "detection", "kills", "latency", "multi_server", "outlive", "restart", "two_clouds"],
+        also_by_default: &[
+            "latency::missing_prerequisites_are_reported",
+            "restart::an_edge_restarted_without_any_server_serves_from_its_disk",
+            "restart::killed_server_restarts_with_its_published_plan",
+        ],
+    },
+    Suite {
+        name: "stores",
+        about: "etcd, Consul and the embedded store under faults",
+        package: END_TO_END,
+        modules: &["backup", "disk", "etcd", "etcd_faults", "global", "partitions", "store_outage"],
+        also_by_default: &["etcd::etcd_conforms", "global::consul_conforms", "global::etcd_conforms"],
+    },
+    Suite {
+        name: "databases",
+        about: "PostgreSQL, MySQL and Patroni fail over",
+        package: END_TO_END,
+        modules: &["databases"],
+        also_by_default: &[
+            "databases::failover::paused_primary_resumes_as_standby",
+            "databases::mysql::group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage",
+        ],
+    },
+    Suite {
+        name: "kubernetes",
+        about: "real control planes, the Helm charts and the demo",
+        package: END_TO_END,
+        modules: &["demo", "kubernetes"],
+        also_by_default: &[
+            "kubernetes::helm::bad_values_are_refused_with_their_cause",
+            "kubernetes::helm::charts_pass_lint_and_programs_accept_their_flags",
+            "kubernetes::workloads_move_and_survive_faults",
+        ],
+    },
+    Suite {
+        name: "cells",
+        about: "cells are cut off, restored, evicted and merged",
+        package: END_TO_END,
+        modules: &["cells"],
+        also_by_default: &["cells::restored_and_evicted_cells_join_again"],
+    },
+    Suite {
+        name: "volumes",
+        about: "volumes move between real kubelets",
+        package: END_TO_END,
+        modules: &["volumes"],
+        also_by_default: &["volumes::move_loses_no_record_and_failover_keeps_one_history"],
+    },
+    Suite {
+        name: "console",
+        about: "the web console in Chromium",
+        package: END_TO_END,
+        modules: &["console"],
+        also_by_default: &["console::operator_drains_restores_and_watches_an_outage"],
+    },
+    Suite {
+        name: "operations",
+        about: "rollouts, upgrades, alerts, cost moves and packages",
+        package: END_TO_END,
+        modules: &["cost", "metrics", "package", "paging", "progress", "reloads", "rollout", "upgrade"],
+        also_by_default: &[],
+    },
+];
+
+impl Suite {
+    fn contains(&self, test: &Test) -> bool {
+        self.modules.iter().any(|module| self.has_in_module(test, module))
+    }
+
+    fn has_in_module(&self, test: &Test, module: &str) -> bool {
+        test.package == self.package && test.name.split("::").next() == Some(module)
+    }
+
+    /// Whether the suite keeps `test` out of the default tier.
+    fn defers(&self, test: &Test) -> bool {
+        self.contains(test) && !self.also_by_default.contains(&test.name.as_str())
+    }
+
+    /// nextest's expression for [`Self::contains`].
+    fn filterset(&self) -> String {
+        format!("package(={}) and test(/^({})::/)", self.package, self.modules.join("|"))
+    }
+
+    /// nextest's expression for [`Self::defers`].
+    fn deferred_filterset(&self) -> String {
+        let exceptions: String = self.also_by_default.iter().map(|name| format!(" and not test(={name})")).collect();
+        format!("({}{exceptions})", self.filterset())
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Selection {
+    DefaultTier,
+    Everything,
+    Suite(&'static Suite),
+}
+
+impl Selection {
+    pub(super) fn contains(self, test: &Test) -> bool {
+        match self {
+            Self::DefaultTier => !SUITES.iter().any(|suite| suite.defers(test)),
+            Self::Everything => true,
+            Self::Suite(suite) => suite.contains(test),
+        }
+    }
+
+    /// nextest's expression for [`Self::contains`]. Every run checks that the two select equally many tests.
+    pub(super) fn filterset(self) -> String {
+        match self {
+            Self::DefaultTier => {
+                let deferred: Vec<String> = SUITES.iter().map(Suite::deferred_filterset).collect();
+                format!("not ({})", deferred.join(" or "))
+            }
+            Self::Everything => "all()".to_owned(),
+            Self::Suite(suite) => suite.filterset(),
+        }
+    }
+}
+
+impl fmt::Display for Selection {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DefaultTier => write!(out, "the default tier"),
+            Self::Everything => write!(out, "any tier"),
+            Self::Suite(suite) => write!(out, "the suite `{}`", suite.name),
+        }
+    }
+}
+
+pub(super) fn named(name: &str) -> Result<&'static Suite> {
+    let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
+    let suite = SUITES.iter().find(|suite| suite.name == name);
+    suite.with_context(|| format!("there is no suite `{name}`: choose one of {}", names.join(", ")))
+}
+
+/// The list of suites for `--help`.
+pub(super) fn help() -> String {
+    let lines: Vec<String> = SUITES.iter().map(|suite| format!("  {:<16}{}", suite.name, suite.about)).collect();
+    format!("Slow suites:\n{}", lines.join("\n"))
+}
+
+/// Fails if a suite names a module or test that does not exist. A renamed test would otherwise leave the default tier
+/// without anyone noticing.
+pub(super) fn check_names(tests: &[Test]) -> Result<()> {
+    SUITES.iter().try_for_each(|suite| check_suite(suite, tests))
+}
+
+fn check_suite(suite: &Suite, tests: &[Test]) -> Result<()> {
+    let name = suite.name;
+    for module in suite.modules {
+        let exists = tests.iter().any(|test| suite.has_in_module(test, module));
+        ensure!(exists, "the suite `{name}` names the module `{module}`, which has no test: correct {}", file!());
+    }
+    for wanted in suite.also_by_default {
+        let runs = tests.iter().any(|test| suite.contains(test) && test.name == *wanted && !test.ignored);
+        ensure!(runs, "the suite `{name}` names the test `{wanted}`, which does not run: correct {}", file!());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn test(package: &str, name: &str) -> Test {
+        Test { package: package.to_owned(), name: name.to_owned(), ignored: false }
+    }
+
+    #[test]
+    fn default_tier_has_unlisted_tests_and_the_named_ones_of_each_suite() {
+        let by_default = |package, name| Selection::DefaultTier.contains(&test(package, name));
+        assert!(by_default("tidegate-store", "etcd::unit_test"));
+        assert!(by_default(END_TO_END, "etcd_of_another_module::new_test"));
+        assert!(by_default(END_TO_END, "etcd::etcd_conforms"));
+        assert!(!by_default(END_TO_END, "etcd::slow_test"));
+        let stores = Selection::Suite(named("stores").unwrap());
+        assert!(stores.contains(&test(END_TO_END, "etcd::etcd_conforms")));
+        assert!(!stores.contains(&test(END_TO_END, "cells::slow_test")));
+    }
+
+    #[test]
+    fn renamed_module_or_test_is_refused() {
+        let suite =
+            Suite { name: "s", about: "", package: "p", modules: &["old"], also_by_default: &["old::kept_test"] };
+        assert!(check_suite(&suite, &[test("p", "old::kept_test")]).is_ok());
+        let error = |name| check_suite(&suite, &[test("p", name)]).unwrap_err().to_string();
+        assert!(error("new::kept_test").contains("the module `old`"));
+        assert!(error("old::renamed_test").contains("the test `old::kept_test`"));
+    }
+
+    #[test]
+    fn unknown_suite_is_refused_with_the_choices() {
+        assert!(named("database").unwrap_err().to_string().contains("databases"));
+    }
+}
