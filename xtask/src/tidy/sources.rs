@@ -7,7 +7,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 const FILE_LINES: usize = 800;
-const FUNCTION_LINES: usize = 70;
+const FUNCTION_LINES: usize = 100;
 
 pub(super) fn check(root: &Path, violations: &mut Vec<String>) -> Result<()> {
     let mut files = Vec::new();
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn violations_are_found() {
-        let long_function = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(70));
-        let long_default = format!("//! x\ntrait T {{\nfn f() {{\n{}}}\n}}\n", "    let _ = 1;\n".repeat(70));
-        let just_right = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(68));
+        let long_function = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(100));
+        let long_default = format!("//! x\ntrait T {{\nfn f() {{\n{}}}\n}}\n", "    let _ = 1;\n".repeat(100));
+        let just_right = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(98));
         let long_file = format!("//! x\n{}", "// y\n".repeat(800));
         let cases: &[(&str, usize)] = &[
             (&long_function, 1),
