@@ -77,7 +77,8 @@ impl Status {
         let problems = per_workload("problems", "Problems of a workload by kind.", "kind")?;
         let snapshot = Arc::clone(&self.snapshots.borrow());
         for report in snapshot.workloads.values().map(|observation| &observation.report) {
-            let (namespace, deployment) = (report.namespace.as_str(), report.deployment.as_str());
+            let namespace = report.namespace.as_str();
+            let deployment = report.deployment.as_str();
             for (state, count) in [
                 ("requested", report.replicas),
                 ("ready", report.ready),

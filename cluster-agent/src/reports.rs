@@ -41,7 +41,9 @@ impl Encoder {
     /// The reports to send, without their header fields. Empty if nothing changed and no heartbeat is due.
     pub(crate) fn encode(&mut self, snapshot: &Snapshot, heartbeat: bool) -> Vec<ClusterReport> {
         let empty = || ClusterReport { free: snapshot.free, ..ClusterReport::default() };
-        let (mut reports, mut report, mut bytes) = (Vec::new(), empty(), 0);
+        let mut reports = Vec::new();
+        let mut report = empty();
+        let mut bytes = 0;
         for part in snapshot.workloads.iter().flat_map(|(key, now)| parts(self.sent.get(key).map(Arc::as_ref), now)) {
             // With its tag and length prefix.
             let size = part.encoded_len() + 5;
@@ -65,7 +67,8 @@ impl Encoder {
 fn parts(before: Option<&Observation>, now: &Observation) -> Vec<WorkloadReport> {
     let none = AddressSet::default();
     let sent = before.map_or(&none, |before| &before.addresses);
-    let (added, removed) = (now.addresses.difference(sent), sent.difference(&now.addresses));
+    let added = now.addresses.difference(sent);
+    let removed = sent.difference(&now.addresses);
     let changes: Vec<_> = added.iter().map(|a| (true, a)).chain(removed.iter().map(|a| (false, a))).collect();
     let mut parts = Vec::new();
     for chunk in changes.chunks(ADDRESSES_PER_PART) {

@@ -181,7 +181,8 @@ impl Scaling {
     }
 
     fn next_step<'a>(&mut self, goal: &Goal, targets: &'a Targets) -> Option<(&'a Scalable, Step)> {
-        let (wanted, deployment) = (goal.replicas?, targets.deployment.as_ref()?);
+        let wanted = goal.replicas?;
+        let deployment = targets.deployment.as_ref()?;
         let needed = |object: &'a Scalable, step: Step| (!step.is_satisfied_by(object)).then_some((object, step));
         match (goal.scaler, &targets.autoscaler) {
             (Scaler::Nobody, _) => None,

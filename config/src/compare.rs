@@ -81,7 +81,8 @@ impl fmt::Display for Change {
 /// Compares two validated fleets.
 #[must_use]
 pub fn compare(old: &Fleet, new: &Fleet) -> Change {
-    let (before, after) = (classes(old), classes(new));
+    let before = classes(old);
+    let after = classes(new);
     let mut change =
         Change { same: old.revision == new.revision, endpoints_before: old.endpoints.len(), ..Change::default() };
     change.dropped_classes = before.keys().filter(|k| !after.contains_key(*k)).cloned().collect();
@@ -91,7 +92,8 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
             compare_permitted(name, old_set, new_set, &mut change);
         }
     }
-    let (before, after) = (addresses(old), addresses(new));
+    let before = addresses(old);
+    let after = addresses(new);
     change.removed_endpoints = before.iter().filter(|(k, _)| !after.contains_key(*k)).map(|(_, v)| v.clone()).collect();
     change.added_endpoints = after.iter().filter(|(k, _)| !before.contains_key(*k)).map(|(_, v)| v.clone()).collect();
     for service in &new.services {
@@ -117,7 +119,8 @@ fn compare_requests(old: (&Fleet, &Service), new: (&Fleet, &Service), change: &m
     let by_selector = |(fleet, service): (&Fleet, &Service)| -> BTreeMap<ClassMatch, ClassIx> {
         service.classes.iter().map(|c| (fleet.classes[c.at()].matched_by.clone(), *c)).collect()
     };
-    let (before, after) = (by_selector(old), by_selector(new));
+    let before = by_selector(old);
+    let after = by_selector(new);
     let selectors: BTreeSet<&ClassMatch> = before.keys().chain(after.keys()).collect();
     for selector in selectors {
         let requests = format!("{}: requests with {}", new.1.name, facts::matched(selector));
@@ -143,7 +146,8 @@ fn compare_sidecars(old: &Fleet, new: &Fleet, change: &mut Change) {
         for (before, after) in
             was.outbound.iter().filter_map(|o| Some((o, is.outbound.iter().find(|n| n.port == o.port)?)))
         {
-            let (from, to) = (&old.services[before.service.at()], &new.services[after.service.at()]);
+            let from = &old.services[before.service.at()];
+            let to = &new.services[after.service.at()];
             let requests = format!("sidecar {}: requests to port {}", is.name, after.port);
             let classes = (before.class.or(from.unmatched), after.class.or(to.unmatched));
             compare_request_class(&requests, ((old, from), classes.0), ((new, to), classes.1), change);
@@ -158,11 +162,13 @@ fn compare_request_class(
     (new, new_class): ((&Fleet, &Service), Option<ClassIx>),
     change: &mut Change,
 ) {
-    let (old_name, new_name) = (old_class.map(|c| old.0.class_name(c)), new_class.map(|c| new.0.class_name(c)));
+    let old_name = old_class.map(|c| old.0.class_name(c));
+    let new_name = new_class.map(|c| new.0.class_name(c));
     if old_name.is_some() && old_name == new_name {
         return;
     }
-    let (before, after) = (permitted_for_request(old, old_class), permitted_for_request(new, new_class));
+    let before = permitted_for_request(old, old_class);
+    let after = permitted_for_request(new, new_class);
     let served = |name: Option<String>, permitted: &Permitted| match (name, permitted) {
         (Some(name), _) => format!("served as {name} ({})", facts::permitted(permitted)),
         (None, Permitted::Only(set)) if set.is_empty() => "refused".to_owned(),
@@ -221,7 +227,8 @@ fn compare_jurisdictions(old: &Fleet, new: &Fleet, change: &mut Change) {
 
 /// Compares every key of every object, so that no difference is missed.
 fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
-    let (before, after) = (facts(old), facts(new));
+    let before = facts(old);
+    let after = facts(new);
     // Classes and endpoints have lists of their own.
     let other = |object: &&String| !object.starts_with("class ") && !object.starts_with("endpoint ");
     change.removed = before.keys().filter(|k| !after.contains_key(*k)).filter(other).cloned().collect();
@@ -244,7 +251,8 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
 pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     let mut violations = Vec::new();
     let mut refuse = |key: &str, what: String| {
-        let (hint, severity) = ("restore it, or repeat with --yes-remove".to_owned(), Severity::Error);
+        let hint = "restore it, or repeat with --yes-remove".to_owned();
+        let severity = Severity::Error;
         violations.push(Diagnostic { file: String::new(), line: None, key: key.to_owned(), what, hint, severity });
     };
     for class in &change.dropped_classes {
@@ -255,7 +263,8 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     }
     let limit = Bps::clamped(REMOVE_MAX_BPS);
     if change.removed_share() > limit {
-        let (removed, all) = (change.removed_endpoints.len(), change.endpoints_before);
+        let removed = change.removed_endpoints.len();
+        let all = change.endpoints_before;
         refuse("endpoints", format!("the reload removes {removed} of {all} endpoints, more than {limit}"));
     }
     if violations.is_empty() || yes_remove { Ok(()) } else { Err(violations) }

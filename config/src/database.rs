@@ -200,7 +200,8 @@ pub fn load_database(path: &Path) -> Result<Database, Diagnostics> {
 /// Loads every YAML and JSON file in a directory for a server, which also requires `class` and each member's `region`.
 /// Also returns warnings about the other files.
 pub fn load_databases(dir: &Path) -> Result<(Vec<Database>, Vec<Diagnostic>), Diagnostics> {
-    let (mut sink, mut all) = (Sink::default(), Vec::<Database>::new());
+    let mut sink = Sink::default();
+    let mut all = Vec::<Database>::new();
     for name in crate::read::list(dir, &dir.display().to_string(), &mut sink) {
         // A mounted ConfigMap keeps its versions under such names.
         if name.starts_with("..") {
@@ -335,7 +336,9 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     let names: Vec<Option<Name>> = spec.members.iter().map(|m| named(&m.name, "spec.members.name")).collect();
     let required_load = load(spec.load.as_ref(), "spec.load", &src, sink);
     let routes = routes(&spec, &src, sink);
-    let (mut numbers, mut seen_names, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut numbers = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
+    let mut members = Vec::new();
     for (member, name) in spec.members.into_iter().zip(names) {
         let (region, capacity) = region_and_capacity(&member, spec.load.is_some(), &src, sink);
         let Member { name: raw_name, number, agent, writer, replication, reader, promote, .. } = member;
@@ -367,14 +370,18 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
                 sink.error(&src, at.line, key, format!("`{}` is not a valid address", at.value), "write HOST:PORT");
             }
         }
-        let (id, agent, promote) = (MemberId(number.value), agent.value, promote.unwrap_or(true));
+        let id = MemberId(number.value);
+        let agent = agent.value;
+        let promote = promote.unwrap_or(true);
         let replication = replication.map_or_else(|| writer.value.clone(), |at| at.value);
-        let (writer, reader) = (writer.value, reader.map(|at| at.value));
+        let writer = writer.value;
+        let reader = reader.map(|at| at.value);
         let with_name =
             |name| DatabaseMember { id, name, agent, writer, replication, reader, region, capacity, promote };
         members.extend(name.map(with_name));
     }
-    let (engine, class) = (spec.engine, spec.class.map(|class| class.value));
+    let engine = spec.engine;
+    let class = spec.class.map(|class| class.value);
     if !members.iter().any(|member| member.promote) {
         sink.error(&src, name.line, "spec.members", "no member may become primary", "add one without `promote: false`");
     }
@@ -393,7 +400,8 @@ fn quorum(
     (src, line): (&Src, usize),
     sink: &mut Sink,
 ) -> u8 {
-    let (key, standbys) = ("spec.writesWaitFor", members.iter().filter(|m| m.promote).count().saturating_sub(1));
+    let key = "spec.writesWaitFor";
+    let standbys = members.iter().filter(|m| m.promote).count().saturating_sub(1);
     match (engine, &declared) {
         (DatabaseEngine::Mysql, Some(at)) => {
             sink.error(src, at.line, key, "a MySQL group always waits for a majority", "remove the key");
@@ -412,7 +420,8 @@ fn quorum(
 
 /// A MySQL group must keep its majority when any one provider is lost.
 fn check_group(members: &[DatabaseMember], line: usize, src: &Src, sink: &mut Sink) {
-    let (key, size) = ("spec.members", members.len());
+    let key = "spec.members";
+    let size = members.len();
     if size > GROUP_MAX {
         let what = format!("a MySQL group has at most {GROUP_MAX} members, not {size}");
         sink.error(src, line, key, what, "remove some");

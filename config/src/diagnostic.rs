@@ -155,7 +155,9 @@ impl Sink {
     }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line > 0).then_some(src.offset + line);
-        let (file, key, hint) = (src.file.to_string(), src.path_of(key), hint.to_owned());
+        let file = src.file.to_string();
+        let key = src.path_of(key);
+        let hint = hint.to_owned();
         self.diagnostics.push(Diagnostic { file, line, key, what, hint, severity });
     }
     /// Returns the warnings, or all diagnostics if there is an error.

@@ -92,7 +92,8 @@ pub(crate) fn control_plane(fleet: &Fleet) -> Option<(String, Keys)> {
 pub(crate) fn cells(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
     fleet.cells.iter().map(|Cell { name, groups, regions, servers }| {
         let regions = format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
-        let (groups, servers) = (format!("[{}]", listed(groups.iter())), format!("[{}]", listed(servers.iter())));
+        let groups = format!("[{}]", listed(groups.iter()));
+        let servers = format!("[{}]", listed(servers.iter()));
         (format!("Cell {name}"), keys([("clientGroups", groups), ("regions", regions), ("servers", servers)]))
     })
 }
@@ -100,7 +101,8 @@ pub(crate) fn cells(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
 /// The object name of an endpoint: its address, service and region.
 pub(crate) fn endpoint_fact(endpoint: &Endpoint, fleet: &Fleet) -> String {
     let Endpoint { name, service, region, host, port } = endpoint;
-    let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
+    let service = &fleet.services[service.at()].name;
+    let region = &fleet.regions[region.at()].name;
     let address = if endpoint.is_discovered() { name.to_string() } else { format!("{host}:{port}") };
     format!("endpoint {address} of {service} in {region}")
 }
@@ -136,7 +138,8 @@ fn listed<T: ToString>(items: impl Iterator<Item = T>) -> String {
 /// Formats a non-negative amount without rounding, as in the files: `$0.087`.
 #[must_use]
 pub fn money(PicoDollars(pico): PicoDollars) -> String {
-    let (whole, part) = (pico / 1_000_000_000_000, pico % 1_000_000_000_000);
+    let whole = pico / 1_000_000_000_000;
+    let part = pico % 1_000_000_000_000;
     let part = format!("{part:012}");
     format!("${whole}.{:0<2}", part.trim_end_matches('0'))
 }

@@ -81,7 +81,8 @@ pub struct Loaded {
 pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
     let bundle: Vec<_> = documents.extract_if(.., |(path, _)| bundle::is_bundle_file(path)).collect();
     documents.sort();
-    let (mut raw, mut sink) = (Raw::default(), Sink::default());
+    let mut raw = Raw::default();
+    let mut sink = Sink::default();
     for (path, text) in &documents {
         if text.len() > FILE_MAX_BYTES {
             sink.too_large(path, text.len() as u64);
@@ -95,7 +96,8 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
     let mut exposures = Sink::default();
     let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink, &mut exposures);
     let tls_files = std::mem::take(&mut sink.tls_files);
-    let (warnings, exposures) = (sink.finish()?, exposures.finish()?);
+    let warnings = sink.finish()?;
+    let exposures = exposures.finish()?;
     fleet.revision = canon::revision(&fleet);
     let sources = documents.into_iter().map(|(path, text)| (path, text.into_bytes())).collect();
     let loaded = Loaded {

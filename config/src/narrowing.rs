@@ -81,7 +81,8 @@ impl Narrowing {
     }
 
     fn rewrite(&self, old: Sources, new: Sources, may_widen: bool) -> Option<Vec<(String, String)>> {
-        let (mut files, mut wanted) = (Vec::new(), BTreeMap::new());
+        let mut files = Vec::new();
+        let mut wanted = BTreeMap::new();
         for (path, bytes) in new.1 {
             let text = String::from_utf8_lossy(bytes);
             if !is_policy_file(path) {
@@ -100,7 +101,8 @@ impl Narrowing {
             }
             let mut kept = Vec::new();
             for (id, text) in documents(&text) {
-                let (kind, name) = (id.0.as_str(), id.1.as_str());
+                let kind = id.0.as_str();
+                let name = id.1.as_str();
                 let keys: &[&str] = match kind {
                     "Policy" if self.policy => continue,
                     "Sidecar" if self.sidecars.contains(name) => &["outbound"],
@@ -111,8 +113,10 @@ impl Narrowing {
                         continue;
                     }
                 };
-                let (mut document, source) = (Node::parse(&text)?, Node::parse(wanted.get(&id)?)?);
-                let (spec, source) = (document.get_mut("spec")?, source.get("spec")?);
+                let mut document = Node::parse(&text)?;
+                let source = Node::parse(wanted.get(&id)?)?;
+                let spec = document.get_mut("spec")?;
+                let source = source.get("spec")?;
                 keys.iter().for_each(|key| spec.set(key, source.get(key).cloned()));
                 if kind == "Service" {
                     restrict(spec, source, name, (old.0, new.0), may_widen)?;

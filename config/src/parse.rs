@@ -51,7 +51,8 @@ pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
 /// Splits at `---` and `...` in the first column, which YAML reserves for this even inside a block scalar.
 pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     let mut documents = Vec::new();
-    let (mut offset, mut current) = (0, String::new());
+    let mut offset = 0;
+    let mut current = String::new();
     for (i, line) in tidegate_process::text::normalise(text).lines().enumerate() {
         let marker = line.get(..3).filter(|m| matches!(*m, "---" | "..."));
         let marker = marker.filter(|_| line[3..].is_empty() || line[3..].starts_with([' ', '\t']));
@@ -84,7 +85,8 @@ pub(crate) fn top_level(text: &str, key: &str) -> Option<(usize, String)> {
 }
 
 fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
-    let (version, kind) = (top_level(text, "apiVersion"), top_level(text, "kind"));
+    let version = top_level(text, "apiVersion");
+    let kind = top_level(text, "kind");
     let parsed = match (&version, &kind) {
         (Some((line, version)), _) if version != crate::API_VERSION => {
             let hint = format!("write `{}`, the version that this program supports", crate::API_VERSION);
@@ -247,7 +249,8 @@ pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
 
 /// Case-insensitive edit distance; `usize::MAX` if the strings are too different or too long to matter.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b) = (a.to_ascii_lowercase(), b.to_ascii_lowercase());
+    let a = a.to_ascii_lowercase();
+    let b = b.to_ascii_lowercase();
     if a.len().abs_diff(b.len()) > 2 || a.len() > 128 {
         return usize::MAX;
     }

@@ -85,9 +85,11 @@ impl Checker<'_> {
     fn mapping(&mut self, node: &Node, schema: &Json, path: &str) {
         let properties = &schema["properties"];
         let known: Vec<&str> = properties.as_object().into_iter().flat_map(|p| p.keys()).map(String::as_str).collect();
-        let (mut present, mut hints) = (Vec::new(), Vec::new());
+        let mut present = Vec::new();
+        let mut hints = Vec::new();
         for (written, value) in node.entries() {
-            let (key, path) = (current_spelling(written), format!("{path}.{written}"));
+            let key = current_spelling(written);
+            let path = format!("{path}.{written}");
             if !known.contains(&key) && schema["additionalProperties"] == false {
                 let hint = suggestion(written, &known);
                 self.report(value, &path, format!("unknown key `{written}`"), &hint);

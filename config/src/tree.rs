@@ -151,7 +151,8 @@ impl<'a> Builder<'a> {
 
 /// Pairs alternating keys and values, and expands merge keys (`<<`).
 fn mapping(children: Vec<Node>) -> Option<Value> {
-    let (mut entries, mut merged) = (BTreeMap::new(), Vec::new());
+    let mut entries = BTreeMap::new();
+    let mut merged = Vec::new();
     let mut children = children.into_iter();
     while let (Some(key), Some(node)) = (children.next(), children.next()) {
         let Value::Scalar { text, .. } = key.value else { return None };

@@ -42,7 +42,8 @@ impl Fence {
     /// Covers and kills. Returns the mounts that must stop and can no longer be written.
     pub(crate) fn enforce(&mut self, state: &State) -> BTreeSet<Target> {
         self.logged = std::mem::take(&mut self.errors);
-        let (now, sealed) = (now(), std::mem::take(&mut self.sealed));
+        let now = now();
+        let sealed = std::mem::take(&mut self.sealed);
         let mut pending = Vec::new();
         for (target, mount) in state.mounts.iter().filter(|(_, mount)| state.must_stop(mount, now)) {
             if mount.phase != Phase::Published {
@@ -94,7 +95,8 @@ pub(crate) fn restore(target: &Target) -> io::Result<()> {
 
 /// The watchdog. If the state becomes unreadable, it enforces the last one that it read.
 pub(crate) async fn watch(directory: StateDir) -> Infallible {
-    let (mut fence, mut state) = (Fence::new(directory.clone()), State::default());
+    let mut fence = Fence::new(directory.clone());
+    let mut state = State::default();
     loop {
         if let Some(loaded) = fence.check("load the state", directory.load()) {
             state = loaded;

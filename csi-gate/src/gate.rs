@@ -139,7 +139,8 @@ impl Gate {
 
     /// Waits for a valid lease, and applies `change` while it is valid.
     async fn with_lease(&self, token: &Token, change: impl Fn(&mut State)) -> Result<(), Status> {
-        let (deadline, mut changes) = (Instant::now() + LEASE_WAIT, self.state.subscribe());
+        let deadline = Instant::now() + LEASE_WAIT;
+        let mut changes = self.state.subscribe();
         loop {
             let (id, valid) = self.update(|state| {
                 let id = state.open(token, &self.node);
@@ -220,7 +221,8 @@ impl Gate {
 
     /// Enforces deadlines beside the watchdog, and does what only the proxy may: uncover, and forget mounts.
     pub(crate) async fn enforce(self: Arc<Self>) {
-        let (mut fence, mut changes) = (Fence::new(self.directory.clone()), self.state.subscribe());
+        let mut fence = Fence::new(self.directory.clone());
+        let mut changes = self.state.subscribe();
         loop {
             let state = changes.borrow_and_update().clone();
             block_in_place(|| self.enforce_once(&mut fence, &state));

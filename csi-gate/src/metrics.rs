@@ -16,7 +16,8 @@ fn page(gate: &Gate, identity: Option<&Identity>) -> prometheus::Result<String> 
     let refusals = IntCounter::new("refusals_total", "Stage and publish calls that were refused.")?;
     refusals.inc_by(gate.refusals.load(Ordering::Relaxed));
     registry.register(Box::new(refusals))?;
-    let (state, now) = (gate.state.borrow().clone(), now());
+    let state = gate.state.borrow().clone();
+    let now = now();
     let managed = state.mounts.values().filter(|mount| mount.session.is_some()).count();
     let fenced = state.mounts.values().filter(|mount| state.must_stop(mount, now)).count();
     let failing = state.sessions.values().filter(|session| !session.ended && !session.error.is_empty()).count();

@@ -60,10 +60,15 @@ impl Peers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (count, first, call) = (self.servers.len(), self.preferred.load(Ordering::Relaxed), &call);
+        let count = self.servers.len();
+        let first = self.preferred.load(Ordering::Relaxed);
+        let call = &call;
         let attempt = |index: usize| async move { (index, self.call(None, &self.servers[index], call).await) };
-        let (mut calls, mut started, mut error) = (FuturesUnordered::new(), 0, "no answer in time".to_owned());
-        let (hedge, mut expired) = (HEDGE_MAX.min(limit / (2 * count as u32)), std::pin::pin!(sleep(limit)));
+        let mut calls = FuturesUnordered::new();
+        let mut started = 0;
+        let mut error = "no answer in time".to_owned();
+        let hedge = HEDGE_MAX.min(limit / (2 * count as u32));
+        let mut expired = std::pin::pin!(sleep(limit));
         while started < count || !calls.is_empty() {
             if started < count {
                 calls.push(attempt((first + started) % count));

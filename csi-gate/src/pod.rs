@@ -127,7 +127,8 @@ fn detach(path: &Path) -> io::Result<()> {
 fn mount_table() -> io::Result<Vec<(PathBuf, bool)>> {
     let entry = |line: &str| {
         let mut fields = line.split(' ');
-        let (source, path) = (fields.next()?, fields.next()?);
+        let source = fields.next()?;
+        let path = fields.next()?;
         Some((path.replace("\\040", " ").into(), source == COVER))
     };
     Ok(String::from_utf8_lossy(&fs::read("/proc/self/mounts")?).lines().filter_map(entry).collect())
@@ -136,7 +137,8 @@ fn mount_table() -> io::Result<Vec<(PathBuf, bool)>> {
 /// Whether the text of `/proc/PID/cgroup` names the pod, in the form of the cgroupfs or the systemd driver. Only one
 /// component is compared, because paths are relative to the reader's cgroup namespace.
 fn is_in_pod(cgroups: &str, uid: &str) -> bool {
-    let (plain, slice) = (format!("pod{uid}"), format!("-pod{}.slice", uid.replace('-', "_")));
+    let plain = format!("pod{uid}");
+    let slice = format!("-pod{}.slice", uid.replace('-', "_"));
     cgroups.split(['/', ':', '\n']).any(|name| name == plain || name.ends_with(&slice))
 }
 

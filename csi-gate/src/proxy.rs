@@ -117,7 +117,8 @@ pub(crate) async fn serve(listener: UnixListener, gate: Arc<Gate>, driver: Drive
                 continue;
             }
         };
-        let (gate, driver) = (Arc::clone(&gate), driver.clone());
+        let gate = Arc::clone(&gate);
+        let driver = driver.clone();
         let service = hyper::service::service_fn(move |request| handle(Arc::clone(&gate), driver.clone(), request));
         let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         tokio::spawn(server.auto_date_header(false).serve_connection(stream, service));

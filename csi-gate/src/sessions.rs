@@ -17,7 +17,9 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Starts a task for each session once it has been saved. Returns only if one of them panics.
 pub(crate) async fn run(gate: Arc<Gate>, peers: Arc<Peers>) {
-    let (mut changes, mut started, mut tasks) = (gate.state.subscribe(), BTreeSet::new(), JoinSet::new());
+    let mut changes = gate.state.subscribe();
+    let mut started = BTreeSet::new();
+    let mut tasks = JoinSet::new();
     loop {
         let sessions = changes.borrow_and_update().sessions.clone();
         started.retain(|id| sessions.contains_key(id));
@@ -59,8 +61,8 @@ impl Task {
     }
 
     async fn run(self) {
-        let (LeaseRequest { workload, epoch, session: id, .. }, mut changes) =
-            (&self.request, self.gate.state.subscribe());
+        let LeaseRequest { workload, epoch, session: id, .. } = &self.request;
+        let mut changes = self.gate.state.subscribe();
         while let Some(session) = self.session().filter(|session| !session.ended) {
             let started = Instant::now();
             let mounted = self.gate.state.borrow().mounts.values().any(|mount| mount.session.as_ref() == Some(id));
@@ -103,7 +105,8 @@ impl Task {
         let valid = before.is_valid(now());
         // A quarter of the lease for the servers leaves time for the witnesses.
         let limit = if valid { Duration::from_millis(before.lease_ms / 4) } else { CALL_TIMEOUT_MAX };
-        let (limit, sent) = (limit.min(CALL_TIMEOUT_MAX), now());
+        let limit = limit.min(CALL_TIMEOUT_MAX);
+        let sent = now();
         let request = LeaseRequest { unprotected, witness_version: before.witness_version, ..self.request.clone() };
         match self.peers.renew(&request, limit).await {
             Ok(grant) => {

@@ -63,7 +63,8 @@ pub(crate) fn open(path: &str) -> io::Result<File> {
 
 impl AccessLogs {
     pub(crate) fn start(dropped: IntCounter) -> Self {
-        let ((queue, lines), failed) = (sync_channel(QUEUE_MAX), dropped.clone());
+        let (queue, lines) = sync_channel(QUEUE_MAX);
+        let failed = dropped.clone();
         if let Err(error) =
             std::thread::Builder::new().name("access-log".into()).spawn(move || write_all(&lines, &failed))
         {
@@ -90,7 +91,8 @@ impl AccessLogs {
 fn write_all(queue: &Receiver<Message>, dropped: &IntCounter) {
     let mut is_failing = false;
     while let Ok(first) = queue.recv() {
-        let (mut by_path, mut waiting) = (BTreeMap::<_, String>::new(), Vec::new());
+        let mut by_path = BTreeMap::<_, String>::new();
+        let mut waiting = Vec::new();
         for message in [first].into_iter().chain(queue.try_iter().take(QUEUE_MAX)) {
             match message {
                 Message::Line(path, line) => by_path.entry(path).or_default().push_str(&line),

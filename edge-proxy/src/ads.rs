@@ -137,7 +137,8 @@ impl Subscriber {
     }
 
     fn serve_ready_listeners(&mut self, bound: Vec<BoundSocket>) {
-        let (state, waiting) = (&self.state, std::mem::take(&mut self.waiting));
+        let state = &self.state;
+        let waiting = std::mem::take(&mut self.waiting);
         // A later binding of the same listener replaces the one that waits.
         let stays =
             |b: &BoundSocket| state.listeners.contains_key(b.name()) && !bound.iter().any(|n| n.name() == b.name());
@@ -178,7 +179,8 @@ impl Subscriber {
         for (type_url, before) in before {
             let after = self.state.wanted(type_url);
             let difference = |a: &BTreeSet<String>, b: &BTreeSet<String>| a.difference(b).cloned().collect::<Vec<_>>();
-            let (new, removed) = (difference(&after, &before), difference(&before, &after));
+            let new = difference(&after, &before);
+            let removed = difference(&before, &after);
             if !new.is_empty() {
                 client.subscribe(type_url, new).await?;
             }
@@ -193,7 +195,8 @@ impl Subscriber {
     /// would undo later decisions, including drains.
     fn is_older(&mut self, update: &Update) -> Option<String> {
         let accept_older = std::mem::replace(&mut self.accept_older, false);
-        let (offered, held) = (update.tag?, self.shared.origin().generation?);
+        let offered = update.tag?;
+        let held = self.shared.origin().generation?;
         if offered >= held {
             return None;
         }
@@ -231,12 +234,14 @@ impl Subscriber {
         if refused.is_empty() {
             self.answered.insert(update.token.type_url);
         }
-        let (metrics, now) = (&self.shared.metrics, SystemTime::now());
+        let metrics = &self.shared.metrics;
+        let now = SystemTime::now();
         metrics.last_update.set(unix_seconds(now));
         if let Some(generation) = update.tag {
             metrics.ads_generation.set(i64::try_from(generation).unwrap_or(i64::MAX));
         }
-        let (complete, confirmed) = (self.state.is_complete(), self.is_confirmed());
+        let complete = self.state.is_complete();
+        let confirmed = self.is_confirmed();
         self.shared.update_origin(|origin| {
             origin.accepted_at = Some(now);
             origin.generation = update.tag.or(origin.generation);

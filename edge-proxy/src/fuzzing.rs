@@ -149,7 +149,8 @@ fn saved(data: &[u8]) -> bool {
 fn restored(saved: &SavedState) -> bool {
     let Ok(change) = State::restore(saved) else { return false };
     let Ok(metrics) = Metrics::new() else { return false };
-    let (mut state, shared) = (State::default(), Shared::new(Arc::new(metrics)));
+    let mut state = State::default();
+    let shared = Shared::new(Arc::new(metrics));
     state.commit_all(change, &shared);
     assert!(state.is_complete());
     let table = shared.table.load();

@@ -222,7 +222,8 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> anyhow::Result<State>
     let good_at = saved.good_at();
     shared.metrics.lkg_written.set(ads::unix_seconds(good_at));
     shared.metrics.from_disk.set(1);
-    let (generation, server) = (saved.generation, &saved.server);
+    let generation = saved.generation;
+    let server = &saved.server;
     shared.update_origin(|origin| {
         (origin.disk_good_at, origin.generation, origin.ready) = (Some(good_at), generation, true)
     });

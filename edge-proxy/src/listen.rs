@@ -74,7 +74,8 @@ impl Listeners {
         waiting: &[BoundSocket],
     ) -> (Vec<BoundSocket>, Vec<String>) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut bound, mut unbound) = (Vec::new(), Vec::new());
+        let mut bound = Vec::new();
+        let mut unbound = Vec::new();
         for spec in wanted.values() {
             let address = self.wanted(spec);
             let waits = waiting.iter().any(|b| b.name() == spec.name && b.1 == address);
@@ -258,7 +259,8 @@ impl AcceptLoop {
         }
         metrics.connections.inc();
         let counted = ConnectionGuard(Arc::clone(&self.shared), Arc::clone(&self.connections));
-        let (proxy, drain) = (self.proxy.clone(), self.drain.signals());
+        let proxy = self.proxy.clone();
+        let drain = self.drain.signals();
         self.tasks.spawn(async move {
             match proxy {
                 Proxy::Service(listener) => serve_client(&counted.0, listener, socket, drain).await,

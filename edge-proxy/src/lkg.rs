@@ -82,7 +82,8 @@ pub(crate) fn decode(bytes: &[u8], group: &str) -> Result<SavedState, LoadError>
     if rest.len() < 65 || rest[64] != b'\n' {
         return Err(LoadError::Format);
     }
-    let (stated, body) = (&rest[..64], &rest[65..]);
+    let stated = &rest[..64];
+    let body = &rest[65..];
     if hash(body).as_bytes() != stated {
         return Err(LoadError::Hash);
     }

@@ -28,7 +28,8 @@ pub(crate) type Rejections = BTreeMap<String, InvalidResourceError>;
 
 pub(crate) fn listeners(added: &[AddedResource], state: &State, sockets: &Listeners) -> Rejections {
     let problem = |spec: &ListenerSpec| {
-        let (new, old) = (spec.service()?, state.listeners.get(&spec.name).and_then(ListenerSpec::service));
+        let new = spec.service()?;
+        let old = state.listeners.get(&spec.name).and_then(ListenerSpec::service);
         let tls = new.tls.as_ref().filter(|_| old.is_none_or(|old| old.tls != new.tls));
         let log = new.access_log.as_ref().filter(|_| old.is_none_or(|old| old.access_log != new.access_log));
         let unwritable = log.and_then(|path| {
@@ -45,7 +46,8 @@ pub(crate) fn listeners(added: &[AddedResource], state: &State, sockets: &Listen
 
 /// Rejects a cluster whose new TLS settings have unusable files, or accept none of the endpoints that answer.
 pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Rejections {
-    let (mut problems, mut handshakes) = (BTreeMap::new(), JoinSet::new());
+    let mut problems = BTreeMap::new();
+    let mut handshakes = JoinSet::new();
     for spec in added.iter().filter_map(|resource| model::cluster(&resource.name, &resource.value).ok()).map(Arc::new) {
         let old = shared.cluster(&spec.name);
         let Some(tls) = spec.tls.as_ref().filter(|_| old.as_ref().is_none_or(|old| old.spec.tls != spec.tls)) else {

@@ -42,7 +42,8 @@ impl State {
     /// Validates a response. The state does not change until [`State::commit`].
     pub(crate) fn validate(&self, type_url: TypeUrl, added: &[AddedResource], removed: &[String]) -> Change {
         let mut next = self.clone();
-        let (mut names, mut refused) = (BTreeSet::new(), BTreeMap::new());
+        let mut names = BTreeSet::new();
+        let mut refused = BTreeMap::new();
         for resource in added {
             if let Err(why) = next.add_resource(type_url, &resource.name, &resource.value) {
                 refused.insert(resource.name.clone(), why);
@@ -131,7 +132,8 @@ impl State {
             let country =
                 if locality.jurisdiction.is_empty() { "an unknown jurisdiction" } else { &locality.jurisdiction };
             let first = locality.endpoints.first().map_or_else(String::new, ToString::to_string);
-            let (region, class) = (&locality.region, &spec.class);
+            let region = &locality.region;
+            let class = &spec.class;
             return Err(InvalidResourceError(format!(
                 "assignment `{name}`: endpoint {first} of {region} is in {country}; class `{class}` is permitted in \
                  {permitted} only"
@@ -151,7 +153,8 @@ impl State {
     }
 
     fn forget_unwanted(&mut self) {
-        let (assignments, routes) = (self.wanted(TypeUrl::Eds), self.wanted(TypeUrl::Rds));
+        let assignments = self.wanted(TypeUrl::Eds);
+        let routes = self.wanted(TypeUrl::Rds);
         self.assignments.retain(|name, _| assignments.contains(name));
         self.routes.retain(|name, _| routes.contains(name));
         for (type_url, wanted) in [(TypeUrl::Eds, assignments), (TypeUrl::Rds, routes)] {

@@ -21,7 +21,8 @@ pub(crate) async fn serve(
     client: Transport,
     peer: &Peer,
 ) {
-    let (began, mut destination) = (SystemTime::now(), None);
+    let began = SystemTime::now();
+    let mut destination = None;
     let admission = shared.cluster(&tcp.cluster).and_then(|cluster| Admission::take(shared, cluster, false).ok());
     if admission.is_some()
         && let Some((attempt, backend)) = connect(shared, tcp, &mut destination).await
@@ -75,7 +76,8 @@ async fn relay(
         let (reader, writer) = split(transport);
         join(InspectReader::new(reader, |_: &[u8]| active_ms.store(shared.now_ms(), Ordering::Relaxed)), writer)
     };
-    let (mut client, mut backend) = (watched(client), watched(backend));
+    let mut client = watched(client);
+    let mut backend = watched(backend);
     let idle = || Duration::from_millis(shared.now_ms().saturating_sub(active_ms.load(Ordering::Relaxed)));
     let must_end = async {
         while attempt.is_permitted(shared) && idle_timeout.is_none_or(|limit| idle() < limit) {

@@ -37,7 +37,8 @@ pub(crate) enum Progress {
 impl Upstream {
     /// Takes a pooled connection to the attempt's endpoint or opens one. Returns `None` if that fails or times out.
     pub(crate) async fn connect(attempt: &Attempt, now_ms: u64) -> Option<Self> {
-        let (pool, spec) = (&attempt.host.pool, &attempt.cluster.spec);
+        let pool = &attempt.host.pool;
+        let spec = &attempt.cluster.spec;
         let http1 =
             |stream: Stream, reused| Self { session: Session::Http1(Box::new(HttpSession::new(stream))), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };

@@ -55,8 +55,10 @@ impl Engine {
         tls: Connectors,
         sinks: EngineSinks,
     ) -> Self {
-        let (requests, user_paths) = (Vec::new(), Vec::new());
-        let (prober, running) = (Prober::new(tuning), JoinSet::new());
+        let requests = Vec::new();
+        let user_paths = Vec::new();
+        let prober = Prober::new(tuning);
+        let running = JoinSet::new();
         Self {
             clock,
             metrics,
@@ -140,7 +142,9 @@ impl Engine {
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);
-                let (limit, tls, clock) = (Duration::from_millis(timeout.0), self.tls.with(verified), self.clock);
+                let limit = Duration::from_millis(timeout.0);
+                let tls = self.tls.with(verified);
+                let clock = self.clock;
                 self.running.spawn(async move {
                     let started = clock.now();
                     let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {

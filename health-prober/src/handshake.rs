@@ -36,7 +36,8 @@ async fn report_clock_offset(
     };
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let mut handshake = HandshakeRequest { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
-    let (sent, wall) = (Instant::now(), wall_ms());
+    let sent = Instant::now();
+    let wall = wall_ms();
     let there = client.greet(handshake.clone()).await?.into_inner().wall_ms;
     let half = i64::try_from(sent.elapsed().as_millis() / 2).unwrap_or(i64::MAX);
     (handshake.ahead_ms, handshake.error_ms) = clock_offset(wall, there, half);

@@ -102,7 +102,9 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
     let mut line = String::new();
     BufReader::new(child.stdout.take().context("output of the targets")?).read_line(&mut line).await?;
     let ports: Vec<u16> = line.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let (kind, interval, timeout) = (by.kind(), Millis(500), Millis(1_000));
+    let kind = by.kind();
+    let interval = Millis(500);
+    let timeout = Millis(1_000);
     let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None };
     let target = |(i, port): (usize, &u16)| loopback_target(format!("target-{i}"), *port, check.clone());
     let targets = ports.iter().enumerate().map(target).collect();

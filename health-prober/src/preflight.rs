@@ -29,14 +29,16 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(2_500);
 
 /// Answers one server's requests for as long as the program runs.
 pub(crate) async fn serve(vantage: Name, server: Server) -> anyhow::Result<()> {
-    let (tls, mut delays) = (connectors()?, backoff());
+    let tls = connectors()?;
+    let mut delays = backoff();
     loop {
         let ended = async {
             let mut client = ProberPreflightClient::new(server.connect().await?).max_decoding_message_size(32 << 20);
             let mut requests = client.watch(WatchPreflights { vantage: vantage.to_string() }).await?.into_inner();
             delays = backoff();
             while let Some(request) = requests.message().await? {
-                let (id, results) = (request.id, probe_all(request, &tls).await);
+                let id = request.id;
+                let results = probe_all(request, &tls).await;
                 client.report(PreflightReport { vantage: vantage.to_string(), id, results }).await?;
             }
             anyhow::Ok(())
@@ -59,7 +61,8 @@ fn unknown(cause: impl Into<String>) -> PreflightResult {
 async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<PreflightResult> {
     let deadline = Instant::now() + Duration::from_millis(request.within_ms.into());
     let mut results = vec![unknown("no result in time"); request.targets.len()];
-    let (slots, mut running) = (Arc::new(Semaphore::new(RUNNING_MAX)), JoinSet::new());
+    let slots = Arc::new(Semaphore::new(RUNNING_MAX));
+    let mut running = JoinSet::new();
     let mut verified = BTreeMap::<BackendSettings, Option<BackendTls>>::new();
     for (i, target) in request.targets.into_iter().enumerate() {
         let list = v1::TargetList { format: 1, revision: vec![0; 32], targets: vec![target], ..Default::default() };
@@ -78,7 +81,8 @@ async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<Preflight
             let tls = tls.with(settings.and_then(|key| verified.entry(key).or_insert_with_key(create).clone()));
             Some(Check { request, tls, timeout })
         };
-        let (host, port) = (&target.host, target.port);
+        let host = &target.host;
+        let port = target.port;
         let health = prepare(ProbeRequest::new(&target.check.kind, host, port), target.check.timeout);
         let user_path = target.check.user_path.as_ref();
         let user_path = user_path.and_then(|user| prepare(ProbeRequest::of_user_path(user, host, port), user.timeout));

@@ -21,7 +21,9 @@ pub(crate) async fn bootstrap(args: BootstrapArgs) -> anyhow::Result<()> {
         DatabaseEngine::Postgresql => Postgres::found(&args).await?,
         DatabaseEngine::Mysql => Mysql::found(&args).await?,
     };
-    let (members, primary, quorum) = (database.members.iter().map(|m| m.id).collect(), me.id, me.quorum);
+    let members = database.members.iter().map(|m| m.id).collect();
+    let primary = me.id;
+    let quorum = me.quorum;
     let record = move |incarnation| DatabaseRecord {
         stamp: EpochStamp { incarnation, epoch },
         phase,

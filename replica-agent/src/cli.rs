@@ -221,7 +221,8 @@ async fn run_watchdog(paths: PostgresPaths) -> anyhow::Result<()> {
     let until = shutdown_signal()?;
     let agents = bind(&paths.watchdog_socket())?;
     let self_exe = PathBuf::from("/proc/self/exe");
-    let (data, PostgresPaths { bin, run, .. }) = (paths.data()?, paths);
+    let data = paths.data()?;
+    let PostgresPaths { bin, run, .. } = paths;
     let watchdog = WatchdogProcess::new(PostgresInstance { bin, data, run, self_exe }).await;
     tracing::info!("watchdog started; waiting for the agent");
     Ok(watchdog.run(agents, until).await?)

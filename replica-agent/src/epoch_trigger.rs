@@ -38,7 +38,8 @@ pub(crate) async fn install(flags: EpochTriggerArgs) -> anyhow::Result<()> {
     for table in &tables {
         let parts: Vec<String> =
             table.splitn(2, '.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect();
-        let (table, mode) = (parts.join("."), if required { "required" } else { "optional" });
+        let table = parts.join(".");
+        let mode = if required { "required" } else { "optional" };
         statements += &if remove {
             format!("drop trigger if exists tidegate_epoch on {table};")
         } else {

@@ -43,7 +43,8 @@ impl MemberIdentity {
         file: &Path,
         prepare: impl FnOnce(&Database) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let (current, next) = (self.database(), load_database(file)?);
+        let current = self.database();
+        let next = load_database(file)?;
         if *current != next {
             current.check_reload(&next).map_err(anyhow::Error::msg)?;
             prepare(&next)?;

@@ -74,7 +74,8 @@ fn replication_login(run: &RunArgs) -> anyhow::Result<ReplicationLogin> {
 impl Engine for Postgres {
     /// The epoch equals the current timeline, so that each promotion's timeline matches its epoch.
     async fn found(args: &BootstrapArgs) -> anyhow::Result<(Epoch, FailoverPhase)> {
-        let (data, program) = (args.paths.data()?, args.paths.bin.join("pg_controldata"));
+        let data = args.paths.data()?;
+        let program = args.paths.bin.join("pg_controldata");
         let output = std::process::Command::new(&program).env("LC_ALL", "C").arg("-D").arg(&data).output();
         let output = output.with_context(|| program.display().to_string())?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
@@ -96,9 +97,12 @@ impl Engine for Postgres {
         identity: Option<Arc<Identity>>,
         tasks: &mut JoinSet<()>,
     ) -> anyhow::Result<Arc<Self>> {
-        let (database, insecure_plaintext) = (me.database(), run.member_args.insecure_plaintext);
-        let (data, login) = (run.paths.data()?, replication_login(run)?);
-        let (ports, tls) = (bind_ports(run)?, run.gate_cert.as_deref().map(certificate).transpose()?);
+        let database = me.database();
+        let insecure_plaintext = run.member_args.insecure_plaintext;
+        let data = run.paths.data()?;
+        let login = replication_login(run)?;
+        let ports = bind_ports(run)?;
+        let tls = run.gate_cert.as_deref().map(certificate).transpose()?;
         let peers = Arc::new(ArcSwap::from_pointee(peers(&database, identity.clone(), insecure_plaintext)?));
         let sql = || Sql::new(run.paths.run.clone(), run.role.clone());
         let os_user = nix::unistd::User::from_uid(nix::unistd::geteuid())?.map(|user| user.name);
@@ -111,7 +115,9 @@ impl Engine for Postgres {
             tls,
             member: Some(Arc::new(MemberAccess::new(Arc::clone(&me), sql(), login.clone()))),
         };
-        let (bin, state, name) = (run.paths.bin.clone(), run.state_dir.clone(), me.name.to_string());
+        let bin = run.paths.bin.clone();
+        let state = run.state_dir.clone();
+        let name = me.name.to_string();
         let deps = AgentDeps {
             data_dir: DataDir { data, bin, state, name, slot: agent::slot_name(me.id), login },
             sql: sql(),
@@ -155,7 +161,8 @@ impl Engine for Postgres {
     }
 
     fn register_metrics(&self, registry: &Registry) -> prometheus::Result<()> {
-        let (agent, counts) = (self.agent.gate_state.agent(), self.gate.counts());
+        let agent = self.agent.gate_state.agent();
+        let counts = self.gate.counts();
         let gauges = [
             (
                 "lease_left_milliseconds",

@@ -68,7 +68,8 @@ async fn serve_engine<E: Engine>(run: RunArgs, me: Arc<MemberIdentity>) -> anyho
         Some(address) => Some(TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?),
         None => None,
     };
-    let (mut tasks, mut services) = (JoinSet::new(), JoinSet::<anyhow::Result<()>>::new());
+    let mut tasks = JoinSet::new();
+    let mut services = JoinSet::<anyhow::Result<()>>::new();
     let engine = E::start(&run, Arc::clone(&me), identity.clone(), &mut tasks).await?;
     let (reload_errors, reload_error) = watch::channel(None);
     tasks.spawn(follow_file(run.member_args.config, Arc::clone(&me), Arc::clone(&engine), reload_errors));

@@ -39,7 +39,8 @@ impl<E: Engine> DatabaseAgent for AgentService<E> {
     }
 
     async fn hold(&self, request: Request<HoldRequest>) -> Result<Response<HoldReply>, Status> {
-        let (identity, database) = (peer_identity(&request), self.me.database());
+        let identity = peer_identity(&request);
+        let database = self.me.database();
         let call = decode_hold(request.into_inner(), (database.name.as_str(), self.me.id))
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let caller = database.member(call.from).map(|member| self.me.certificate(&member.name));

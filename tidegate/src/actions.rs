@@ -56,7 +56,9 @@ struct DrainWaitOutput {
 }
 
 pub(crate) async fn restore(client: &Client, out: Output, args: &Restore) -> Result<u8, Failure> {
-    let (location, service, reason) = (args.location.clone(), args.service.clone(), args.reason.clone());
+    let location = args.location.clone();
+    let service = args.service.clone();
+    let reason = args.reason.clone();
     let request =
         RestoreRequest { location, service, owner: args.owner.clone(), all: args.all, reason, dry_run: args.dry_run };
     let answer: DrainAnswer = client.post("/v1/restores", &request).await?;
@@ -224,7 +226,8 @@ pub(crate) async fn join_token(
     if stdout_error().is_some() {
         return Err(Failure::new("the token could not be written, and expires unused", "run the command again"));
     }
-    let (vantage, until) = (&token.vantage, when(token.until_ms));
+    let vantage = &token.vantage;
+    let until = when(token.until_ms);
     eprintln!(
         "single-use token for vantage {vantage}, valid at this server until {until}; save it on the prober's host (mode 0600) and run:\n  \
          health-prober --name {vantage} --gossip IP:7946 --keyring FILE --join-token TOKENFILE --state-dir DIR \
@@ -242,13 +245,15 @@ pub(crate) async fn provider_api(client: &Client, out: Output, args: &ProviderAp
         (false, true) => "well",
         (false, false) => "forget",
     };
-    let (for_ms, reason) = (Some(args.for_ms), args.reason.clone());
+    let for_ms = Some(args.for_ms);
+    let reason = args.reason.clone();
     let request = ProviderApiRequest { state: value.to_owned(), for_ms, reason };
     show(out, &client.post(&format!("/v1/providers/{}/api", args.provider), &request).await?, print_done)
 }
 
 pub(crate) async fn automation(client: &Client, out: Output, args: &Automation) -> Result<u8, Failure> {
-    let (action, kind) = (value_name(&args.action), value_name(&args.only));
+    let action = value_name(&args.action);
+    let kind = value_name(&args.only);
     let request = AutomationRequest { action, kind, for_ms: args.for_ms, reason: args.reason.clone() };
     show(out, &client.post("/v1/automation", &request).await?, print_done)
 }

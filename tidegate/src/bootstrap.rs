@@ -55,7 +55,8 @@ pub(crate) fn grpc(args: &BootstrapGrpc, global: &Global) -> Result<u8, Failure>
         };
         Ok(Some(GrpcFiles { ca: absolute(ca)?, key_pair }))
     };
-    let (access, has_identity) = (&global.tls, identity(&args.xds, &args.group, global)?.is_some());
+    let access = &global.tls;
+    let has_identity = identity(&args.xds, &args.group, global)?.is_some();
     let control = files(&access.tls_ca, &access.tls_cert, &access.tls_key)?.filter(|_| has_identity);
     let backends = files(&args.backend_ca, &args.backend_cert, &args.backend_key)?;
     print_json(&bootstrap::grpc(&args.node, &args.group, &args.xds, control.as_ref(), backends.as_ref()))
@@ -106,7 +107,8 @@ fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
 /// Builds Envoy's TLS settings, and writes the secret files that point to the certificates next to them.
 fn tls(access: &TlsArgs, identity: &Identity) -> Result<Tls, Failure> {
     let path = |file: Option<&PathBuf>| absolute(file.map_or(Path::new(""), PathBuf::as_path));
-    let (certificate, ca) = (path(access.tls_cert.as_ref())?, path(access.tls_ca.as_ref())?);
+    let certificate = path(access.tls_cert.as_ref())?;
+    let ca = path(access.tls_ca.as_ref())?;
     let key = path(access.tls_key.as_ref().or(access.tls_cert.as_ref()))?;
     let directory = &Path::new(&certificate).parent().unwrap_or(Path::new("/")).to_owned();
     let tls = Tls { ca, certificate, key, servers: identity.servers(), directory: directory.display().to_string() };
@@ -195,7 +197,8 @@ fn write(dir: &Path, all: &[(&str, Vec<u8>)]) -> Result<(), Failure> {
         |path: &Path, e: std::io::Error| Failure::new(format!("{}: {e}", path.display()), "use a writable directory");
     std::fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
     for (name, bytes) in all {
-        let (part, path) = (dir.join(format!("{name}.part")), dir.join(name));
+        let part = dir.join(format!("{name}.part"));
+        let path = dir.join(name);
         std::fs::write(&part, bytes).map_err(|e| failed(&part, e))?;
         std::fs::rename(&part, &path).map_err(|e| failed(&path, e))?;
         eprintln!("{}: {} bytes", path.display(), bytes.len());

@@ -166,7 +166,8 @@ fn timed_out(deny: &DenyLine, after_ms: u64) -> Failure {
 
 /// Updates `deny` until it is enforced. Retries while the server is unreachable, because the deny is persisted.
 async fn wait(client: &Client, deny: &mut DenyLine, status: Option<&StatusLine>) -> Result<(), Failure> {
-    let (mut was_listed, mut printed) = (false, String::new());
+    let mut was_listed = false;
+    let mut printed = String::new();
     while !deny.enforcement.enforced {
         sleep(POLL_INTERVAL).await;
         let progress = match client.get::<Cells>("/v1/cells").await {

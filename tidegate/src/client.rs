@@ -60,7 +60,8 @@ impl Client {
     /// Tries each server until one is reachable, then follows its redirect to the leader. If `reads` is set, a timeout
     /// also moves on to the next server.
     async fn send(&self, reads: bool, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
-        let (mut unreachable, mut not_ready) = (None, None);
+        let mut unreachable = None;
+        let mut not_ready = None;
         let last = self.servers.len().saturating_sub(1);
         for (i, server) in self.servers.iter().enumerate() {
             let read_timeout = reads.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });

@@ -161,7 +161,8 @@ async fn check(
     dir: &Path,
     databases: Option<&Path>,
 ) -> Result<u8, Failure> {
-    let (mut failed, mut loaded) = (dir, load_for_proxies(dir));
+    let mut failed = dir;
+    let mut loaded = load_for_proxies(dir);
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
     {

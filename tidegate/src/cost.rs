@@ -76,7 +76,8 @@ fn or_dash<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
 }
 
 fn footnote(accounting: &Accounting) {
-    let (method, price) = (&accounting.carbon_method, dollars(accounting.carbon_price_micros));
+    let method = &accounting.carbon_method;
+    let price = dollars(accounting.carbon_price_micros);
     out!("costs are estimates, not bills · carbon is location-based ({method}) and priced at {price} a tonne");
     if accounting.hour_ms != Millis::HOUR.0 {
         out!("rehearsal: {} represents one hour", age(accounting.hour_ms));
@@ -86,7 +87,8 @@ fn footnote(accounting: &Accounting) {
 fn report(all: &CostReport) {
     let row = |labels: [String; 2], accounts: &[AccountLine]| {
         let sum = |part: fn(&AccountLine) -> i64| accounts.iter().map(part).fold(0, i64::saturating_add);
-        let (paid, best) = (sum(|a| a.paid_micros), sum(|a| a.best_micros));
+        let paid = sum(|a| a.paid_micros);
+        let best = sum(|a| a.best_micros);
         let figures = [
             or_dash(accounts.iter().map(|a| a.booked_ms).max(), age),
             dollars(paid),

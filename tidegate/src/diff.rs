@@ -57,10 +57,12 @@ fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
 }
 
 fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {
-    let (before, after) = (steady(old)?, steady(new)?);
+    let before = steady(old)?;
+    let after = steady(new)?;
     let same = |a: &SplitLine, b: &SplitLine| (&a.class, &a.group) == (&b.class, &b.group);
     let line = |split: &SplitLine, before: Option<&SplitLine>, after: Option<&SplitLine>| {
-        let (class, group) = (split.class.clone(), split.group.clone());
+        let class = split.class.clone();
+        let group = split.group.clone();
         WeightLine { class, group, before: before.cloned(), after: after.cloned() }
     };
     let gone = before.iter().filter(|b| !after.iter().any(|a| same(a, b))).map(|b| line(b, Some(b), None));

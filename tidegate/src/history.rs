@@ -117,7 +117,8 @@ async fn follow_with_resume(
     seen: &Cell<u64>,
     print: impl Fn(EventLine),
 ) -> Result<(), Failure> {
-    let (mut ever_connected, mut warned) = (false, false);
+    let mut ever_connected = false;
+    let mut warned = false;
     loop {
         let before = seen.get();
         let outcome = client.events(&path, &print).await;

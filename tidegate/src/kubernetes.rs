@@ -27,7 +27,8 @@ pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure
 
 fn cluster_row(cluster: &ClusterLine) -> Vec<String> {
     let free = cluster.free.as_ref().map_or("unknown".to_owned(), |free| {
-        let (cores, gibibytes) = (free.cpu_millis / 1_000, free.memory_bytes >> 30);
+        let cores = free.cpu_millis / 1_000;
+        let gibibytes = free.memory_bytes >> 30;
         format!("{} pods, {cores} cores, {gibibytes} GiB", free.pods)
     });
     vec![

@@ -83,7 +83,8 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
     };
     let request = NoticeRequest { endpoint, for_ms, reason, dry_run: false };
     let answers = join_all(servers.iter().map(|server| server.send(&request))).await;
-    let (mut all, mut code) = (Done { api_version: VERSION.to_owned(), changed: false, messages: Vec::new() }, 0);
+    let mut all = Done { api_version: VERSION.to_owned(), changed: false, messages: Vec::new() };
+    let mut code = 0;
     for (Server(url, _), answer) in servers.iter().zip(answers) {
         match answer {
             Ok(done) => {
@@ -112,7 +113,8 @@ async fn check_all_notified(global: &Global) -> Result<(), Failure> {
     if alive.len() <= global.server.len() {
         return Ok(());
     }
-    let (notified, total) = (global.server.len(), alive.len());
+    let notified = global.server.len();
+    let total = alive.len();
     let what = format!("only {notified} of {total} servers were notified, and servers do not forward notices");
     Err(Failure::new(what, format!("run it again with --server {}", alive.join(","))))
 }

@@ -26,7 +26,8 @@ struct Line {
 }
 
 fn line(file: &Path, certificate: &Certificate) -> Line {
-    let (id, hosts) = (certificate.display_name().to_owned(), certificate.hosts.clone());
+    let id = certificate.display_name().to_owned();
+    let hosts = certificate.hosts.clone();
     Line { file: file.display().to_string(), id, hosts, ends_ms: certificate.not_after * 1_000 }
 }
 
@@ -64,7 +65,8 @@ pub(crate) fn pki(out: Output, verb: &PkiVerb) -> Result<u8, Failure> {
 fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure> {
     let issuer = CertificateAuthority::init(dir, domain, now(), days)?;
     print(out, vec![line(&dir.join(CA), issuer.signing_certificate())])?;
-    let (ca, key) = (dir.join(CA), dir.join(CA_KEY));
+    let ca = dir.join(CA);
+    let key = dir.join(CA_KEY);
     eprintln!(
         "Copy {} to every component.\n{} stays here. Anyone with it can impersonate any component, so keep {} off the servers, \
          with an offline backup.\nnext, for each component:\n  \
@@ -135,7 +137,8 @@ fn is_due(certificate: &Certificate, now: i64) -> bool {
 }
 
 fn rotate(out: Output, dir: &Path, files: &[PathBuf], all: bool, days: Option<u32>) -> Result<(), Failure> {
-    let (issuer, now) = (CertificateAuthority::open(dir)?, now());
+    let issuer = CertificateAuthority::open(dir)?;
+    let now = now();
     let found = if files.is_empty() {
         issuer.issued()
     } else {
@@ -155,7 +158,8 @@ fn rotate(out: Output, dir: &Path, files: &[PathBuf], all: bool, days: Option<u3
         warn_if_capped_by_ca(&issuer, new_certificate);
     }
     if let Some((file, certificate)) = rest.iter().min_by_key(|(_, certificate)| certificate.not_after) {
-        let (file, expiry) = (file.display(), day(certificate.not_after));
+        let file = file.display();
+        let expiry = day(certificate.not_after);
         eprintln!("certificates not due: {}; the first to expire is {file}, on {expiry}", rest.len());
     }
     if last.is_some() {

@@ -65,8 +65,10 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         let overruled =
             |widening| format!("the policy allows {widening}, but the configuration forbids it and takes precedence");
         print_marked("warning", c.widenings_refused.iter().map(overruled));
-        let (bundle, tests, denials, refused) =
-            (short(&c.bundle), c.tests.len(), c.denials.len(), c.widenings_refused.len());
+        let bundle = short(&c.bundle);
+        let tests = c.tests.len();
+        let denials = c.denials.len();
+        let refused = c.widenings_refused.len();
         eprintln!("bundle {bundle} · {tests} tests · {denials} denials · {refused} overruled by the configuration");
     })?;
     Ok(if failed { DENIED } else { 0 })

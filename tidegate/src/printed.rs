@@ -68,7 +68,9 @@ fn commands(path: &Path, text: &str) -> Vec<String> {
 /// Splits a command into arguments as a shell would, stopping at a comment, a pipe or another command.
 fn words(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
-    let (mut word, mut quote, mut open) = (String::new(), None, false);
+    let mut word = String::new();
+    let mut quote = None;
+    let mut open = false;
     // Hints inside string literals have escaped quotes.
     for c in command.replace("\\\"", "\"").chars() {
         match (quote, c) {
@@ -110,7 +112,8 @@ fn every_documented_command_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::new();
     SCANNED_PATHS.iter().for_each(|relative| files(&root.join(relative), &mut paths));
-    let (mut count, mut bad) = (0, Vec::new());
+    let mut count = 0;
+    let mut bad = Vec::new();
     for path in paths {
         let text = std::fs::read_to_string(&path).expect("UTF-8");
         // Docs may just name a command. A hint or alert must be complete.

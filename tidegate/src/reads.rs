@@ -45,7 +45,9 @@ fn print_status(s: &Status) {
     out!("unprotected  {}", listed(&s.unprotected, "nothing: there is a plan for losing any one provider or region"));
     out!("alarms       {}", listed(&s.alarms, "none"));
     out!("edges        {} of {} acknowledged generation {}", s.edges_acked, s.edges, s.generation);
-    let (eligible, configured, cycle) = (s.vantages_eligible, s.vantages_configured, age(s.last_cycle_age_ms));
+    let eligible = s.vantages_eligible;
+    let configured = s.vantages_configured;
+    let cycle = age(s.last_cycle_age_ms);
     out!("probers      {eligible} of {configured} can vote · last planning cycle {cycle} ago");
     let drains: Vec<String> =
         s.drains.iter().map(|d| format!("{}: {}", drain_title(d), plain_label(&d.phase))).collect();

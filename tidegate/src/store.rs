@@ -70,15 +70,18 @@ fn read(file: &Path) -> Result<Contents, BackupError> {
     let opened = File::open(file)?;
     let bytes = opened.metadata()?.len();
     let mut reader = BackupReader::begin(BufReader::new(opened))?;
-    let (mut keys, mut blobs) = (0, 0);
+    let mut keys = 0;
+    let mut blobs = 0;
     while let Some(part) = reader.part()? {
         match part {
             BackupPart::Keys(more) => keys += more.len() as u64,
             BackupPart::Blob(_) => blobs += 1,
         }
     }
-    let (made_at_ms, version) = (reader.head().at.0, reader.head().version.clone());
-    let (api_version, file) = (tidegate_api::VERSION, file.display().to_string());
+    let made_at_ms = reader.head().at.0;
+    let version = reader.head().version.clone();
+    let api_version = tidegate_api::VERSION;
+    let file = file.display().to_string();
     Ok(Contents { api_version, file, made_at_ms, version, keys, blobs, bytes })
 }
 

@@ -139,7 +139,8 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
         return Ok(if args.dry_run { PENDING } else { 0 });
     }
     eprintln!("{}", lines(summary(&line.name, &answer)));
-    let (ended, limit) = (wait(client, &line.workload, answer.migration.began_ms), args.timeout.unwrap_or(u64::MAX));
+    let ended = wait(client, &line.workload, answer.migration.began_ms);
+    let limit = args.timeout.unwrap_or(u64::MAX);
     answer.migration = tokio::time::timeout(Duration::from_millis(limit), ended).await.map_err(|_| {
         let why = format!("the move has not ended after {}", age(limit));
         Failure::new(why, "the server continues; watch it with `tidegate volumes -w`").with_code(TIMED_OUT)

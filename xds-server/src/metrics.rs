@@ -145,7 +145,8 @@ impl Metrics {
     /// Renders the metrics in Prometheus text format.
     pub(crate) fn page(&self, inputs: &ScrapeInputs<'_>) -> anyhow::Result<String> {
         let scraped = registry()?;
-        let (make, store) = (MetricBuilder(&scraped), inputs.store);
+        let make = MetricBuilder(&scraped);
+        let store = inputs.store;
         make.gauge("edges_connected", "Connected xDS clients.", inputs.engine.connected())?;
         make.gauge("places_unresolved", "Service and region pairs without any resolved address.", inputs.unresolved)?;
         make.gauge(
@@ -267,7 +268,8 @@ fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 
 /// Exports reports from vantages and edges, and the resulting verdicts.
 fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
-    let (fleet, now) = (&model.fleet, crate::clock::mono());
+    let fleet = &model.fleet;
+    let now = crate::clock::mono();
     let age_help = "Age of the newest report per vantage; -1 for none.";
     let report_age = make.vec("vantage_report_age_milliseconds", age_help, &["vantage"])?;
     for (vantage, report) in fleet.vantages.iter().zip(model.reports.iter()) {
@@ -333,7 +335,8 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
         counts_here[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
     }
     for ((service, region), counts) in counts.into_iter().take(SERIES_MAX / HEALTHS.len()) {
-        let (service, region) = (&fleet.services[service.at()].name, fleet.regions[region.at()].name.to_string());
+        let service = &fleet.services[service.at()].name;
+        let region = fleet.regions[region.at()].name.to_string();
         for (health, count) in HEALTHS.iter().zip(counts) {
             endpoints.with_label_values(&[service.as_str(), &region, health.as_str()]).set(count);
         }
@@ -347,9 +350,11 @@ fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let help = "Share of a class per region and client group.";
     let shares = make.vec("split_share_basis_points", help, &["class", "group", "region"])?;
     let sheds = make.vec("shed_basis_points", "Share of a class that is shed.", &["class", "group"])?;
-    let (mut made, mut dropped) = (0, 0);
+    let mut made = 0;
+    let mut dropped = 0;
     for split in model.plan.iter().flat_map(|p| &p.splits) {
-        let (class, group) = (fleet.class_name(split.class), fleet.groups[split.group.at()].name.as_str());
+        let class = fleet.class_name(split.class);
+        let group = fleet.groups[split.group.at()].name.as_str();
         if made >= SERIES_MAX {
             dropped += 1 + int(split.weights.len());
             continue;

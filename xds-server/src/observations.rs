@@ -21,8 +21,11 @@ use tokio::sync::{mpsc, watch};
 
 /// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
 pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, RunningGossip)> {
-    let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
-    let (store, server) = (Arc::clone(&app.store), app.flags.name.clone());
+    let name = Name::new(&app.flags.name)?;
+    let bind = app.flags.gossip;
+    let advertise = app.flags.advertise;
+    let store = Arc::clone(&app.store);
+    let server = app.flags.name.clone();
     let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
     let number =
         move || persist::number_start(&*store, &server, |last| tidegate_detector::gossip::next_start(last, wall_ms));
@@ -155,7 +158,8 @@ impl LoadObserver for LoadForwarder {
             dropped: load.dropped,
             regions: load.localities.into_iter().map(region_load).collect(),
         });
-        let (edge, group) = (node.id.clone(), node.region.clone());
+        let edge = node.id.clone();
+        let group = node.region.clone();
         self.send(LoadEvent::Reported { edge, group, stream, classes: classes.collect(), endpoints });
     }
 

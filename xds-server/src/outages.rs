@@ -19,7 +19,8 @@ pub(crate) fn region_health(model: &Model, region: RegionIx) -> Health {
 /// that are Down are omitted.
 pub(crate) fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, ServiceIx)> {
     let paths: BTreeSet<_> = model.state.paths.iter().map(|path| (path.to, path.service)).collect();
-    let (mut unknown, mut alive) = (BTreeSet::new(), BTreeSet::new());
+    let mut unknown = BTreeSet::new();
+    let mut alive = BTreeSet::new();
     for (e, verdict) in model.fleet.endpoints.iter().zip(&model.state.endpoints) {
         if paths.contains(&(e.region, None)) || paths.contains(&(e.region, Some(e.service))) {
             match verdict.health {

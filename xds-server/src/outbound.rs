@@ -12,7 +12,8 @@ const QUOTED_MAX: usize = 200;
 
 /// Refuses credentials in the URL, and plaintext to another host. `credentials` says where they belong.
 pub(crate) fn check_url(flag: &str, url: &Url, credentials: &str, insecure_plaintext: bool) -> Result<()> {
-    let (host, anonymous) = (url.host_str().unwrap_or(""), url.username().is_empty() && url.password().is_none());
+    let host = url.host_str().unwrap_or("");
+    let anonymous = url.username().is_empty() && url.password().is_none();
     ensure!(anonymous, "{flag} {host}: put the {credentials}");
     ensure!(matches!(url.scheme(), "http" | "https"), "{flag} {}: use https://, or http:// for this host", shown(url));
     ensure!(

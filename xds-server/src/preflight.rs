@@ -95,9 +95,11 @@ impl Preflight {
             let warning = format!("not probed: no prober answered this server, so {count} may be wrong");
             return Findings { failures: Vec::new(), warnings: vec![warning] };
         }
-        let (mut findings, mut controls) = (Findings::default(), changed.len()..);
+        let mut findings = Findings::default();
+        let mut controls = changed.len()..;
         for (i, ChangedTarget { target, control }) in changed.iter().enumerate() {
-            let (votes, subject) = (Votes::of(&reports, i), describe(target));
+            let votes = Votes::of(&reports, i);
+            let subject = describe(target);
             let control = control.as_ref().and_then(|_| controls.next()).map(|at| Votes::of(&reports, at));
             let causes = votes.causes();
             if votes.fails() && control.is_some_and(|control| control.fails()) {
@@ -120,7 +122,8 @@ impl Preflight {
     /// Sends the targets to every connected prober, and returns the reports that arrive in time.
     async fn collect(&self, targets: Vec<Target>) -> Vec<PreflightReport> {
         let (sender, mut receiver) = mpsc::channel(16);
-        let (deadline, count) = (Instant::now() + REPORT_WITHIN, targets.len());
+        let deadline = Instant::now() + REPORT_WITHIN;
+        let count = targets.len();
         let mut awaited: BTreeSet<String> = {
             let mut connections = lock(&self.0);
             // Using the clock keeps a late report to an earlier process from matching.

@@ -58,7 +58,8 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let keyring =
         flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?;
     let keys = KeyFile::open(keyring)?;
-    let (api_listener, ending) = (http::ApiListener::default(), CancellationToken::new());
+    let api_listener = http::ApiListener::default();
+    let ending = CancellationToken::new();
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
     let global = flags.global.open(flags.insecure_plaintext)?;
@@ -66,7 +67,8 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     start::migrate_store(&flags, &store).await?;
     retention::initialise(&*store)?;
     let metrics = Metrics::new()?;
-    let (committed, named) = (persist::documents(&*store)?, flags.take_revision.as_deref());
+    let committed = persist::documents(&*store)?;
+    let named = flags.take_revision.as_deref();
     let candidate = start::initial_candidate(&config_dir, committed, named, &metrics.widenings_refused)?;
     let (inputs, input_in) = mpsc::channel(INPUTS);
     let (load_out, load_in) = mpsc::channel(LOADS);
@@ -87,7 +89,8 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
         observations::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);
-    let (addresses, peers) = (Arc::clone(&app.addresses), Arc::clone(&app.peers));
+    let addresses = Arc::clone(&app.addresses);
+    let peers = Arc::clone(&app.peers);
     let forwarder = observations::LoadForwarder { loads: load_out.clone(), addresses, peers };
     tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), forwarder), fleet_in, ending.clone()));
     tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
@@ -143,7 +146,8 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
     let alert_inputs = move || {
         let global_store = crate::lock(&for_alerts.global_problem).clone();
         let model = for_alerts.model.load_full()?;
-        let (database_outages, cells) = (for_alerts.databases.outages(), cells::problems::all(&for_alerts, &model));
+        let database_outages = for_alerts.databases.outages();
+        let cells = cells::problems::all(&for_alerts, &model);
         let volumes = crate::volumes::render::problems(&for_alerts, &model);
         let opa = for_alerts.opa.problems(&model);
         Some((model, OtherProblems { database_outages, global_store, cells, volumes, opa }))
@@ -161,7 +165,8 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
         engine: app.engine.clone(),
         peers: Arc::clone(&app.peers),
     };
-    let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
+    let dir = flags.databases.as_deref();
+    let model = move || for_databases.model.load_full();
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     if flags.global.is_given() {
         tasks.spawn(crate::global::watch(Arc::clone(app)).map(Ok));
@@ -202,9 +207,11 @@ async fn grpc(
     ending: CancellationToken,
 ) -> Result<()> {
     let servers = vec![app.flags.advertise.unwrap_or(app.flags.gossip).to_string()];
-    let (at, plain_too) = (app.flags.xds, app.flags.tls_optional);
-    let (joins, handshakes, behind) =
-        (targets::JoinHandler::of(&app), Arc::clone(&app.peers.handshakes), app.peers.is_behind());
+    let at = app.flags.xds;
+    let plain_too = app.flags.tls_optional;
+    let joins = targets::JoinHandler::of(&app);
+    let handshakes = Arc::clone(&app.peers.handshakes);
+    let behind = app.peers.is_behind();
     let listener = Listener::bind(at, PortProtocol::Grpc, app.identity.as_ref(), plain_too).await;
     let incoming = listener
         .map_err(|error| anyhow::anyhow!("xDS {error}"))?

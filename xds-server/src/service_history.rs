@@ -61,7 +61,9 @@ pub(crate) async fn run(app: Arc<App>) {
 }
 
 fn samples(model: &Model) -> Vec<(String, ServiceSample)> {
-    let (fleet, shares, at_ms) = (&model.fleet, Shares::new(model), clock::wall().0);
+    let fleet = &model.fleet;
+    let shares = Shares::new(model);
+    let at_ms = clock::wall().0;
     let mut pods = vec![BTreeMap::<_, (u32, u32)>::new(); fleet.services.len()];
     // Several pools may watch one Deployment.
     let mut counted = BTreeSet::new();

@@ -61,8 +61,8 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
 pub(crate) async fn migrate_store(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
     let behind = crate::cluster::outdated_servers(store).await?;
     let folder = flags.store_backups.clone().or_else(|| flags.beside_store("backups")).filter(|_| behind.is_empty());
-    let (store, head) =
-        (Arc::clone(store), BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() });
+    let store = Arc::clone(store);
+    let head = BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() };
     let migration = tokio::task::spawn_blocking(move || layout::migrate(&*store, folder.as_deref(), &head)).await?;
     match migration.context("cannot migrate the store to this version's layout")? {
         MigrationOutcome::Current => {}
@@ -106,7 +106,9 @@ pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Resul
     let hash = hex(&bundle.hash());
     for entry in &outcome.decisions {
         let DecisionLogEntry { class, answer: PolicyAnswer { allow, reason }, widening_refused, .. } = entry;
-        let (question, location, kind) = (hex(&entry.input_hash), entry.country.to_string(), entry.kind.as_str());
+        let question = hex(&entry.input_hash);
+        let location = entry.country.to_string();
+        let kind = entry.kind.as_str();
         widenings_refused.inc_by(u64::from(*widening_refused));
         tracing::info!(target: "tidegate::policy", bundle = hash, question, class, place = location, kind, allow, widening_refused, reason);
     }

@@ -54,7 +54,8 @@ pub(crate) struct JoinHandler {
 
 impl JoinHandler {
     pub(crate) fn of(app: &App) -> Self {
-        let (join_tokens, inputs) = (Arc::clone(&app.join_tokens), app.inputs.clone());
+        let join_tokens = Arc::clone(&app.join_tokens);
+        let inputs = app.inputs.clone();
         Self { join_tokens, keyring: app.flags.keyring.clone(), inputs }
     }
 }
@@ -107,7 +108,8 @@ impl ProberFeed for TargetFeed {
         }
         let servers = self.servers.clone();
         let mut revision_held = have_revision;
-        let (fleet, discovered) = (self.fleet.clone(), self.discovered.clone());
+        let fleet = self.fleet.clone();
+        let discovered = self.discovered.clone();
         let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
         let lists = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
             let fleet = fleet.borrow().clone()?;
@@ -131,7 +133,8 @@ impl ProberFeed for TargetFeed {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let (from, request_body) = (authenticate(&request, &request.get_ref().vantage)?, request.into_inner());
+        let from = authenticate(&request, &request.get_ref().vantage)?;
+        let request_body = request.into_inner();
         let keyring = KeyFile::text(self.joins.keyring.as_deref().unwrap_or(Path::new("")));
         let keyring = keyring.map_err(|e| Status::internal(e.to_string()))?;
         let redeemed = lock(&self.joins.join_tokens).redeem(&request_body, &keyring, clock::mono());

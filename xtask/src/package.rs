@@ -103,7 +103,8 @@ pub(crate) fn package(options: Options) -> Result<()> {
 }
 
 fn check_version(program: &Path) -> Result<()> {
-    let (shown, hint) = (program.display(), "build all programs from this checkout, or omit --programs");
+    let shown = program.display();
+    let hint = "build all programs from this checkout, or omit --programs";
     ensure!(program.is_file(), "{shown} does not exist: {hint}");
     let reported = output(&program.to_string_lossy(), &["--version"])?;
     let reported = reported.trim();
@@ -166,7 +167,8 @@ impl Staging {
 
     fn add_programs(&self, programs: &Path) -> Result<()> {
         for name in PROGRAMS {
-            let (from, to) = (programs.join(name), format!("usr/bin/{name}"));
+            let from = programs.join(name);
+            let to = format!("usr/bin/{name}");
             self.run("strip", &["--remove-section=.comment", "-o", &to, &from.to_string_lossy()])?;
         }
         self.copy(&root().join("LICENSE"), "usr/share/doc/tidegate/LICENSE")?;

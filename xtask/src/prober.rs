@@ -37,7 +37,9 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     println!("{:<30} {:>8} {:>8}   target", "", "p50", "p99");
     for row in &rows {
         let p50 = row["p50"].as_f64().map_or("-".to_owned(), |v| format!("{v:.1}"));
-        let (id, value, unit) = (row["id"].as_str().unwrap_or_default(), &row["value"], row["unit"].as_str());
+        let id = row["id"].as_str().unwrap_or_default();
+        let value = &row["value"];
+        let unit = row["unit"].as_str();
         let label = if row["met"] == true { "met" } else { "MISSED" };
         println!("{id:<30} {p50:>8} {value:>8}   {} {} {label}", row["target"], unit.unwrap_or_default());
     }

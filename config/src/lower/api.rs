@@ -33,8 +33,8 @@ pub(super) fn lower(
         }
         stated.as_ref().map_or(DEFAULT_THRESHOLD, |c| c.value)
     };
-    let (unhealthy_after, healthy_after) =
-        (count(unhealthy_after, "unhealthyAfter"), count(healthy_after, "healthyAfter"));
+    let unhealthy_after = count(unhealthy_after, "unhealthyAfter");
+    let healthy_after = count(healthy_after, "healthyAfter");
     let Some((host, port, kind)) = read(url, src, sink) else { return };
     let check = HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: None };
     built.fleet.apis.push(ProviderApi { provider, host, port, check });

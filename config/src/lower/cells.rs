@@ -38,12 +38,15 @@ impl<'a, K: Ord + Clone> Owners<'a, K> {
 }
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut Sink) -> Vec<Cell> {
-    let (docs, fleet) = (&raw.cells, &built.fleet);
+    let docs = &raw.cells;
+    let fleet = &built.fleet;
     if let Some(doc) = docs.get(CELLS_MAX) {
         let what = format!("{} cells exceed the limit of {CELLS_MAX}", docs.len());
         sink.error(&doc.src, doc.name.line, "name", what, "merge some of them");
     }
-    let (mut regions, mut groups, mut servers) = (Owners::new(docs), Owners::new(docs), Owners::new(docs));
+    let mut regions = Owners::new(docs);
+    let mut groups = Owners::new(docs);
+    let mut servers = Owners::new(docs);
     let mut complete = !built.incomplete;
     for (cell, Doc { src, spec, .. }) in docs.iter().enumerate() {
         for provider in &spec.providers {

@@ -92,12 +92,14 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
     let ports =
         |listener: &Listener| [Some(listener.port), listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)];
     for (i, later) in services.iter().enumerate() {
-        let (second, position) = (&later.listener, &built.listener_at[i]);
+        let second = &later.listener;
+        let position = &built.listener_at[i];
         if ports(second)[1] == Some(second.port) {
             error(position, ".tls.redirectPort", "it is the listener's own port".to_owned(), "choose another", sink);
         }
         for earlier in &services[..i] {
-            let (first, other) = (&earlier.listener, &earlier.name);
+            let first = &earlier.listener;
+            let other = &earlier.name;
             let Listener { name, address, port, .. } = first;
             let is_wildcard = |t: &str| matches!(t, "0.0.0.0" | "::");
             let same_address = *address == second.address || is_wildcard(address) || is_wildcard(&second.address);
@@ -141,7 +143,8 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
             members.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
         let permitted: Vec<_> = serving.filter(|r| fleet.permits(*class, **r)).collect();
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
-        let (position, settings) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
+        let position = &built.class_at[class.at()];
+        let settings = &fleet.classes[class.at()];
         if permitted.is_empty() {
             let what = "no region with endpoints of this service is in the permitted set".to_owned();
             let hint = "add an endpoint in a permitted country (or a Cluster with a Placement for this class), \
@@ -151,7 +154,8 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
         }
         // An invalid share is stored as 0, and has its own error.
         if (1..10_000).contains(&(providers.len() * usize::from(settings.provider_share_max.get()))) {
-            let (share, count) = (settings.provider_share_max, providers.len());
+            let share = settings.provider_share_max;
+            let count = providers.len();
             let what = format!("{share} at each of {count} providers adds up to less than 100 %");
             let hint = "raise the share, or serve the class from one more provider";
             warn(position, ".providerShareMax", what, hint, sink);
@@ -188,7 +192,8 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
         }
         let listener = fleet.services.get(endpoint.service.at()).map(|service| &service.listener);
         if listener.is_some_and(|listener| !endpoint.is_discovered() && listens_at(listener, endpoint)) {
-            let (host, port) = (&endpoint.host, endpoint.port);
+            let host = &endpoint.host;
+            let port = endpoint.port;
             let what = format!("{host}:{port} is the service's own listener, so a proxy would forward to itself");
             warn(position, ".port", what, "write the backend's address and port", sink);
         }
@@ -264,7 +269,8 @@ fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
 fn demand(built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, class) in fleet.classes.iter().enumerate() {
-        let (ix, position) = (ClassIx::from(i), &built.class_at[i]);
+        let ix = ClassIx::from(i);
+        let position = &built.class_at[i];
         let groups = 0..fleet.groups.len();
         let served = |g: usize| fleet.permits_group(ix, g.into());
         if !groups.clone().any(served) {

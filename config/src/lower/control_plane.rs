@@ -11,12 +11,13 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, sink: &mut Sink) -> Option<Contr
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     let doc = raw.control_planes.first()?;
-    let (servers, store) = (&doc.spec.servers, doc.spec.store.as_ref().map_or(&[][..], |store| &store.value));
+    let servers = &doc.spec.servers;
+    let store = doc.spec.store.as_ref().map_or(&[][..], |store| &store.value);
     if servers.value.is_empty() {
         sink.error(&doc.src, servers.line, "spec.servers", "the list is empty", "name the region of each server");
     } else if servers.value.len() > raw.cells.len().max(1) && store.is_empty() {
-        let (what, hint) =
-            ("several servers need etcd, but no member is listed", "name the region of each etcd member");
+        let what = "several servers need etcd, but no member is listed";
+        let hint = "name the region of each etcd member";
         sink.error(&doc.src, servers.line, "spec.store", what, hint);
     }
     let mut regions = |names: &[At<String>], key: &str| {

@@ -55,7 +55,8 @@ pub(super) fn lower(
     sink: &mut Sink,
 ) -> Option<(Economics, Vec<TariffRow>)> {
     let doc = single_document(raw, sink)?;
-    let (fleet, mut economics) = (&built.fleet, general(&doc.spec, &mut SpecReader(&doc.src, sink)));
+    let fleet = &built.fleet;
+    let mut economics = general(&doc.spec, &mut SpecReader(&doc.src, sink));
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
         if fleet.regions[at].vantage_only {
@@ -133,8 +134,8 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
         }
     }
     // Forecasts are learned in quarter-hour steps.
-    let (tick, limit) =
-        (spec.optional(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60)), Millis(hour.0 / 4));
+    let tick = spec.optional(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60));
+    let limit = Millis(hour.0 / 4);
     if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=limit).contains(&tick)) {
         spec.error(at, "tick", &format!("a tick of {tick} is out of range"), &format!("write {TICK_MIN} to {limit}"));
     }
@@ -153,7 +154,8 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
 }
 
 fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> InstancePool {
-    let (raw, mut spec) = (&doc.spec, SpecReader(&doc.src, sink));
+    let raw = &doc.spec;
+    let mut spec = SpecReader(&doc.src, sink);
     let pool = InstancePool {
         region,
         list_price: spec.read(&raw.list_price, units::money, "listPrice"),
@@ -217,7 +219,8 @@ fn default_overlap(fleet: &Fleet, class: ClassIx) -> Millis {
 }
 
 fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Fleet, spec: &mut SpecReader) {
-    let (raw, class) = (&doc.spec, &fleet.classes[parsed.class.at()]);
+    let raw = &doc.spec;
+    let class = &fleet.classes[parsed.class.at()];
     if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
         if class.provider_share_max < Bps::FULL {
             let what =
@@ -251,9 +254,10 @@ fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Flee
 }
 
 fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget {
-    let (raw, mut spec) = (&doc.spec, SpecReader(&doc.src, sink));
-    let (moves, total) =
-        (spec.optional(&raw.moves, units::money, "moves"), spec.optional(&raw.total, units::money, "total"));
+    let raw = &doc.spec;
+    let mut spec = SpecReader(&doc.src, sink);
+    let moves = spec.optional(&raw.moves, units::money, "moves");
+    let total = spec.optional(&raw.total, units::money, "total");
     if raw.moves.is_none() && raw.total.is_none() {
         spec.error(&doc.name, "total", "the budget sets no limit", "set `moves`, `total` or both");
     }

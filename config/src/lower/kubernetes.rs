@@ -38,7 +38,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         add_pools(i.into(), workload, &workloads, built);
         built.fleet.kubernetes.placements.push(workload.placement.clone());
     }
-    let (targets, pools) = (built.fleet.targets(), built.fleet.kubernetes.pools.len());
+    let targets = built.fleet.targets();
+    let pools = built.fleet.kubernetes.pools.len();
     if let Some(doc) = raw.placements.last().filter(|_| targets > HealthCheck::TARGETS_MAX || pools > POOLS_MAX) {
         let what = format!(
             "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
@@ -50,7 +51,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
 }
 
 fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Sink) -> Option<Cluster> {
-    let (raw, name) = (&doc.spec, name(&doc.name, &doc.src, "name", sink));
+    let raw = &doc.spec;
+    let name = name(&doc.name, &doc.src, "name", sink);
     let region = tables.regions.at(&raw.region, &doc.src, "spec.region", sink);
     let mut spec = SpecReader(&doc.src, sink);
     if region.and_then(|r| fleet.regions.get(r)).is_some_and(|r| r.vantage_only) {
@@ -107,7 +109,8 @@ fn port(text: Option<&At<PortText>>, key: &str, spec: &mut SpecReader) -> String
 
 /// Adds a pool for each cluster that runs the workload, and for each forbidden one, where it is only watched.
 fn add_pools(index: PlacementIx, workload: &DeclaredPlacement, all: &[DeclaredPlacement], built: &mut PartialFleet) {
-    let (fleet, placement) = (&mut built.fleet, &workload.placement);
+    let fleet = &mut built.fleet;
+    let placement = &workload.placement;
     for (i, cluster) in fleet.kubernetes.clusters.clone().iter().enumerate() {
         let uses = |other: &DeclaredPlacement| {
             other.placement.deployment == placement.deployment && other.clusters.contains(&i)
@@ -127,7 +130,8 @@ fn add_pools(index: PlacementIx, workload: &DeclaredPlacement, all: &[DeclaredPl
                 host: String::new(),
                 port: 0,
             });
-            let (src, line) = (workload.doc.src.clone(), workload.doc.name.line);
+            let src = workload.doc.src.clone();
+            let line = workload.doc.name.line;
             built.endpoint_at.push(SourcePosition { src, line, key: "spec.target".to_owned(), subs: Vec::new() });
         }
         fleet.kubernetes.pools.push(PodPool { placement: index, cluster: i.into(), endpoint });

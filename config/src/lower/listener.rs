@@ -10,7 +10,8 @@ use tidegate_domain::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, Tru
 const KEY: &str = "spec.listener";
 
 pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut Sink) -> Listener {
-    let (src, spec) = (&doc.src, &doc.spec.listener);
+    let src = &doc.src;
+    let spec = &doc.spec.listener;
     let address = ip_address(&spec.address, src, "spec.listener.address", sink);
     let subs = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
     let subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
@@ -66,7 +67,8 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
 }
 
 fn tls(spec: &At<ListenerTlsSpec>, src: &Src, sink: &mut Sink) -> ListenerTls {
-    let (At { value: spec, line }, key) = (spec, |name: &str| format!("{KEY}.tls.{name}"));
+    let At { value: spec, line } = spec;
+    let key = |name: &str| format!("{KEY}.tls.{name}");
     if spec.certificates.is_empty() {
         sink.error(
             src,

@@ -82,7 +82,8 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
 }
 
 fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) -> Region {
-    let (src, spec) = (&doc.src, &doc.spec);
+    let src = &doc.src;
+    let spec = &doc.spec;
     let full = RegionName::new(&doc.name.value);
     if let Err(error) = &full {
         let what = format!("`{}` is not a valid region name", doc.name.value);
@@ -121,7 +122,8 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
 
 /// Parses capacity and cost, which are required for serving regions and forbidden for vantage-only ones.
 fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) {
-    let (src, spec) = (&doc.src, &doc.spec);
+    let src = &doc.src;
+    let spec = &doc.spec;
     let capacity = spec.capacity.as_ref().map(|t| (t.line, unit(t, units::load, src, "spec.capacity", sink)));
     let cost = spec.cost_per_million.as_ref().map(|t| unit(t, units::money, src, "spec.costPerMillion", sink));
     let stated = [
@@ -152,7 +154,8 @@ fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoD
 fn vantages(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     let mut gossip: BTreeMap<&str, &Doc<VantageSpec>> = BTreeMap::new();
     for doc in &raw.vantages {
-        let (src, spec) = (&doc.src, &doc.spec);
+        let src = &doc.src;
+        let spec = &doc.spec;
         let region = tables.regions.at(&spec.region, src, "spec.region", sink);
         built.incomplete |= region.is_none();
         let address = &spec.gossip;
@@ -174,7 +177,8 @@ fn vantages(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sin
 
 fn references(raw: &Raw, built: &mut PartialFleet, sink: &mut Sink) {
     for doc in &raw.references {
-        let (src, spec) = (&doc.src, &doc.spec);
+        let src = &doc.src;
+        let spec = &doc.spec;
         if host_port(&spec.address.value).is_none() {
             let what = format!("`{}` is not a valid address", spec.address.value);
             sink.error(src, spec.address.line, "spec.address", what, "write `host:port` with a port above 0");
@@ -185,7 +189,8 @@ fn references(raw: &Raw, built: &mut PartialFleet, sink: &mut Sink) {
             network: name(&spec.network, src, "spec.network", sink),
         });
         let subs = vec![(".address".to_owned(), spec.address.line), (".network".to_owned(), spec.network.line)];
-        let (src, key) = (src.clone(), "spec".to_owned());
+        let src = src.clone();
+        let key = "spec".to_owned();
         built.reference_at.push(SourcePosition { src, line: spec.address.line, key, subs });
     }
 }

@@ -32,7 +32,8 @@ pub(super) fn lower(specs: Option<&At<Vec<At<RouteSpec>>>>, src: &Src, sink: &mu
                 continue;
             }
         };
-        let (route, prefix) = (route(spec, &matched.value, src, &key, sink), &matched.value);
+        let route = route(spec, &matched.value, src, &key, sink);
+        let prefix = &matched.value;
         if !prefix.starts_with('/') || prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
             let what = format!("`{prefix}` is not a valid path prefix");
             sink.error(src, matched.line, &match_key, what, "start with `/` and use no whitespace");

@@ -25,7 +25,8 @@ pub(super) fn is_below(path: &str, prefix: &str) -> bool {
 }
 
 pub(super) fn lower(class: &ClassSpec, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
-    let (src, key) = (&doc.src, format!("{key}.match"));
+    let src = &doc.src;
+    let key = format!("{key}.match");
     let Some(At { value: spec, line }) = &class.matched_by else {
         if doc.spec.declared_classes().len() > 1 {
             sink.error(src, class.name.line, &key, "missing", "add it; only a service's single class needs none");
@@ -105,7 +106,8 @@ fn by_path(prefix: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> ClassM
 }
 
 fn by_certificate(name: &At<String>, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
-    let (text, key) = (&name.value, format!("{key}.clientCertificate"));
+    let text = &name.value;
+    let key = format!("{key}.clientCertificate");
     if !is_uri_pattern(text) && !is_host(text.strip_prefix("*.").unwrap_or(text))
         || text.parse::<std::net::IpAddr>().is_ok()
     {
@@ -155,9 +157,11 @@ pub(super) fn jwt(spec: &JwtSpec, src: &Src, sink: &mut Sink) -> JwtProvider {
 /// Checks that selectors of one kind exclude each other. Between kinds, the stricter class wins.
 pub(super) fn check(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     let selector = |class: &tidegate_domain::ClassIx| &built.fleet.classes[class.at()].matched_by;
-    let (mut combinations, mut kinds) = (1_usize, Vec::new());
+    let mut combinations = 1_usize;
+    let mut kinds = Vec::new();
     for (i, class) in service.classes.iter().enumerate() {
-        let (position, own) = (&built.class_at[class.at()], selector(class));
+        let position = &built.class_at[class.at()];
+        let own = selector(class);
         if let Some((other, why)) =
             service.classes[..i].iter().find_map(|other| Some((other, conflict(selector(other), own)?)))
         {

@@ -26,7 +26,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     }
     for (i, doc) in raw.services.iter().enumerate() {
         let at = ServiceIx::from(i);
-        let (src, spec) = (&doc.src, &doc.spec);
+        let src = &doc.src;
+        let spec = &doc.spec;
         let listener = listener::lower(doc, built, sink);
         let (domains, routes) = if listener.settings.tcp { tcp(doc, sink) } else { http_routing(doc, sink) };
         let check = check(spec.health_check.as_ref(), src, sink);
@@ -72,7 +73,9 @@ fn http_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Ro
 
 /// A TCP service takes every connection to its listener, and its sessions have no timeout.
 fn tcp(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
-    let (spec, listener, upstream) = (&doc.spec, &doc.spec.listener, doc.spec.upstream.as_ref());
+    let spec = &doc.spec;
+    let listener = &doc.spec.listener;
+    let upstream = doc.spec.upstream.as_ref();
     let http_keys = [
         ("domains", spec.domains.is_some()),
         ("routes", spec.routes.is_some()),
@@ -232,7 +235,8 @@ fn classes(
     built: &mut PartialFleet,
     sink: &mut Sink,
 ) -> Vec<ClassIx> {
-    let (src, line) = (&doc.src, doc.name.line);
+    let src = &doc.src;
+    let line = doc.name.line;
     let default = At { value: vec![unrestricted_class(line)], line };
     let specs = doc.spec.classes.as_ref().unwrap_or_else(|| {
         let what =
@@ -328,7 +332,8 @@ fn class(
     if let Some(text) = share.filter(|t| units::share(&t.value.0) == Ok(Bps::ZERO)) {
         sink.error(src, text.line, &share_key, "with 0 % no provider could serve the class", "write a share above 0 %");
     }
-    let (cost, cost_key) = (spec.migration_cost.as_ref(), format!("{key}.migrationCost"));
+    let cost = spec.migration_cost.as_ref();
+    let cost_key = format!("{key}.migrationCost");
     Class {
         name: name(&spec.name, src, &format!("{key}.name"), sink),
         service,

@@ -34,7 +34,8 @@ pub(super) fn lower(raw: &Raw, built: &mut PartialFleet, sink: &mut Sink) {
 }
 
 fn sidecar(doc: &Doc<SidecarSpec>, services: &Table, fleet: &Fleet, sink: &mut Sink) -> Sidecar {
-    let (src, spec) = (&doc.src, &doc.spec);
+    let src = &doc.src;
+    let spec = &doc.spec;
     if spec.outbound.is_empty() && spec.inbound.is_none() {
         sink.error(src, doc.name.line, "spec", "the sidecar has no port", "add `outbound` or `inbound`");
     }
@@ -102,7 +103,8 @@ fn outbound(
 }
 
 fn inbound(spec: &InboundSpec, service: ServiceIx, fleet: &Fleet, src: &Src, sink: &mut Sink) -> SidecarInbound {
-    let (key, allowed) = (|name: &str| format!("spec.inbound.{name}"), &spec.allowed_identities);
+    let key = |name: &str| format!("spec.inbound.{name}");
+    let allowed = &spec.allowed_identities;
     let invalid =
         allowed.value.iter().find(|id| !id.value.starts_with("spiffe://") || !selectors::is_uri_pattern(&id.value));
     if allowed.value.is_empty() || invalid.is_some() {
@@ -141,7 +143,8 @@ fn filters(
     let mut classes = service.classes.iter().chain(backends.flat_map(|backend| &fleet.services[backend.at()].classes));
     let restricted = classes.find(|class| fleet.classes[class.at()].permitted != Permitted::Anywhere);
     let filter = |(i, FilterSpec { name, typed_config }): (usize, &FilterSpec)| {
-        let (At { value: config, line }, key) = (typed_config, format!("{key}.filters[{i}]"));
+        let At { value: config, line } = typed_config;
+        let key = format!("{key}.filters[{i}]");
         let mut config = config.clone();
         let type_url = config.remove("@type").and_then(|url| url.as_str().map(str::to_owned)).unwrap_or_default();
         // Envoy reads the type after the last slash.
@@ -155,7 +158,8 @@ fn filters(
             let hint = format!("name it, and set `typedConfig.@type` to `{FILTER_TYPES}...`; Tidegate adds the router");
             sink.error(src, *line, &key, "this is not an Envoy HTTP filter that can be added", &hint);
         } else if let Some(class) = restricted.filter(|_| kind.is_some_and(|kind| !LOCAL_FILTERS.contains(&kind))) {
-            let (kind, class) = (kind.unwrap_or_default(), fleet.class_name(*class));
+            let kind = kind.unwrap_or_default();
+            let class = fleet.class_name(*class);
             let what =
                 format!("`{kind}` is unknown or can reroute, mirror or call out, and class {class} is restricted");
             sink.error(src, *line, &key, what, &format!("use one of {}", LOCAL_FILTERS.join(", ")));

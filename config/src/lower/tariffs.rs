@@ -94,12 +94,13 @@ pub(super) fn lower(
     let edition = &doc.spec.tariffs;
     let table = shipped(&edition.value, sink);
     if table.is_empty() && edition.value != "none" {
-        let (what, hint) =
-            (format!("there is no built-in table `{}`", edition.value), format!("write `{TARIFF_EDITION}` or `none`"));
+        let what = format!("there is no built-in table `{}`", edition.value);
+        let hint = format!("write `{TARIFF_EDITION}` or `none`");
         SpecReader(&doc.src, sink).error(edition, "tariffs", &what, &hint);
     }
     check_names(&raw.tariffs, tables, sink);
-    let (mut tariffs, mut all) = (Vec::new(), Vec::new());
+    let mut tariffs = Vec::new();
+    let mut all = Vec::new();
     // The fleet's own rows come first, so a contract with a provider also replaces built-in regional prices.
     let sources = |wanted: &[&str]| [documents(&raw.tariffs, wanted), documents(&table, wanted)].concat();
     for (at, provider) in raw.providers.iter().map(|doc| doc.name.value.as_str()).enumerate() {
@@ -113,7 +114,9 @@ pub(super) fn lower(
     let newest =
         if table.is_empty() || edition.value == TARIFF_EDITION { Vec::new() } else { shipped(TARIFF_EDITION, sink) };
     for (at, region) in fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only) {
-        let (name, provider, at) = (region.name.to_string(), region.name.provider.as_str(), RegionIx::from(at));
+        let name = region.name.to_string();
+        let provider = region.name.provider.as_str();
+        let at = RegionIx::from(at);
         if !sources(&[&name]).is_empty() {
             let docs = sources(&[&name, provider]);
             let rows = rows(&name, &docs, sink);
@@ -211,6 +214,7 @@ fn row(name: &str, doc: &Document, (item, unit): (String, &'static str), raw: &R
     }
     let provider = name.split('/').next().unwrap_or(name).to_owned();
     let region = (name != provider && names(doc).any(|own| own.value == name)).then(|| name.to_owned());
-    let (source, date) = (raw.source.value.clone(), spec.read(&raw.date, units::day, &format!("{item}.date")));
+    let source = raw.source.value.clone();
+    let date = spec.read(&raw.date, units::day, &format!("{item}.date"));
     TariffRow { provider, region, item, unit, tiers, source, date, unverified: raw.unverified }
 }

@@ -29,7 +29,8 @@ pub(super) fn settings(spec: &UpstreamSpec, src: &Src, sink: &mut Sink) -> Upstr
         }
         count.map(|count| count.value)
     };
-    let (breaker, ejection) = (spec.circuit_breaker.as_ref(), spec.ejection.as_ref());
+    let breaker = spec.circuit_breaker.as_ref();
+    let ejection = spec.ejection.as_ref();
     UpstreamSettings {
         protocol,
         idle_timeout,
@@ -49,7 +50,8 @@ pub(super) fn settings(spec: &UpstreamSpec, src: &Src, sink: &mut Sink) -> Upstr
 }
 
 fn tls(spec: &At<UpstreamTlsSpec>, src: &Src, sink: &mut Sink) -> UpstreamTls {
-    let (At { value: spec, line }, key) = (spec, |name: &str| format!("spec.upstream.tls.{name}"));
+    let At { value: spec, line } = spec;
+    let key = |name: &str| format!("spec.upstream.tls.{name}");
     for name in
         spec.subject_alt_names.iter().filter(|name| !is_host(&name.value) && !selectors::is_uri_pattern(&name.value))
     {
@@ -74,7 +76,8 @@ fn tls(spec: &At<UpstreamTlsSpec>, src: &Src, sink: &mut Sink) -> UpstreamTls {
 }
 
 fn affinity(spec: &At<AffinitySpec>, src: &Src, sink: &mut Sink) -> Affinity {
-    let (At { value: spec, line }, key) = (spec, "spec.upstream.sessionAffinity");
+    let At { value: spec, line } = spec;
+    let key = "spec.upstream.sessionAffinity";
     let lifetime = positive_duration(spec.absolute_timeout.as_ref(), src, &format!("{key}.absoluteTimeout"), sink);
     match (&spec.cookie, &spec.header) {
         (Some(cookie), None) if HealthCheck::is_header(&cookie.value.to_ascii_lowercase()) => {
@@ -151,7 +154,8 @@ pub(super) fn check_address_ranges(raw: &Raw, built: &PartialFleet, sink: &mut S
     for (endpoint, position) in fleet.endpoints.iter().zip(&built.endpoint_at) {
         let literal = endpoint.host.parse().ok();
         if let Some(why) = literal.and_then(|address| fleet.range_violation(endpoint.region, address)) {
-            let (key, what) = (format!("{}.host", position.key), format!("{} {why}", endpoint.host));
+            let key = format!("{}.host", position.key);
+            let what = format!("{} {why}", endpoint.host);
             let hint = "correct the endpoint's host or region, or the region's `addressRanges`";
             sink.error(&position.src, position.line_of(".host"), &key, what, hint);
         }

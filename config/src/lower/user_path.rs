@@ -66,7 +66,8 @@ pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut 
         let Some(spec) = user_path.and_then(|u| u.value.header.as_ref()) else {
             continue;
         };
-        let (name, value) = (spec.name.value.clone(), spec.value.value.clone());
+        let name = spec.name.value.clone();
+        let value = spec.value.value.clone();
         let selector = ClassMatch::Header { name, value };
         let Some(class) = service.classes.iter().find(|c| fleet.classes[c.at()].matched_by == selector) else {
             continue;

@@ -107,7 +107,8 @@ pub const UNDECLARED_CONTROL_PLANE: (&str, &str) = (
 
 /// Checks that the loss of any one provider or region would be noticed and acted on.
 fn failover(inputs: &CheckInputs) -> CheckLine {
-    let (name, (undeclared, declare)) = ("every single loss would be detected", UNDECLARED_CONTROL_PLANE);
+    let name = "every single loss would be detected";
+    let (undeclared, declare) = UNDECLARED_CONTROL_PLANE;
     let configured = inputs.unhandled_losses.first().map(|loss| (loss, "`tidegate config check DIR` lists every loss"));
     let live = inputs.unwatched_losses.first().map(|loss| (loss, "run `tidegate members`, then repair those probers"));
     match configured.or(live) {

@@ -100,7 +100,8 @@ pub fn concerns(fleet: &Fleet, about: Subject, verdict: Subject) -> bool {
         }
     };
     let siblings = matches!((about, verdict), (Subject::Endpoint(a), Subject::Endpoint(b)) if a != b);
-    let ((provider, region), (its_provider, its_region)) = (at(about), at(verdict));
+    let (provider, region) = at(about);
+    let (its_provider, its_region) = at(verdict);
     provider == its_provider && !siblings && (region.is_none() || its_region.is_none() || region == its_region)
 }
 
@@ -138,7 +139,8 @@ pub fn members(
         None => "never seen",
     };
     let vantages = fleet.vantages.iter().enumerate().map(|(i, vantage)| {
-        let (report, why_not) = (reports.get(i).and_then(Option::as_ref), ineligible_reason(i));
+        let report = reports.get(i).and_then(Option::as_ref);
+        let why_not = ineligible_reason(i);
         // Targets after the endpoints are provider APIs, which do not count here.
         let endpoints = report.into_iter().flat_map(|r| r.targets.iter().take(fleet.endpoints.len()));
         let failing = endpoints.filter(|t| **t == TargetState::Failing).count();
@@ -267,7 +269,9 @@ pub fn what_if(
     gaps: Vec<String>,
 ) -> crate::WhatIf {
     let lines = |plan: Option<&Plan>| plan.map_or_else(Vec::new, |p| splits(fleet, p));
-    let (api_version, before, after) = (crate::VERSION.to_owned(), lines(before), lines(after));
+    let api_version = crate::VERSION.to_owned();
+    let before = lines(before);
+    let after = lines(after);
     crate::WhatIf { api_version, lost: lost.to_vec(), before, after, gaps, ..Default::default() }
 }
 
@@ -329,8 +333,8 @@ pub fn overrides(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<String> {
     let aborted = intents.ramps_aborted_until.filter(|until| *until > wall);
     let aborted = aborted.map(|until| format!("ramps are held for {} more after an abort", until - wall));
     let apis = intents.api_overrides.iter().filter(|api| api.until > wall).map(|api| {
-        let (name, state) =
-            (&fleet.providers[api.provider.at()].name, if api.impaired { "impaired" } else { "healthy" });
+        let name = &fleet.providers[api.provider.at()].name;
+        let state = if api.impaired { "impaired" } else { "healthy" };
         format!("the API of {name} counts as {state} for {} more (by {}: {})", api.until - wall, api.by.0, api.reason)
     });
     paused.into_iter().chain(aborted).chain(apis).collect()

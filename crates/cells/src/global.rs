@@ -164,7 +164,8 @@ pub fn poll(
     proposer: Proposer,
     running: impl FnOnce() -> Result<(Configuration, Vec<u8>), GlobalError>,
 ) -> Result<Head, GlobalError> {
-    let (found, state) = (read(store)?, proposer.state);
+    let found = read(store)?;
+    let state = proposer.state;
     found.check_used(state)?;
     if state.message().is_none() || found.head.sequence > state.head.sequence {
         return Ok(found.head);
@@ -188,7 +189,8 @@ pub fn poll(
 
 /// The layouts by worker, without those from before a restore, and the store's incarnation.
 pub fn layouts(store: &dyn GlobalStore) -> Result<(BTreeMap<String, Layout>, Incarnation), GlobalError> {
-    let (incarnation, mut layouts) = (incarnation(store)?, BTreeMap::new());
+    let incarnation = incarnation(store)?;
+    let mut layouts = BTreeMap::new();
     for (key, row) in store.range(LAYOUTS)? {
         let stamped: Stamped<Layout> = codec::decode(&row.value)?;
         if stamped.incarnation == Some(incarnation.0) {

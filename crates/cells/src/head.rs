@@ -28,7 +28,8 @@ impl Configuration {
         let cells = fleet.cells.iter().map(|cell| {
             (cell.name.to_string(), cell.regions.iter().map(|r| fleet.regions[r.at()].name.to_string()).collect())
         });
-        let (revision, documents) = (fleet.revision.to_string(), crate::codec::digest(documents));
+        let revision = fleet.revision.to_string();
+        let documents = crate::codec::digest(documents);
         Self { revision, documents, cells: cells.collect(), author }
     }
 }

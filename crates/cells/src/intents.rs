@@ -43,12 +43,13 @@ struct Single {
 
 fn split(all: &NamedIntents) -> BTreeMap<Slot, Single> {
     let NamedIntents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = all.clone();
-    let (none, end) = (NamedIntents::default, |until: Option<Wall>| until.map_or(i64::MAX, |until| until.0));
+    let none = NamedIntents::default;
+    let end = |until: Option<Wall>| until.map_or(i64::MAX, |until| until.0);
     let mut singles = BTreeMap::new();
     let mut add = |slot, strictness, intent| singles.insert(slot, Single { strictness, intent });
     for drain in drains {
-        let (slot, strictness) =
-            (Slot::Drain(drain.id, drain.location.to_string()), (drain.break_glass, end(drain.until)));
+        let slot = Slot::Drain(drain.id, drain.location.to_string());
+        let strictness = (drain.break_glass, end(drain.until));
         add(slot, strictness, NamedIntents { drains: vec![drain], ..none() });
     }
     for restore in restores {
@@ -70,7 +71,8 @@ fn split(all: &NamedIntents) -> BTreeMap<Slot, Single> {
         add(Slot::RampAbort, (false, until.0), NamedIntents { ramps_aborted_until, ..none() });
     }
     for api in api_overrides {
-        let (slot, strictness) = (Slot::Api(api.provider.to_string()), (api.impaired, api.until.0));
+        let slot = Slot::Api(api.provider.to_string());
+        let strictness = (api.impaired, api.until.0);
         add(slot, strictness, NamedIntents { api_overrides: vec![api], ..none() });
     }
     singles
@@ -130,7 +132,8 @@ impl SharedSet {
         author: &Author,
         wall: Wall,
     ) -> Result<(), SharedSetFull> {
-        let (before, after) = (split(before), split(after));
+        let before = split(before);
+        let after = split(after);
         let is_changed = |slot: &Slot| before.get(slot) != after.get(slot);
         let mut added: Vec<(&Slot, &Single)> = after.iter().filter(|(slot, _)| is_changed(slot)).collect();
         if self.entries() >= ENTRIES_MAX {

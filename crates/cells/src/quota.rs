@@ -167,7 +167,8 @@ impl Ledger {
         let reserved_for = |is_counted: fn(&Holder) -> bool| -> u64 {
             holders.iter().filter(|holder| is_counted(holder)).map(|holder| self.grants[holder.name].reserved).sum()
         };
-        let (frozen, silent) = (reserved_for(|h| !h.can_respond()), reserved_for(|h| h.is_silent));
+        let frozen = reserved_for(|h| !h.can_respond());
+        let silent = reserved_for(|h| h.is_silent);
         let loan = if rules.has(Rule::CapLoans) { silent.min(resource.margin) } else { silent };
         let responding: Vec<&Holder> = holders.into_iter().filter(|holder| holder.can_respond()).collect();
         let wants: Vec<Option<&Want>> = responding.iter().map(|holder| holder.want).collect();

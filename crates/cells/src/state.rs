@@ -182,8 +182,8 @@ impl CellState {
         if self.denies().count() >= DENIES_MAX {
             return Err(SharedSetFull::Denies);
         }
-        let (mut next, body) =
-            (self.clone(), Body::Deny { country: deny.country.to_string(), scope: deny.scope.clone() });
+        let mut next = self.clone();
+        let body = Body::Deny { country: deny.country.to_string(), scope: deny.scope.clone() };
         let id = next.shared.add(&self.name, author, body, wall);
         Ok((next.sealed(self), id))
     }
@@ -206,7 +206,8 @@ impl CellState {
     #[must_use]
     pub fn with_head(&self, head: Head, limits: &BTreeMap<String, u64>) -> Self {
         let mut next = Self { head, ..self.clone() };
-        let (head, member) = (&next.head, next.head.members.get(&self.name).cloned());
+        let head = &next.head;
+        let member = next.head.members.get(&self.name).cloned();
         let is_founder = head.founder.as_ref() == Some(&self.name);
         match (self.phase, member) {
             (Phase::Standalone, _) if !head.has_cells() => {}

@@ -293,8 +293,11 @@ impl Controller {
         self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
         let due = self.next_cost_evaluation().filter(|at| *at <= now.mono);
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
-        let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
-        let (fleet, mask, state) = (&live.fleet, &live.mask, &self.current.state);
+        let view = self.context().view(&self.current.intents, now);
+        let tick = economics.tick;
+        let fleet = &live.fleet;
+        let mask = &live.mask;
+        let state = &self.current.state;
         let input = CostInput { fleet, mask, state, view: &view, quotes: &[], policy: None, now: now.mono };
         Arc::make_mut(&mut self.observed.economy).tick(input, &live.bundle, due, tick, now);
         self.schedule.mark_dirty();
@@ -564,7 +567,8 @@ impl Controller {
             (self.current.intents, self.current.intents_stored) = (intents, true);
         }
         if let (Some(canary), Some(decision)) = (pending.canary, &pending.decision) {
-            let (sequence, fleet) = (pending.end.sequence, self.current.fleet());
+            let sequence = pending.end.sequence;
+            let fleet = self.current.fleet();
             (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
             self.rollouts.begin_canary(*canary, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
         }
@@ -576,7 +580,8 @@ impl Controller {
             self.adopt(output, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
-                let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
+                let fleet = Arc::clone(&live.fleet);
+                let written = (pending.end.sequence, pending.cycled);
                 self.decisions.on_committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
             }
         }
@@ -613,7 +618,8 @@ impl Controller {
             return;
         }
         self.observed.cells.since = now.mono;
-        let (term, version) = (loaded.term, loaded.version.clone());
+        let term = loaded.term;
+        let version = loaded.version.clone();
         let orphaned_drains = self.apply_loaded(loaded, now);
         self.out.note(now, "server", "", EventKind::Started { version });
         if self.election.is_standalone() {
@@ -731,7 +737,8 @@ impl Controller {
             let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
         }
-        let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
+        let has_plan = committed.is_some();
+        let generation = self.decisions.generation;
         let orphaned_drains =
             recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
         let observed_state = recovery::observed_state(&self.current, old.as_deref(), &fleet);
@@ -771,6 +778,7 @@ impl Controller {
 }
 
 fn eviction_notice(by: &str, endpoint: &impl std::fmt::Display, duration: Millis) -> EventKind {
-    let (about, finding) = (format!("endpoint {endpoint}"), format!("under an eviction notice reported by {by}"));
+    let about = format!("endpoint {endpoint}");
+    let finding = format!("under an eviction notice reported by {by}");
     EventKind::FindingChanged { about, finding, active: duration.0 > 0, evidence: format!("for {duration}") }
 }

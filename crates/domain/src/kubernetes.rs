@@ -241,7 +241,8 @@ impl Backends {
     pub fn of(fleet: &Fleet) -> Self {
         let services = fleet.services.len();
         let mut of_class: Vec<usize> = fleet.classes.iter().map(|c| c.service.at()).collect();
-        let (mut service_of, mut placed) = (Vec::new(), Vec::new());
+        let mut service_of = Vec::new();
+        let mut placed = Vec::new();
         for (i, placement) in fleet.kubernetes.placements.iter().enumerate() {
             let service = fleet.classes[placement.classes[0].at()].service;
             service_of.push(service);

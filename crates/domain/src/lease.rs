@@ -32,7 +32,8 @@ impl LeaseTimes {
     }
     /// The shortest wait W with W (1 − drift) ≥ duration (1 + drift) + margin.
     fn outlasts(&self, duration: Millis, margin: Millis) -> Millis {
-        let (million, drift) = (1_000_000, self.drift_ppm.min(500_000));
+        let million = 1_000_000;
+        let drift = self.drift_ppm.min(500_000);
         let needed = duration.0.saturating_mul(million + drift).saturating_add(margin.0.saturating_mul(million));
         Millis(needed.div_ceil(million - drift))
     }

@@ -20,7 +20,8 @@ impl Route {
     /// Whether this route matches every request that `other` does.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        let (own, theirs) = (&self.options, &other.options);
+        let own = &self.options;
+        let theirs = &other.options;
         let path = if own.exact {
             theirs.exact && other.prefix == self.prefix
         } else {

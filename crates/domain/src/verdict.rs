@@ -366,7 +366,9 @@ impl Verdict {
     /// `why::findings`.
     #[must_use]
     pub fn evidence(&self, fleet: &Fleet, found: &[Finding]) -> String {
-        let (eligible, agreeing, providers) = (self.eligible, self.agreeing, self.agreeing_providers);
+        let eligible = self.eligible;
+        let agreeing = self.agreeing;
+        let providers = self.agreeing_providers;
         let mut votes =
             format!("{eligible} of {} vantages eligible, {agreeing} agree, from {providers} providers", self.voters);
         let by_user_path = self.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();

@@ -244,7 +244,9 @@ impl CoordinatorTask {
         for info in &input.members {
             let command = commands.get(&info.id).copied().unwrap_or(AgentCommand::Status);
             if polls.schedule.take(info.id, command, self.protocol.poll_interval(record, info.id), Instant::now()) {
-                let (agents, member, sent) = (Arc::clone(&self.agents), info.id, (self.clock)());
+                let agents = Arc::clone(&self.agents);
+                let member = info.id;
+                let sent = (self.clock)();
                 polls.responses.spawn(async move { (member, sent, agents.command(member, command).await) });
             }
         }

@@ -65,7 +65,8 @@ impl FailoverProtocol for Coordinator {
     }
 
     fn step(&self, Moment { record, store, input, now }: Moment) -> Step {
-        let (step, mut commands) = (Self::step(self, record, store, input, now), BTreeMap::new());
+        let step = Self::step(self, record, store, input, now);
+        let mut commands = BTreeMap::new();
         let mut send = |members: MemberSet, command| commands.extend(members.iter().map(|member| (member, command)));
         for &FailoverEffect { stamp, action } in &step.effects {
             match action {
@@ -169,11 +170,14 @@ impl FailoverProtocol for GroupCoordinator {
     }
 
     fn describe(&self, moment: Moment) -> DatabaseSnapshot {
-        let (query, ids) = (self.query(moment), moment.input.members.iter().map(|info| info.id));
-        let (view, held) = (query.view, moment.record.primary.filter(|_| query.held().is_some()));
+        let query = self.query(moment);
+        let ids = moment.input.members.iter().map(|info| info.id);
+        let view = query.view;
+        let held = moment.record.primary.filter(|_| query.held().is_some());
         let health = |id| if held == Some(id) { Health::Down } else { view.health(id) };
         let member = |id| {
-            let (report, is_current) = (self.reports.get(&id)?.clone(), view.status(id).is_some());
+            let report = self.reports.get(&id)?.clone();
+            let is_current = view.status(id).is_some();
             Some((id, GroupMember { report, is_current, lag: view.lag(id), errant: view.errant(id) }))
         };
         DatabaseSnapshot {

@@ -100,7 +100,8 @@ impl DatabaseRecordStore {
         &self,
         first: impl FnOnce(Incarnation) -> DatabaseRecord,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
-        let (key, store) = (database_key(&self.database), incarnation(&*self.store)?);
+        let key = database_key(&self.database);
+        let store = incarnation(&*self.store)?;
         let record = first(store);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&record))]).when(key, Condition::Absent);
         self.commit(txn, record, store)

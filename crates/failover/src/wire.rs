@@ -142,8 +142,11 @@ pub fn encode_response(response: AgentResponse) -> AgentReply {
         replayed: replayed.map(|lsn| lsn.0),
         heartbeat_ms: heartbeat.map(|at| at.0),
     });
-    let (seen, alive_ms, group) = (Some(encode_stamp(seen)), alive.map(|at| at.0), group.map(encode_group));
-    let (warnings, settings) = (audit.warnings, audit.settings.into_iter().collect());
+    let seen = Some(encode_stamp(seen));
+    let alive_ms = alive.map(|at| at.0);
+    let group = group.map(encode_group);
+    let warnings = audit.warnings;
+    let settings = audit.settings.into_iter().collect();
     AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings, settings }
 }
 
@@ -157,8 +160,9 @@ const GROUP_STATES: [(GroupState, w::GroupState); 4] = [
 fn encode_group(status: GroupStatus) -> w::GroupStatus {
     let GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed } = status;
     let state = GROUP_STATES.iter().find(|(own, _)| *own == state).map_or(0, |(_, wire)| *wire as i32);
-    let (view, transactions, heartbeat_ms) =
-        (view.into_iter().collect(), transactions.to_string(), heartbeat.map(|at| at.0));
+    let view = view.into_iter().collect();
+    let transactions = transactions.to_string();
+    let heartbeat_ms = heartbeat.map(|at| at.0);
     w::GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat_ms, election_failed }
 }
 
@@ -167,7 +171,8 @@ fn decode_group(wire: w::GroupStatus) -> Result<GroupStatus, WireError> {
     let known = GROUP_STATES.iter().find(|(_, wire)| *wire as i32 == state);
     let (state, _) = *known.ok_or_else(|| WireError(format!("the group state {state} is unknown")))?;
     let transactions = transactions.parse().map_err(|error| WireError(format!("the member's GTIDs: {error}")))?;
-    let (view, heartbeat) = (view.into_iter().collect(), heartbeat_ms.map(Wall));
+    let view = view.into_iter().collect();
+    let heartbeat = heartbeat_ms.map(Wall);
     Ok(GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed })
 }
 

@@ -44,7 +44,8 @@ impl SdkThread {
         load: impl AsyncFnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         let run = async {
-            let (permit, (sender, result)) = (Arc::clone(&self.0).acquire_owned().await, oneshot::channel());
+            let permit = Arc::clone(&self.0).acquire_owned().await;
+            let (sender, result) = oneshot::channel();
             let work = move || {
                 let _permit = permit;
                 let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };

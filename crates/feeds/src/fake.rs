@@ -91,7 +91,8 @@ impl FakeFeeds {
     pub async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let origin = format!("http://{}", listener.local_addr()?);
-        let (state, mut task) = (Arc::<Mutex<FakeState>>::default(), JoinSet::new());
+        let state = Arc::<Mutex<FakeState>>::default();
+        let mut task = JoinSet::new();
         let shared = state.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
@@ -248,7 +249,8 @@ impl FakeState {
     fn snapshot(&mut self, kind: FeedKind) -> RequestSnapshot {
         *self.requests.entry(kind).or_default() += 1;
         let now = clock::now();
-        let (mut values, mut notices) = (self.values.clone(), self.notices.clone());
+        let mut values = self.values.clone();
+        let mut notices = self.notices.clone();
         let [mut clock, mut date, mut dated] = [now; 3];
         match self.failures.get(&kind) {
             None => drop(self.last_good.insert(kind, now)),

@@ -66,7 +66,8 @@ impl Feeds {
     #[must_use]
     pub fn start(feeds: &[Feed]) -> (Self, mpsc::Receiver<ReadingBatch>) {
         let (out, batches) = mpsc::channel(256);
-        let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut all = Vec::new();
+        let mut tasks = JoinSet::new();
         for feed in feeds.iter().cloned().map(Arc::new) {
             let status = Arc::new(Mutex::new(FeedStatus {
                 name: feed.name.clone(),
@@ -187,7 +188,8 @@ impl Poller {
         status.polls += 1;
         status.readings += readings.len() as u64;
         status.skew_ms = times.skew;
-        let (feed, before) = (self.feed.name.as_str(), status.failing.remove(subject));
+        let feed = self.feed.name.as_str();
+        let before = status.failing.remove(subject);
         if let Some(error) = error.map(|error| with_metadata_hint(self.feed.kind, error)) {
             if before.is_none_or(|before| before.cause != error.cause) {
                 tracing::warn!(feed, subject, %error, "feed poll failed");

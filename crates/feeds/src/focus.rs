@@ -33,7 +33,9 @@ const COLUMNS: &str = "BillingAccountId,BillingAccountName,BillingCurrency,Billi
 impl CostRecord {
     pub(crate) fn row(&self) -> String {
         let Self { start, end, service, class, region, term, cost } = self;
-        let (service, class, cost) = (cell(service), cell(class), decimal::show(cost.0));
+        let service = cell(service);
+        let class = cell(class);
+        let cost = decimal::show(cost.0);
         format!("{},{},{service},{class},{region},{},{cost}", start.0, end.0, term.as_str())
     }
 
@@ -56,7 +58,8 @@ impl CostRecord {
         let begun = clock::civil(self.start);
         let month = begun.year() * 12 + i32::from(u8::from(begun.month())) - 1;
         let [first, next] = [month, month + 1].map(|m| format!("{:04}-{:02}-01T00:00:00Z", m / 12, m % 12 + 1));
-        let (start, end) = (clock::iso(self.start), clock::iso(self.end));
+        let start = clock::iso(self.start);
+        let end = clock::iso(self.end);
         let hours = decimal::show(i128::from((self.end - self.start).0) * decimal::ONE / 3_600_000);
         let total = decimal::show(self.cost.0);
         let estimate = if self.term.is_billed() { total.as_str() } else { "0" };
@@ -68,7 +71,9 @@ impl CostRecord {
             CostTerm::Migration => "Migration",
             CostTerm::Carbon | CostTerm::Latency => "Other",
         };
-        let (service, class, term) = (cell(&self.service), cell(&self.class), self.term.as_str());
+        let service = cell(&self.service);
+        let class = cell(&self.class);
+        let term = self.term.as_str();
         let RegionName { provider, region } = &self.region;
         format!(
             "tidegate,Tidegate,USD,{first},{next},{start},{end},Usage,,Usage-Based,Modelled {term} of {service}/{class},\

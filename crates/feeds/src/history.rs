@@ -161,7 +161,9 @@ async fn read_ring<T: Send + 'static>(
 
 /// Writes the queue in order, because Prometheus rejects a sample that is older than the last of its series.
 async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
-    let (mut pending, mut batch_max, mut failures) = (Vec::new(), BATCH, 0u32);
+    let mut pending = Vec::new();
+    let mut batch_max = BATCH;
+    let mut failures = 0u32;
     while !pending.is_empty() || queue.recv_many(&mut pending, batch_max).await > 0 {
         let count = pending.len().min(batch_max);
         let batch = pending[..count].to_vec();

@@ -78,7 +78,8 @@ fn retry_after(headers: &HeaderMap, now: Wall) -> Option<Millis> {
 impl RateLimitedClient {
     /// `pause_max` caps the delay that `Retry-After` can impose.
     pub(crate) fn new(access: &ProviderAccess, body_max: usize, pause_max: Duration) -> Self {
-        let (transport, next) = (Transport::new(access.timeout), Mutex::new(Instant::now()));
+        let transport = Transport::new(access.timeout);
+        let next = Mutex::new(Instant::now());
         Self { transport, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) }
     }
 
@@ -97,7 +98,8 @@ impl RateLimitedClient {
         let _turn = self.queue.lock().await;
         loop {
             let wait = {
-                let (mut next, now) = (lock(&self.next), Instant::now());
+                let mut next = lock(&self.next);
+                let now = Instant::now();
                 if *next <= now {
                     *next = now + Duration::from_secs(60) / self.access.per_minute;
                     return self.transport.request(method, url);
@@ -127,7 +129,8 @@ impl RateLimitedClient {
     /// Sends the request and returns the response, whatever its status.
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<ProviderResponse, FeedError> {
         let response = self.transport.execute(request.build().map_err(|error| request_error(&error))?).await?;
-        let (status, received_at) = (response.status(), clock::now());
+        let status = response.status();
+        let received_at = clock::now();
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = |text: &str| text.parse::<u64>().ok().map(|s| Millis(s.saturating_mul(1000)));
         let date = header("date").and_then(clock::from_http);

@@ -169,7 +169,8 @@ fn single_price(prices: impl IntoIterator<Item = i128>) -> Result<Option<i128>, 
     let prices: BTreeSet<i128> = prices.into_iter().collect();
     let paid: Vec<_> = prices.iter().filter(|price| **price != 0).collect();
     if let [first, .., last] = paid[..] {
-        let (first, last) = (decimal::show(*first), decimal::show(*last));
+        let first = decimal::show(*first);
+        let last = decimal::show(*last);
         let what = format!("the price list has {} prices for this instance type, from ${first} to ${last}", paid.len());
         return Err(
             FeedErrorKind::Implausible.error(what, "compare with the provider's console, and report it as a bug")

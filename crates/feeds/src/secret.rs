@@ -39,7 +39,8 @@ pub(crate) fn header(text: &str) -> Result<HeaderValue, FeedError> {
 
 /// Shortens and escapes a server's message, and removes the key in case a gateway has echoed it.
 pub(crate) fn redact(text: &str, key: &str) -> String {
-    let (basic, password) = (BASE64_STANDARD.encode(key), key.split_once(':').map_or(key, |(_, password)| password));
+    let basic = BASE64_STANDARD.encode(key);
+    let password = key.split_once(':').map_or(key, |(_, password)| password);
     let secrets = [basic.as_str(), key, password].into_iter().filter(|secret| !secret.is_empty());
     let redacted = secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "[key]"));
     tidegate_process::terminal::escape(&format!("{redacted:.300}"))

@@ -271,7 +271,9 @@ impl SettingsValidator<'_> {
             }
         }
         self.take(&raw.name, "name", name);
-        let (mut feeds, mut names, mut first_method) = (Vec::new(), BTreeSet::new(), None);
+        let mut feeds = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut first_method = None;
         for (at, raw) in raw.spec.feeds.iter().enumerate() {
             self.key_path = format!("spec.feeds[{at}].");
             let Some(mut feed) = self.feed(raw) else { continue };
@@ -373,7 +375,8 @@ impl SettingsValidator<'_> {
     }
 
     fn subject(&mut self, kind: FeedKind, url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
-        let (raw, (must, may)) = (&at.value, kind.keys());
+        let raw = &at.value;
+        let (must, may) = kind.keys();
         for (key, given) in raw.keys() {
             if given != must.contains(&key) && !may.contains(&key) {
                 let fix = if given { "remove" } else { "add" };

@@ -47,7 +47,8 @@ pub(crate) fn request_error(error: &reqwest::Error) -> FeedError {
     if error.is_body() || error.is_decode() {
         return malformed("the response was truncated");
     }
-    let (host, cause) = (error.url().map_or("the provider", Url::authority), root_cause(error));
+    let host = error.url().map_or("the provider", Url::authority);
+    let cause = root_cause(error);
     let fix = if cause.contains("certificate") { CA_HINT } else { "check the URL, DNS, HTTPS_PROXY and the network" };
     FeedErrorKind::Unreachable.error(format!("{host} is unreachable ({cause})"), fix)
 }

@@ -57,7 +57,8 @@ fn is_record(key: &str) -> bool {
 /// Writes a backup and returns the number of records in it. It need not show one revision, because a restore trusts no
 /// key to be current. Blocks.
 pub fn write(store: &dyn GlobalStore, head: &BackupHeader, out: impl Write) -> Result<usize, GlobalBackupError> {
-    let (mut out, mut records) = (BackupWriter::begin(out, head)?, 0);
+    let mut out = BackupWriter::begin(out, head)?;
+    let mut records = 0;
     for prefix in prefixes() {
         for (key, row) in store.range(prefix)? {
             records += usize::from(is_record(&key));
@@ -71,7 +72,8 @@ pub fn write(store: &dyn GlobalStore, head: &BackupHeader, out: impl Write) -> R
 /// Restores the global keys of a backup into a store without records, and returns the number of records. The store
 /// gets a new incarnation first, which voids every lease and token issued before. Blocks.
 pub fn restore(input: impl Read, store: &dyn GlobalStore, now: Wall) -> Result<usize, GlobalBackupError> {
-    let (mut reader, mut keys) = (BackupReader::begin(io::BufReader::new(input))?, BTreeMap::new());
+    let mut reader = BackupReader::begin(io::BufReader::new(input))?;
+    let mut keys = BTreeMap::new();
     while let Some(part) = reader.part()? {
         if let BackupPart::Keys(found) = part {
             if found.iter().any(|(key, _)| key == MOVED) {

@@ -221,7 +221,8 @@ impl Lock {
 
     fn read(&mut self) -> Result<Observation, StoreError> {
         // A failed read restarts the wait, because the owner may not have reached the store either.
-        let (seen, sent) = (self.seen.take(), (self.clock)());
+        let seen = self.seen.take();
+        let sent = (self.clock)();
         let incarnation = incarnation(&*self.store)?;
         let row = self.store.get(&format!("{RECORDS}{}", self.name))?;
         let record = LockRecord::decode(&self.name, row.as_ref(), incarnation)?;

@@ -140,7 +140,8 @@ impl CertificateAuthority {
 
     /// Opens the CA in `dir`.
     pub fn open(dir: &Path) -> Result<Self, IdentityError> {
-        let (ca, key_file) = (dir.join(CA), dir.join(CA_KEY));
+        let ca = dir.join(CA);
+        let key_file = dir.join(CA_KEY);
         if !ca.exists() {
             return Err(IdentityError(format!("{} does not exist: `tidegate pki init` creates a CA", ca.display())));
         }

@@ -28,7 +28,8 @@ impl Certificate {
     pub fn read(der: &[u8]) -> Option<Self> {
         let (_, found) = x509_parser::parse_x509_certificate(der).ok()?;
         let names = found.subject_alternative_name().ok()?.map(|names| names.value.general_names.clone());
-        let (mut ids, mut hosts) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut hosts = Vec::new();
         for name in names.into_iter().flatten() {
             match name {
                 GeneralName::URI(id) => ids.push(id.to_owned()),

@@ -42,7 +42,8 @@ pub fn explain_tls_error(text: &str) -> String {
 /// Formats an error with all its causes.
 #[must_use]
 pub fn error_chain(error: &dyn Error) -> String {
-    let (mut text, mut source) = (error.to_string(), error.source());
+    let mut text = error.to_string();
+    let mut source = error.source();
     while let Some(cause) = source {
         text = format!("{text}: {cause}");
         source = cause.source();

@@ -74,7 +74,8 @@ impl WatchedFile {
 /// Passes the contents of the secret file `path` to `apply`, immediately and on every change, forever. If `apply`
 /// rejects them or the file is unreadable, the previous contents stay and the error is logged.
 pub async fn follow<E: Display>(path: PathBuf, apply: impl Fn(&str) -> Result<(), E> + Send + Sync + 'static) {
-    let (label, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
+    let label = path.display().to_string();
+    let file = Mutex::new(WatchedFile::default());
     let poll = move || {
         let error = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &apply);
         if let Some(error) = error {

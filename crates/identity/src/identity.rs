@@ -74,7 +74,9 @@ impl Identity {
             return Ok(None);
         }
         args.check(wanted.as_ref().map(|wanted| wanted.0))?;
-        let (loaded, reload_status, refused) = (ArcSwapOption::empty(), Mutex::default(), Mutex::default());
+        let loaded = ArcSwapOption::empty();
+        let reload_status = Mutex::default();
+        let refused = Mutex::default();
         Ok(Some(Self { args: args.clone(), wanted, loaded, reload_status, refused, others: Mutex::default() }))
     }
 
@@ -88,7 +90,8 @@ impl Identity {
         let file = self.args.cert_path();
         if let Some((role, name)) = &self.wanted {
             let component = own.component.as_ref().ok_or_else(|| {
-                let (subject, hint) = (own.certificate.display_name(), role.issued_by());
+                let subject = own.certificate.display_name();
+                let hint = role.issued_by();
                 IdentityError(format!(
                     "{file}: the certificate of `{subject}` names no Tidegate component: {hint} issues one that does, \
                      and --tls-role maps the ids of another PKI to roles"

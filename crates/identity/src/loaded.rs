@@ -78,8 +78,10 @@ fn certificates(text: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
 
 /// A certificate and the key that belongs to it.
 fn pair(args: &TlsArgs, (chain, key): &(String, String)) -> Result<(CertifiedKey, Certificate), IdentityError> {
-    let (cert_file, key_file) = (args.tls_cert.as_deref().unwrap_or(Path::new("")), args.key());
-    let (cert_shown, key_shown) = (cert_file.display(), key_file.unwrap_or(cert_file).display());
+    let cert_file = args.tls_cert.as_deref().unwrap_or(Path::new(""));
+    let key_file = args.key();
+    let cert_shown = cert_file.display();
+    let key_shown = key_file.unwrap_or(cert_file).display();
     let chain = certificates(chain, cert_file)?;
     let unreadable = || IdentityError(format!("the certificate in {cert_shown} cannot be read: issue it again"));
     let certificate = chain.first().and_then(|der| Certificate::read(der)).ok_or_else(unreadable)?;

@@ -94,7 +94,8 @@ impl ServerRoleVerifier {
             return Ok(());
         }
         verify_server_name(&parsed, name).map_err(|error| {
-            let (host, hosts) = (name.to_str(), certificate.hosts.join(", "));
+            let host = name.to_str();
+            let hosts = certificate.hosts.join(", ");
             let hint = format!("use one of these names, or issue the certificate again with `--san {host}`");
             (error, format!("the certificate of `{subject}` is valid for {hosts} and not for {host}: {hint}"))
         })

@@ -36,7 +36,8 @@ impl PatchAccess {
         let latest = Arc::clone(&denied);
         let task = tokio::spawn(async move {
             loop {
-                let (allowed, before) = (review(&client, &body).await, latest.load().as_deref().copied());
+                let allowed = review(&client, &body).await;
+                let before = latest.load().as_deref().copied();
                 // A review that fails proves nothing, and must not block scaling.
                 let denied = allowed.map_or(before == Some(true), |allowed| !allowed);
                 if before != Some(denied) {

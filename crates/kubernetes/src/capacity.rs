@@ -122,7 +122,8 @@ impl Capacity {
         let mut free = HashMap::new();
         nodes.for_each(|node| {
             if node.schedulable {
-                let (resources, pods) = (node.allocatable.clone(), node.allocatable.get("pods") / 1000);
+                let resources = node.allocatable.clone();
+                let pods = node.allocatable.get("pods") / 1000;
                 free.insert(node.name.clone(), FreeNode { node: Arc::clone(node), resources, pods });
             }
         });

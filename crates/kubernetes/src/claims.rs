@@ -16,7 +16,8 @@ pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 fn entry<T>(raw: &Value, group: &str, value: T) -> Entry<T> {
-    let (key, resource_version) = (text(&raw["metadata"]["name"]), text(&raw["metadata"]["resourceVersion"]));
+    let key = text(&raw["metadata"]["name"]);
+    let resource_version = text(&raw["metadata"]["resourceVersion"]);
     Entry { key, group: group.to_owned(), resource_version, value }
 }
 
@@ -39,7 +40,9 @@ pub(crate) struct Claim {
 
 impl Claim {
     pub(crate) fn of(raw: &Value) -> Self {
-        let (metadata, spec, status) = (&raw["metadata"], &raw["spec"], &raw["status"]);
+        let metadata = &raw["metadata"];
+        let spec = &raw["spec"];
+        let status = &raw["status"];
         let size = status["capacity"]["storage"].as_str().or(spec["resources"]["requests"]["storage"].as_str());
         Self {
             name: text(&metadata["name"]),

@@ -60,17 +60,20 @@ pub(crate) fn missing_keda(deployment: &Scalable) -> WorkloadProblem {
 }
 
 pub(crate) fn denied(verb: &str, resource: Resource, namespace: &str) -> WorkloadProblem {
-    let (resource, fix) = (resource.qualified(), format!("create the namespace's Role and RoleBinding from {RBAC}"));
+    let resource = resource.qualified();
+    let fix = format!("create the namespace's Role and RoleBinding from {RBAC}");
     problem(Kind::Permission, format!("the agent may not {verb} {resource} in namespace {namespace}: {fix}"))
 }
 
 pub(crate) fn headroom_unknown(verb: &str, resource: Resource) -> WorkloadProblem {
-    let (resource, fix) = (resource.qualified(), format!("apply the ClusterRole of {RBAC}/rbac.yaml"));
+    let resource = resource.qualified();
+    let fix = format!("apply the ClusterRole of {RBAC}/rbac.yaml");
     problem(Kind::Warning, format!("the agent may not {verb} {resource} cluster-wide, so headroom is unknown: {fix}"))
 }
 
 pub(crate) fn outdated(resource: Resource, namespace: &str) -> WorkloadProblem {
-    let (resource, fix) = (resource.qualified(), "see the agent's log and the API server's load");
+    let resource = resource.qualified();
+    let fix = "see the agent's log and the API server's load";
     let cause = format!("the API keeps failing to list {resource} for namespace {namespace}");
     problem(Kind::Missing, format!("{cause}, so this report may be outdated: {fix}"))
 }
@@ -164,7 +167,8 @@ pub fn set_by_manifest(object: &Scalable) -> Option<WorkloadProblem> {
         None if object.in_last_applied => "the last client-side apply".to_owned(),
         None => return None,
     };
-    let (field, fix) = (object.kind.field(), "remove the field from the manifest");
+    let field = object.kind.field();
+    let fix = "remove the field from the manifest";
     Some(problem(Kind::Warning, format!("{owner} sets `spec.{field}` of {object}, so a sync will undo scaling: {fix}")))
 }
 

@@ -20,7 +20,8 @@ pub(crate) fn millis(quantity: &str) -> u64 {
         return 0;
     };
     let exponent = exponent + 3 - fraction.len() as i64;
-    let (digits, scale) = (digits.saturating_mul(1 << shift), 10u128.saturating_pow(saturate(exponent.abs())));
+    let digits = digits.saturating_mul(1 << shift);
+    let scale = 10u128.saturating_pow(saturate(exponent.abs()));
     u64::try_from(if exponent < 0 { digits.div_ceil(scale) } else { digits.saturating_mul(scale) }).unwrap_or(u64::MAX)
 }
 
@@ -37,7 +38,8 @@ pub(crate) struct Resources {
 impl From<Labels> for Resources {
     fn from(mut quantities: Labels) -> Self {
         let mut take = |name| quantities.remove(name).map_or(0, |text| millis(&text));
-        let (cpu, memory) = (take("cpu"), take("memory"));
+        let cpu = take("cpu");
+        let memory = take("memory");
         Self { cpu, memory, other: quantities.into_iter().map(|(name, text)| (name, millis(&text))).collect() }
     }
 }
@@ -106,7 +108,8 @@ pub(crate) struct PodSpec {
 impl PodSpec {
     /// The scheduler's sum: sidecars run beside everything that starts after them, other init containers one by one.
     pub(crate) fn total(&self, of: fn(&Requirements) -> Resources) -> Resources {
-        let (mut total, mut init_peak) = (Resources::default(), Resources::default());
+        let mut total = Resources::default();
+        let mut init_peak = Resources::default();
         for container in &self.init_containers {
             let mut running = of(&container.resources);
             running.combine(&total, u64::saturating_add);

@@ -168,14 +168,16 @@ impl Tracker {
         // States first: a list that completes during this call must not make an earlier, empty read count.
         let current = self.workloads.state() == ListState::Current && self.pods.state() == ListState::Current;
         let found = self.list_problems(cluster);
-        let (workload, group) = (self.workloads.get(&name), pods::group(self.workloads.kind(), &namespace, &name));
+        let workload = self.workloads.get(&name);
+        let group = pods::group(self.workloads.kind(), &namespace, &name);
         self.pods.read(&group, |pods| self.counts.update(pods));
         self.volumes.take_if(|_| spec.volumes.is_none());
         if let Some(order) = &spec.volumes {
             let volumes = self.volumes.get_or_insert_with(|| Volumes::new(cluster, &namespace, &name));
             volumes.update(order, workload.clone(), current.then_some(self.counts.total));
         }
-        let (claims, mut found) = (self.claims(cluster, workload.as_deref())?, found?);
+        let claims = self.claims(cluster, workload.as_deref())?;
+        let mut found = found?;
         self.update_ready(&mut found);
         let addresses = self.addresses(cluster, &mut found)?;
         let targets = self.targets(workload.as_deref());

@@ -281,7 +281,8 @@ impl Executor {
 
     /// Publishes after each step, because the coordinator or the scaling may be waiting for only that one.
     async fn pass(&mut self, input: &Input) -> Result<()> {
-        let (context, order) = (Arc::clone(&self.context), &input.order);
+        let context = Arc::clone(&self.context);
+        let order = &input.order;
         let seal = seal::store(&context.client, &context.namespace, &context.name, order).await?;
         let obeyed = seal.after(order).is_some();
         let location = self.check_location(order).await;

@@ -45,10 +45,12 @@ impl RequestStats {
 /// edge has had the configuration.
 #[must_use]
 pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> Option<String> {
-    let (old_rate, rate) = (before.error_rate(), now.error_rate());
+    let old_rate = before.error_rate();
+    let rate = now.error_rate();
     let rate_max = (old_rate.get() + RATE_INCREASE_MIN).max(old_rate.get().saturating_mul(2));
     if now.failed >= FAILED_MIN && rate.get() > rate_max {
-        let (failed, issued) = (now.failed, now.issued);
+        let failed = now.failed;
+        let issued = now.issued;
         return Some(format!("{failed} of {issued} requests failed ({rate}), compared with {old_rate} before"));
     }
     let reported_ms = since.0.saturating_sub(REPORT_DELAY.0);

@@ -200,7 +200,8 @@ pub(crate) struct PlanningContext<'a> {
 impl<'a> PlanningContext<'a> {
     pub(crate) fn build(q: PlanQuery<'a>) -> Self {
         let fleet = q.fleet;
-        let (regions, groups) = (fleet.regions.len(), fleet.groups.len());
+        let regions = fleet.regions.len();
+        let groups = fleet.groups.len();
         let mut returning = vec![false; regions];
         for r in &q.state.returning {
             returning[r.at()] = true;
@@ -372,7 +373,8 @@ impl<'a> PlanningContext<'a> {
     /// down, and no more than its pods can take. With `goal`, every obtainable pod counts, not only the ready ones.
     #[inline]
     pub(crate) fn backend_limit(&self, split: usize, region: RegionIx, goal: bool) -> Load {
-        let (backend, all) = (self.backend_of(split), self.limit[region.at()]);
+        let backend = self.backend_of(split);
+        let all = self.limit[region.at()];
         let Location { living, total, .. } = *self.location_of(backend, region);
         let alive = if living >= total { all } else { all * Load::from(living) / Load::from(total.max(1)) };
         alive.min(self.pod_limit(backend, region, goal))

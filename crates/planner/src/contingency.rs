@@ -41,7 +41,8 @@ pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
 #[must_use]
 pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) -> Vec<Contingency> {
     let now = Mono(1 << 50);
-    let (fleet, mask) = (Arc::new(fleet.clone()), Arc::new(mask.clone()));
+    let fleet = Arc::new(fleet.clone());
+    let mask = Arc::new(mask.clone());
     let view = capacity::assumed_view(&fleet, None);
     let mut input = CycleInput { fleet, mask, state: PlannerState::default(), view, now };
     // The first plan starts the pods, the second gives them traffic, and the third adds the standby that waited for them.

@@ -86,7 +86,8 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     draft.wake_at(context.next_spill_join());
     draft.wake_at(q.health.wake);
     let (moved, forced) = last_moves(&q, &report.moves);
-    let (returning, displaced) = (failback::returning(&context, &draft), failback::displaced(&context, &draft));
+    let returning = failback::returning(&context, &draft);
+    let displaced = failback::displaced(&context, &draft);
     let (lowered, reversals) = reversals::record(&context, &draft, &plan);
     let state = PlannerState {
         endpoints: q.health.endpoints.clone(),
@@ -132,7 +133,8 @@ fn pace_all(context: &mut PlanningContext, draft: &mut Draft) {
 
 /// By class: the time of the last move, and of the last non-economic move.
 fn last_moves(q: &PlanQuery, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mono>>) {
-    let (mut moved, mut forced) = (q.state.moved.clone(), q.state.forced.clone());
+    let mut moved = q.state.moved.clone();
+    let mut forced = q.state.forced.clone();
     moved.resize(q.fleet.classes.len(), None);
     forced.resize(q.fleet.classes.len(), None);
     for m in moves {

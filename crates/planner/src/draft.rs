@@ -94,7 +94,8 @@ impl Draft {
     /// Records a paced step. If `more` is set, the ramp continues with that controller state.
     pub(crate) fn stepped(&mut self, cx: &PlanningContext, split: usize, kind: MoveKind, more: Option<PidState>) {
         self.steps[split] = Some(kind);
-        let (class, group) = (cx.class_of(split), cx.group_of(split));
+        let class = cx.class_of(split);
+        let group = cx.group_of(split);
         // The ramp may have been recorded as waiting earlier in this cycle.
         self.ramps.remove(&split);
         if let Some(pid) = more {

@@ -109,7 +109,8 @@ pub fn drain_check(
     with.intents.drains.retain(|d| d.id != drain.id);
     with.intents.drains.push(Drain { until: None, ..drain.clone() });
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
-    let (health, assume) = (&health::evaluate(fleet, mask, view, state, now), Assume::PodsStarted);
+    let health = &health::evaluate(fleet, mask, view, state, now);
+    let assume = Assume::PodsStarted;
     let without = PlanQuery { fleet, mask, state, view: &without, health, now, assume };
     let with = PlanQuery { view: &with, ..without };
     if let Scope::Endpoint(endpoint) = drain.scope {
@@ -122,13 +123,17 @@ pub fn drain_check(
 
 /// Runs cycles until the drained location is empty or nothing more can leave it.
 fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainError> {
-    let (fleet, now) = (cx.q.fleet, cx.q.now);
-    let (mut view, mut state, mut clock) = (cx.q.view.clone(), cx.q.state.clone(), now);
+    let fleet = cx.q.fleet;
+    let now = cx.q.now;
+    let mut view = cx.q.view.clone();
+    let mut state = cx.q.state.clone();
+    let mut clock = now;
     let must_be_empty = |s: &ClassSplit, r: RegionIx| must_empty(cx, drain, s.class.at() * cx.groups + s.group.at(), r);
     let mut preview = DrainPreview { steps: Vec::new(), plan: Plan::default(), report: CycleReport::default() };
     for _ in 0..STEPS_MAX {
         let out = plan_weights(PlanQuery { state: &state, view: &view, now: clock, ..cx.q });
-        let (before, plan) = (state.plan.unwrap_or_default(), out.state.plan.clone().unwrap_or_default());
+        let before = state.plan.unwrap_or_default();
+        let plan = out.state.plan.clone().unwrap_or_default();
         let leaves = |m: &&Move| {
             let share = |plan: &Plan| plan.split(m.class, m.group).map_or(0, |s| drained_share(fleet, drain, s));
             share(&plan) < share(&before)
@@ -191,7 +196,8 @@ fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) 
 
 /// Checks that every class that loses a region keeps at least one, and as many as `minRegionsOn` requires.
 fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), DrainError> {
-    let (fleet, view) = (cx.q.fleet, cx.q.view);
+    let fleet = cx.q.fleet;
+    let view = cx.q.view;
     for split in cx.sequence.iter().copied() {
         // A region that is dead or already drained is no loss.
         let is_lost = |r: RegionIx| {
@@ -209,7 +215,8 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
             let permitted = permitted.filter(|r| cx.failed_path(split, *r).is_none());
             permitted.map(|r| cx.location(split, r)).filter(|l| l.drain.is_none() && l.status == status).count()
         };
-        let (healthy, unknown) = (count(LocationStatus::Healthy), count(LocationStatus::Unknown));
+        let healthy = count(LocationStatus::Healthy);
+        let unknown = count(LocationStatus::Unknown);
         let left = if drain.break_glass { healthy + unknown + count(LocationStatus::Degraded) } else { healthy };
         let class = fleet.class_name(cx.class_of(split));
         if left == 0 || (cx.mode[split] == SplitMode::AllDown && !drain.break_glass) {

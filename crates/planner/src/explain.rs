@@ -93,7 +93,8 @@ fn entries(cx: &PlanningContext, split: usize, after: &ClassSplit) -> Vec<Region
 
 #[inline]
 fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: (u16, u16), entry: &mut RegionReport) {
-    let (region, is_idle) = (entry.region, entry.disposition == Disposition::Idle);
+    let region = entry.region;
+    let is_idle = entry.disposition == Disposition::Idle;
     if let Some(reason) = excluded_reason(cx, split, region) {
         entry.reasons = reason.into();
         if is_idle {
@@ -187,7 +188,8 @@ pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reas
         let evicted = Reason::Evicted { endpoints: location.evicted, total: location.total };
         return crate::drain::endpoint_reason(cx, split, region).unwrap_or(evicted);
     }
-    let (backend, limit) = (cx.backend_of(split), cx.backend_limit(split, region, false));
+    let backend = cx.backend_of(split);
+    let limit = cx.backend_limit(split, region, false);
     let limited_by_pods = cx.backends.placement(backend).filter(|_| cx.pod_limit(backend, region, false) == limit);
     match limited_by_pods.and_then(|placement| cx.pods.ready_in(cx.q.fleet, placement, region)) {
         Some(ready) => Reason::ReadyPods { region, ready },
@@ -270,7 +272,8 @@ fn unfit(cx: &PlanningContext, split: usize, region: RegionIx, health: Health) -
 /// The evidence that a region is gray because of its user path, from the region's verdict or, if that is healthy, from
 /// the service's endpoints.
 fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Option<Reason> {
-    let (endpoints, verdicts) = (&cx.q.fleet.endpoints, &cx.q.health.verdicts);
+    let endpoints = &cx.q.fleet.endpoints;
+    let verdicts = &cx.q.health.verdicts;
     // Endpoint verdicts come last. A what-if query has no verdicts.
     let (locations, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
@@ -299,7 +302,8 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
         return None;
     }
     let kind = draft.kind(split);
-    let (old, new) = (draft.before.row(split), draft.now.row(split));
+    let old = draft.before.row(split);
+    let new = draft.now.row(split);
     let gained: u16 = new.iter().zip(old).map(|(n, o)| n.saturating_sub(*o)).sum();
     let lost: u16 = old.iter().zip(new).map(|(o, n)| o.saturating_sub(*n)).sum();
     let weighted = before.weights.iter().map(|w| w.region).filter(|r| r.at() < cx.regions);
@@ -314,7 +318,8 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     });
     let service = cx.service_of(split);
     let mut followed = cx.q.health.followed_failures.iter().filter(|f| {
-        let (had, has) = (old[f.from.at()], new[f.from.at()]);
+        let had = old[f.from.at()];
+        let has = new[f.from.at()];
         kind == MoveKind::Voluntary && f.service == service && has > had && is_displaced(cx, split, f.from)
     });
     let cause = match followed.next() {

@@ -22,7 +22,8 @@ pub(crate) fn displaced(cx: &PlanningContext, draft: &Draft) -> Vec<DisplacedSha
             let region = RegionIx::from(r);
             let location = cx.location(split, region);
             if before > now && cx.is_candidate(split, region) && (forced || location.drain.is_some() || location.gray) {
-                let (class, group) = (cx.class_of(split), cx.group_of(split));
+                let class = cx.class_of(split);
+                let group = cx.group_of(split);
                 owed.push(DisplacedShare { class, group, region, share: Bps::clamped(u64::from(*before)) });
             }
         }

@@ -49,7 +49,8 @@ pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> 
                 if let Some(known) = all.iter_mut().find(|d| (d.service, d.from, d.to) == (service, from, to)) {
                     known.at = cx.q.now;
                 } else {
-                    let (since, baseline) = (cx.q.now, error_rate(cx, service, to));
+                    let since = cx.q.now;
+                    let baseline = error_rate(cx, service, to);
                     all.push(Diversion { service, from, to, since, at: since, baseline });
                 }
             }
@@ -83,8 +84,10 @@ fn errors_follow(
     let worst =
         rates.map(|(r, (issued, errors))| (r, TrafficStats::rate(issued, errors))).max_by_key(|(_, rate)| *rate);
     let (receiver, rate) = worst.filter(|(_, rate)| rate.get().saturating_mul(2) >= origin.rate.get())?;
-    let (to, from) = (&cx.q.fleet.regions[receiver.at()].name, &cx.q.fleet.regions[origin.region.at()].name);
-    let (rate, before) = (percent(rate), percent(origin.rate));
+    let to = &cx.q.fleet.regions[receiver.at()].name;
+    let from = &cx.q.fleet.regions[origin.region.at()].name;
+    let rate = percent(rate);
+    let before = percent(origin.rate);
     Some(format!("the problem follows the traffic: {rate} of the requests fail in {to}, {before} failed in {from}"))
 }
 
@@ -102,7 +105,8 @@ fn slowness_follows(
     let all = gains.iter().map(|r| (*r, measured(*r)));
     let mut slow = all.filter(|(_, (slow, edges))| u64::from(*slow) * 2 > u64::from(*edges));
     let (receiver, (slow, edges)) = slow.next()?;
-    let (to, from) = (&cx.q.fleet.regions[receiver.at()].name, &cx.q.fleet.regions[origin.region.at()].name);
+    let to = &cx.q.fleet.regions[receiver.at()].name;
+    let from = &cx.q.fleet.regions[origin.region.at()].name;
     Some(format!("the problem follows the traffic: {slow} of {edges} edges find {to} slow, as {from} is"))
 }
 

@@ -49,7 +49,8 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
 /// goal exceeds that share to make room for other classes, which does not justify a paced move. A restore is exempt,
 /// and so is a class that must run in a single site.
 pub(crate) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger, goal: &Ledger) -> Vec<u16> {
-    let (row, mut want) = (now.row(split), goal.row(split).to_vec());
+    let row = now.row(split);
+    let mut want = goal.row(split).to_vec();
     let fleet = cx.q.fleet;
     let max = fleet.classes[cx.class_of(split).at()].provider_share_max;
     if max == Bps::FULL || row == want || fleet.is_single_site(cx.class_of(split)) {

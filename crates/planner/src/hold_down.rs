@@ -12,7 +12,8 @@ use tidegate_domain::{
 ///
 /// INVARIANT: a hold-down never keeps a class all-down or shed (test `last_region_is_not_held_down`).
 pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
-    let (fleet, mut waived) = (&*input.fleet, waived_endpoints(input, output));
+    let fleet = &*input.fleet;
+    let mut waived = waived_endpoints(input, output);
     let has_recovered =
         |p: &&PathFailure| p.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now);
     let unserved = std::cell::LazyCell::new(|| unserved_classes(fleet, output));
@@ -28,7 +29,8 @@ pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleIn
 }
 
 fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
-    let (fleet, state) = (&*input.fleet, &output.state);
+    let fleet = &*input.fleet;
+    let state = &output.state;
     let endpoints = || fleet.endpoints.iter().zip(&state.endpoints);
     let has_recovered = |h: &EndpointHealth| {
         h.health == Health::Down && h.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now)
@@ -79,12 +81,14 @@ fn is_down(state: &PlannerState, region: RegionIx) -> bool {
 /// One finding for each endpoint that is held down, or a single one for a region that is Down as a whole.
 pub(crate) fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     let finding = |kind, name: String, health: &EndpointHealth| {
-        let (delay, usual) = (health.recovery_delay(fleet.rules.up_after), fleet.rules.up_after);
+        let delay = health.recovery_delay(fleet.rules.up_after);
+        let usual = fleet.rules.up_after;
         let evidence =
             format!("it failed again soon after recovering, so it must pass checks for {delay}, not {usual}");
         Finding { kind, name, status: "held down", since: health.since, evidence }
     };
-    let (mut found, mut regions) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut regions = BTreeMap::new();
     for (endpoint, health) in fleet.endpoints.iter().zip(&state.endpoints).filter(|(_, h)| h.is_held_down()) {
         if health.healthy_since == Some(PRESUMED_HEALTHY) {
             continue;

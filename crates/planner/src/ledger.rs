@@ -407,7 +407,8 @@ impl ActiveLoads {
             };
             for w in s.weights.iter().filter(|w| w.region.at() < cx.regions) {
                 let carried = Load::from(10_000 - shed.get());
-                let (part, backend) = (carried * Load::from(w.share.get()), cx.backend_of(split));
+                let part = carried * Load::from(w.share.get());
+                let backend = cx.backend_of(split);
                 load[w.region.at()] += cx.usage(backend, w.region, quantum(cx, split)) * part / 10_000;
                 backend_load[backend * cx.regions + w.region.at()] += Load::from(cx.demand[split]) * part;
             }
@@ -500,7 +501,8 @@ pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> V
 pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
     let mut splits = Vec::with_capacity(cx.splits());
     for (split, rewrite) in rewrite.iter().enumerate() {
-        let (class, group) = (cx.class_of(split), cx.group_of(split));
+        let class = cx.class_of(split);
+        let group = cx.group_of(split);
         let closed = |serving| ClassSplit { class, group, serving, weights: Vec::new(), spill: Vec::new() };
         splits.push(match cx.mode[split] {
             SplitMode::WrongJurisdiction => closed(Serving::WrongJurisdiction),

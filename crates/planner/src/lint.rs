@@ -152,7 +152,8 @@ struct Lint<'a> {
 impl<'a> Lint<'a> {
     fn new(input: &'a CycleInput, output: &'a CycleOutput, plan: &'a Plan) -> Self {
         let fleet = &input.fleet;
-        let (mut held_services, mut all_down) = (BTreeSet::new(), BTreeSet::new());
+        let mut held_services = BTreeSet::new();
+        let mut all_down = BTreeSet::new();
         for alarm in &output.report.alarms {
             match alarm {
                 Alarm::MassFailureHold { service } => drop(held_services.insert(*service)),
@@ -204,7 +205,8 @@ impl<'a> Lint<'a> {
 
     fn count_endpoints(&mut self, output: &CycleOutput) {
         let state = &output.state;
-        let (idle, backends) = (&self.idle, &self.backends);
+        let idle = &self.idle;
+        let backends = &self.backends;
         let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
         let absent = pods::without_volumes(self.input);
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
@@ -236,7 +238,8 @@ impl<'a> Lint<'a> {
                 continue;
             }
             for at in 0..self.drained.len() {
-                let (service, region) = (at / n, at % n);
+                let service = at / n;
+                let region = at % n;
                 let inside = match d.scope {
                     tidegate_domain::Scope::Provider(p) => self.fleet.regions[region].provider == p,
                     tidegate_domain::Scope::Region(r) => r.at() == region,
@@ -359,7 +362,8 @@ impl<'a> Lint<'a> {
 
     /// Checks that the plan is well-formed enough for the other checks.
     fn shape(&mut self) -> bool {
-        let (fleet, plan) = (self.fleet, self.plan);
+        let fleet = self.fleet;
+        let plan = self.plan;
         if plan.fleet != fleet.revision {
             self.report(LintRule::Shape, None, None, "the plan is for another fleet revision");
         }

@@ -90,7 +90,8 @@ fn report_api_blocks(cx: &PlanningContext, draft: &mut Draft) {
     }
     let free = target_ignoring_apis(cx, &draft.now);
     for split in cx.sequence.iter().copied().filter(|s| cx.mode[*s] == SplitMode::Open) {
-        let (row, want) = (draft.now.row(split), free.row(split));
+        let row = draft.now.row(split);
+        let want = free.row(split);
         let differs = |r: RegionIx| row[r.at()] != want[r.at()];
         let owed = |r: &RegionIx| {
             let requested = cx.restored(split, *r).is_some() || cx.returning[r.at()] || is_displaced(cx, split, *r);
@@ -150,7 +151,8 @@ fn step_away(
     if placed < step {
         draft.wait(split, Reason::Assertion { rule: no_headroom() }, None);
     } else if all > step {
-        let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
+        let cap = cx.q.fleet.rules.share_cap;
+        let left = cx.q.fleet.rules.settle;
         draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
     }
     if placed > 0 {
@@ -213,7 +215,8 @@ fn drained_since(cx: &PlanningContext, split: usize, row: &[u16]) -> Option<Wall
 
 /// Takes one step towards the goal: a restore that an operator requested, or an economic move.
 fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, unsettled: &UnsettledMoves) {
-    let (row, want) = (draft.now.row(split).to_vec(), &within_share_max(cx, split, &draft.now, goal));
+    let row = draft.now.row(split).to_vec();
+    let want = &within_share_max(cx, split, &draft.now, goal);
     let gains: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect();
     for region in &gains {
         draft.pending[region.at()] = true;
@@ -321,7 +324,8 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, want: &[u16], kin
     if placed > 0 {
         let more = movable > placed && gains.iter().any(|r| want[r.at()] > draft.now.get(split, *r));
         if more {
-            let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
+            let cap = cx.q.fleet.rules.share_cap;
+            let left = cx.q.fleet.rules.settle;
             draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
         }
         draft.stepped(cx, split, kind, more.then_some(pid));

@@ -8,7 +8,8 @@ pub(crate) fn is_ramping(cx: &PlanningContext, split: usize, kind: MoveKind) -> 
 }
 
 pub(crate) fn ramp<'a>(cx: &PlanningContext<'a>, split: usize, kind: MoveKind) -> Option<&'a Ramp> {
-    let (class, group) = (cx.class_of(split), cx.group_of(split));
+    let class = cx.class_of(split);
+    let group = cx.group_of(split);
     let all = &cx.q.state.ramps;
     all.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &all[at]).filter(|r| r.kind == kind)
 }
@@ -20,7 +21,8 @@ pub(crate) fn is_displaced(cx: &PlanningContext, split: usize, region: RegionIx)
 
 /// The share that the split had there.
 pub(crate) fn displaced_share(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Bps> {
-    let (key, all) = ((cx.class_of(split), cx.group_of(split), region), &cx.q.state.displaced);
+    let key = (cx.class_of(split), cx.group_of(split), region);
+    let all = &cx.q.state.displaced;
     all.binary_search_by_key(&key, |d| (d.class, d.group, d.region)).ok().map(|at| all[at].share)
 }
 

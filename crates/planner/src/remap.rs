@@ -60,7 +60,8 @@ impl IndexMap {
 fn pools(old: &Fleet, new: &Fleet) -> Vec<Option<PoolIx>> {
     let keys =
         |f: &Fleet| -> Vec<_> { f.pools().map(|(p, _)| (f.pool_key(p), f.placement_of(p).name.clone())).collect() };
-    let (old, new) = (keys(old), keys(new));
+    let old = keys(old);
+    let new = keys(new);
     let exact = by_name(old.iter(), new.iter());
     let renamed = by_name(old.iter().map(|key| &key.0), new.iter().map(|key| &key.0));
     exact.into_iter().zip(renamed).map(|(exact, renamed): (Option<PoolIx>, _)| exact.or(renamed)).collect()
@@ -218,7 +219,8 @@ fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
 
 /// Returns `None` if the class, the group or every weighted region was removed; the next cycle plans it from scratch.
 fn split(indexes: &IndexMap, s: &ClassSplit) -> Option<ClassSplit> {
-    let (class, group) = (lookup(&indexes.classes, s.class.at())?, lookup(&indexes.groups, s.group.at())?);
+    let class = lookup(&indexes.classes, s.class.at())?;
+    let group = lookup(&indexes.groups, s.group.at())?;
     let Serving::Routed { .. } = s.serving else {
         return Some(ClassSplit { class, group, serving: s.serving, weights: Vec::new(), spill: Vec::new() });
     };

@@ -23,13 +23,15 @@ fn window(cx: &PlanningContext) -> Millis {
 
 /// The reason a paced step that fills `gains` must wait, and until when.
 pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<(Reason, Option<Mono>)> {
-    let (class, all) = (cx.class_of(split), &cx.q.state.reversals);
+    let class = cx.class_of(split);
+    let all = &cx.q.state.reversals;
     let own = &all[all.partition_point(|r| r.class < class)..all.partition_point(|r| r.class <= class)];
     let until = own[own.len().checked_sub(REVERSALS_MAX)?].at + window(cx);
     if until <= cx.q.now || !reverses(cx, split, gains.iter().copied()) || !is_optional(cx, split) {
         return None;
     }
-    let (window, left) = (window(cx), until.since(cx.q.now));
+    let window = window(cx);
+    let left = until.since(cx.q.now);
     let rule =
         format!("at most {REVERSALS_MAX} moves in {window} may undo earlier ones; the next may follow in {left}");
     Some((Reason::Assertion { rule }, Some(until)))
@@ -37,11 +39,14 @@ pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) ->
 
 /// The lowered weights and the reversals after this cycle. Expired entries are dropped at the next move.
 pub(crate) fn record(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> (Vec<LoweredWeight>, Vec<Reversal>) {
-    let (mut lowered, mut reversals, at) = (Vec::new(), cx.q.state.reversals.clone(), cx.q.now);
+    let mut lowered = Vec::new();
+    let mut reversals = cx.q.state.reversals.clone();
+    let at = cx.q.now;
     let mut reversed = vec![false; cx.splits()];
     for (split, new) in plan.splits.iter().enumerate().filter(|(split, _)| draft.changed(*split)) {
         let Some(old) = cx.active_split(split).filter(|old| !old.weights.is_empty()) else { continue };
-        let (class, group) = (new.class, new.group);
+        let class = new.class;
+        let group = new.group;
         lowered.extend(higher(old, new).map(|region| LoweredWeight { class, group, region, at }));
         reversed[split] = reverses(cx, split, higher(new, old));
         if reversed[split] && draft.kind(split) != MoveKind::Safety && is_optional(cx, split) {
@@ -72,7 +77,9 @@ fn higher<'a>(a: &'a ClassSplit, b: &'a ClassSplit) -> impl Iterator<Item = Regi
 
 /// Whether raising these weights undoes a recent move of the split.
 fn reverses(cx: &PlanningContext, split: usize, mut raised: impl Iterator<Item = RegionIx>) -> bool {
-    let (class, group, all) = (cx.class_of(split), cx.group_of(split), &cx.q.state.lowered);
+    let class = cx.class_of(split);
+    let group = cx.group_of(split);
+    let all = &cx.q.state.lowered;
     raised.any(|region| {
         let found = all.binary_search_by_key(&(class, group, region), |l| (l.class, l.group, l.region));
         found.is_ok_and(|i| all[i].at + window(cx) > cx.q.now)

@@ -84,7 +84,8 @@ fn vacate(cx: &PlanningContext, draft: &mut Draft, split: usize) {
 /// Fails open when every permitted region is down: keeps the weights from before the first Down, restricted to
 /// permitted, undrained regions.
 fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down: Option<&Plan>) {
-    let (class, group) = (cx.class_of(split), cx.group_of(split));
+    let class = cx.class_of(split);
+    let group = cx.group_of(split);
     let weights_of = |p: Option<&Plan>| p.and_then(|p| p.split(class, group)).map(|s| s.weights.clone());
     // A recovering split already has its earlier weights. The snapshot changes as endpoints return.
     let is_resuming = cx.resuming.binary_search_by_key(&split, |(split, _)| *split).is_ok();

@@ -85,7 +85,8 @@ pub(crate) fn evaluate(
     };
     let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
     let ends = services.iter().flat_map(|s| [s.until, s.stalled_until]);
-    let (mut stalled, mut wake) = (Vec::new(), ends.filter(|end| *end > now).min());
+    let mut stalled = Vec::new();
+    let mut wake = ends.filter(|end| *end > now).min();
     // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no timeouts.
     let stalling: BTreeSet<ServiceIx> = services.iter().filter(|s| s.stalled_until > now).map(|s| s.service).collect();
     for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !stalling.is_empty()) {

@@ -178,7 +178,8 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
     };
     let passive = |failure: &PassiveFailure| {
-        let (service, region) = (fleet.services.get(failure.service.at())?, fleet.regions.get(failure.region.at())?);
+        let service = fleet.services.get(failure.service.at())?;
+        let region = fleet.regions.get(failure.region.at())?;
         let (status, evidence) = describe_passive_failure(failure)?;
         let name = format!("{} in {}", service.name, region.name);
         Some(Finding { kind: "place", name, status, since: failure.since, evidence })
@@ -264,7 +265,8 @@ fn describe_passive_failure(failure: &PassiveFailure) -> Option<(&'static str, S
 
 fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding> {
     let region = |r: RegionIx| Some(&fleet.regions.get(r.at())?.name);
-    let (from, to) = (region(failure.from)?, region(failure.to)?);
+    let from = region(failure.from)?;
+    let to = region(failure.to)?;
     let FollowedFailure { origin_rate: before, rate, .. } = failure;
     let evidence = match failure.slow {
         true => format!("most edges find {to} slow since it took over traffic from {from}"),
@@ -279,7 +281,8 @@ fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding>
 /// Describes a move, without a full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.
 #[must_use]
 pub fn move_message(m: &Move, fleet: &Fleet) -> String {
-    let (class, group) = (fleet.class_name(m.class), &fleet.groups[m.group.at()].name);
+    let class = fleet.class_name(m.class);
+    let group = &fleet.groups[m.group.at()].name;
     format!("{class} for {group}: {} moved ({}): {}", m.share, m.kind.as_str(), reason_message(&m.cause, fleet))
 }
 
@@ -304,7 +307,8 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         let all = plan.excluded_endpoints.iter().filter(is_new);
         all.filter_map(|e| fleet.endpoints.get(e.at())).map(|e| e.name.to_string()).collect()
     };
-    let (entered, left) = (spill_gains(before, after), spill_gains(after, before));
+    let entered = spill_gains(before, after);
+    let left = spill_gains(after, before);
     let regions = |set: &BTreeSet<RegionIx>| -> Vec<String> {
         set.iter().filter_map(|r| fleet.regions.get(r.at())).map(|r| r.name.to_string()).collect()
     };

@@ -34,7 +34,8 @@ fn in_units(text: &str, unit_nanos: u128) -> Result<u64, DurationError> {
 }
 
 fn nanos(mut text: &str) -> Option<u128> {
-    let (mut sum, mut previous_unit) = (0_u128, u128::MAX);
+    let mut sum = 0_u128;
+    let mut previous_unit = u128::MAX;
     loop {
         let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
         let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));

@@ -16,7 +16,8 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// The handlers are installed by this call, not by the first poll, so a signal during startup is not lost.
 pub fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -45,7 +45,9 @@ impl Agents {
 
     /// Tries each agent in turn until one answers. No attempt but the first starts after `end`.
     pub(crate) async fn call(&self, retry: RetryMode, ops: &[Value], end: Instant) -> Result<Answer, StoreError> {
-        let (agents, mut errors, mut attempts) = (&self.location.agents, BTreeMap::new(), 0);
+        let agents = &self.location.agents;
+        let mut errors = BTreeMap::new();
+        let mut attempts = 0;
         loop {
             let index = self.current.load(Ordering::Relaxed);
             let (reason, why, changed) = match self.attempt(&agents[index], retry, ops).await {

@@ -98,7 +98,8 @@ impl GlobalStore for Consul {
     }
 
     fn range(&self, prefix: &str) -> Result<Vec<(String, Row)>, StoreError> {
-        let (root, read) = (self.inner.key(""), operation("get-tree", &self.inner.key(prefix)));
+        let root = self.inner.key("");
+        let read = operation("get-tree", &self.inner.key(prefix));
         self.run(|inner, end| async move {
             inner.settle(end).await?;
             let rows = accepted(inner.send(RetryMode::Read, vec![read], end).await?)?.rows();

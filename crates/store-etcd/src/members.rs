@@ -149,7 +149,8 @@ impl Members {
         let member = &self.all[index];
         let start = || {
             let (sender, receiver) = watch::channel(None);
-            let (location, name) = (self.location.clone(), member.name.clone());
+            let location = self.location.clone();
+            let name = member.name.clone();
             tokio::spawn(async move { sender.send(Some(log_in(&location, &name).await)) });
             receiver
         };

@@ -56,8 +56,8 @@ impl Snapshot for EtcdSnapshot {
         page.kvs().iter().map(verified).collect()
     }
     fn blob_hashes(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<BlobHash>, StoreError> {
-        let (page, prefix) =
-            (self.blob_page(after, limit, GetOptions::new().with_keys_only())?, self.inner.keys.blob(""));
+        let page = self.blob_page(after, limit, GetOptions::new().with_keys_only())?;
+        let prefix = self.inner.keys.blob("");
         let hash = |found: &etcd_client::KeyValue| {
             let key = String::from_utf8_lossy(found.key());
             key.strip_prefix(&prefix).and_then(BlobHash::parse).ok_or_else(|| self.inner.damaged(&key))

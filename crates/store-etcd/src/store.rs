@@ -158,7 +158,9 @@ where
     F: Fn(A) -> Fut,
     Fut: Future<Output = Result<T, StoreError>> + Send + 'static,
 {
-    let (mut waiting, mut tasks, mut done) = (all.into_iter().enumerate(), JoinSet::new(), BTreeMap::new());
+    let mut waiting = all.into_iter().enumerate();
+    let mut tasks = JoinSet::new();
+    let mut done = BTreeMap::new();
     loop {
         while tasks.len() < BLOB_CONCURRENCY
             && let Some((at, item)) = waiting.next()
@@ -279,7 +281,8 @@ impl Inner {
         self.settle().await?;
         let key = key.into();
         let call = |client: etcd_client::Client| {
-            let (key, options) = (key.clone(), options.clone());
+            let key = key.clone();
+            let options = options.clone();
             async move { client.kv_client().max_decoding_message_size(RESPONSE_MAX).get(key, Some(options)).await }
         };
         self.members.call(RetryMode::Read, call).await
@@ -308,7 +311,9 @@ impl Inner {
     async fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError> {
         let from = self.keys.key(prefix);
         let mut options = GetOptions::new().with_range(end_of(&from)).with_limit(PAGE_KEYS);
-        let (mut from, mut at, mut rows) = (from.into_bytes(), None, Vec::new());
+        let mut from = from.into_bytes();
+        let mut at = None;
+        let mut rows = Vec::new();
         loop {
             let page = self.read(from, options.clone()).await.map_err(EtcdCallError::into_store_error)?;
             // Read all pages at the first page's revision.
@@ -369,7 +374,8 @@ impl Inner {
     /// Renews the lease, and then writes a key under it. A stalled etcd leader that was replaced may confirm a lease
     /// that its successor expires, whereas the write needs a majority, the same term and a live lease.
     async fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        let (id, key) = (signed(lease.0), self.keys.lease(lease));
+        let id = signed(lease.0);
+        let key = self.keys.lease(lease);
         let call = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
@@ -557,7 +563,8 @@ impl Store for Etcd {
         let from = from.max(1);
         self.run(|inner| async move { watch::check_history(&inner, from).await })?;
         let (feed, watch) = WatchSender::new(0);
-        let (inner, prefix) = (Arc::clone(&self.inner), prefix.to_owned());
+        let inner = Arc::clone(&self.inner);
+        let prefix = prefix.to_owned();
         if let Some(runtime) = &self.runtime {
             runtime.spawn(watch::follow(inner, prefix, from, feed));
         }
@@ -601,7 +608,8 @@ impl Store for Etcd {
         self.run(|inner| async move { inner.remove_blobs(hashes, when).await })
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
-        let (revision, inner) = (self.revision()?, Arc::clone(&self.inner));
+        let revision = self.revision()?;
+        let inner = Arc::clone(&self.inner);
         let runtime = self.runtime.as_ref().ok_or_else(closed)?.handle().clone();
         Ok(Box::new(EtcdSnapshot { runtime, inner, revision }))
     }

@@ -241,7 +241,8 @@ impl Archive {
     /// Follows the hashes back from `end`, and returns consecutive spans from the journal's first entry. Where files
     /// are missing, one span covers the gap, and reading it fails.
     pub fn chain(&self, mut end: Position) -> Result<Vec<Span>, ArchiveError> {
-        let (files, mut chain) = (self.files()?, Vec::new());
+        let files = self.files()?;
+        let mut chain = Vec::new();
         while end.link.sequence > 0 {
             let (earlier, rest) = files.split_at(files.partition_point(|f| f.last.link.sequence < end.link.sequence));
             let gap = Span { after: earlier.last().map(|file| file.last).unwrap_or_default(), last: end };
@@ -255,7 +256,8 @@ impl Archive {
 
     /// Reads and verifies one file.
     pub fn read(&self, span: Span) -> Result<Segment, ArchiveError> {
-        let (path, entries) = (self.path(span), span.to_string());
+        let path = self.path(span);
+        let entries = span.to_string();
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -373,7 +373,8 @@ fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
     let other = must(store.put_blob(b"other", Urgency::Ordinary));
     assert_ne!(other, hash);
     let snapshot = must(store.snapshot());
-    let (low, high) = (hash.min(other), hash.max(other));
+    let low = hash.min(other);
+    let high = hash.max(other);
     assert_eq!(must(snapshot.blob_hashes(None, 1)), [low]);
     assert_eq!(must(snapshot.blob_hashes(Some(low), 9)), [high]);
     let when = |condition| [Compare { key: "a".to_owned(), condition }];
@@ -403,7 +404,8 @@ fn snapshots(store: &dyn Store, _: &dyn ConformanceEnv) {
     assert_eq!(snapshot.revision(), must(store.revision()));
     must(store.txn(Txn::of(vec![Op::put("k/000", "new"), Op::delete("k/001"), Op::put("later", "")])));
     must(store.put_blob(b"later", Urgency::Ordinary));
-    let (mut keys, mut after) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut after = String::new();
     loop {
         let page = must(snapshot.rows(&after, 128));
         assert!(page.len() <= 128 && page.iter().all(|(_, row)| row.value == b"old"));

@@ -113,7 +113,9 @@ impl HeldLease {
         let mut renewal = LeaseRenewal::new(lease, ttl, sent);
         let until = AtomicU64::new(renewal.until().0);
         let shared = Arc::new(Shared { until, stopped: Mutex::default(), wake: Condvar::new() });
-        let (thread_store, time, thread_shared) = (Arc::clone(&store), Arc::clone(&clock), Arc::clone(&shared));
+        let thread_store = Arc::clone(&store);
+        let time = Arc::clone(&clock);
+        let thread_shared = Arc::clone(&shared);
         let body = move || {
             while let Some(next) = renewal.next_deadline(time()) {
                 let left = Duration::from_nanos(next.0.saturating_sub(time().0));

@@ -31,7 +31,8 @@ use tidegate_proto::{metadata, request::WHOLE_PATH};
 /// A prefix that is replaced matches whole path segments only, as in the Gateway API. Otherwise `/api..` could be
 /// rewritten to `/..`.
 pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<(RouteMatch, Option<String>)> {
-    let (options, prefix) = (&route.options, route.prefix.clone());
+    let options = &route.options;
+    let prefix = route.prefix.clone();
     let url = options.redirect.as_ref().map(|redirect| &redirect.url).or(options.rewrite.as_ref());
     let paths = match url.and_then(|url| url.prefix.clone()) {
         new if options.exact => vec![(PathSpecifier::Path(prefix), new)],

@@ -18,7 +18,8 @@ pub fn without_misplaced(fleet: &Fleet, resolved: &ResolvedHosts) -> (ResolvedHo
     let mut users: BTreeMap<IpAddr, Vec<&Endpoint>> = BTreeMap::new();
     let mut named = Vec::new();
     for endpoint in fleet.endpoints.iter().filter(|endpoint| !endpoint.is_discovered()) {
-        let (literal, host) = (endpoint.host.parse::<IpAddr>().ok(), endpoint.host.to_ascii_lowercase());
+        let literal = endpoint.host.parse::<IpAddr>().ok();
+        let host = endpoint.host.to_ascii_lowercase();
         let found = resolved.get(&host).into_iter().flatten().copied();
         named.extend(found.clone().map(|address| (endpoint, host.clone(), address)));
         // An address that the ranges already refuse must not discredit its rightful endpoint.

@@ -320,6 +320,7 @@ fn listeners(resources: &GroupResources) -> DiscoveryResponse {
 }
 
 fn response<M: Message + Name>(messages: impl Iterator<Item = M>) -> DiscoveryResponse {
-    let (resources, type_url) = (messages.map(|m| any(&m)).collect(), M::type_url());
+    let resources = messages.map(|m| any(&m)).collect();
+    let type_url = M::type_url();
     DiscoveryResponse { version_info: "files".to_owned(), resources, type_url, ..DiscoveryResponse::default() }
 }

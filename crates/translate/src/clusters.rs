@@ -106,8 +106,8 @@ pub(crate) fn cluster(
 }
 
 fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Option<Metadata> {
-    let (name, permitted) =
-        ((metadata::CLASS, text(fleet.class_name(class))), (metadata::PERMITTED, permitted(fleet, class)));
+    let name = (metadata::CLASS, text(fleet.class_name(class)));
+    let permitted = (metadata::PERMITTED, permitted(fleet, class));
     let forbidden = forbidden_regions(fleet, class, hosts);
     let service = fleet.classes[class.at()].service;
     let verified = if fleet.services[service.at()].uses_upstream_tls() { &fleet.endpoints[..] } else { &[] };

@@ -61,7 +61,8 @@ impl<'a> Profile<'a> {
 
 impl<'a> Frontend<'a> {
     fn single(name: String, service: ServiceIx, class: Option<ClassIx>) -> Self {
-        let (settings, services) = (ListenerSettings::default(), vec![service]);
+        let settings = ListenerSettings::default();
+        let services = vec![service];
         Self { name, address: "127.0.0.1", port: 0, settings, services, any_host: true, class, filters: &[] }
     }
 
@@ -109,8 +110,10 @@ fn edge(fleet: &Fleet) -> Vec<Frontend<'_>> {
 
 fn outbound<'a>(fleet: &Fleet, sidecar: &'a Sidecar) -> Vec<Frontend<'a>> {
     let each = sidecar.outbound.iter().map(|outbound| {
-        let (service, port) = (&fleet.services[outbound.service.at()], outbound.port);
-        let (tcp, access_log) = (service.listener.settings.tcp, sidecar.access_log.clone());
+        let service = &fleet.services[outbound.service.at()];
+        let port = outbound.port;
+        let tcp = service.listener.settings.tcp;
+        let access_log = sidecar.access_log.clone();
         Frontend {
             port,
             settings: ListenerSettings { tcp, access_log, ..ListenerSettings::default() },

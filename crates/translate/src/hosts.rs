@@ -44,7 +44,8 @@ fn groups_without_address<K: Ord>(
 pub fn unresolved_locations(fleet: &Fleet, resolved: &ResolvedHosts) -> Vec<String> {
     let locations = groups_without_address(fleet, resolved, |e| (e.service, e.region)).into_iter();
     let messages = locations.map(|((service, region), hosts)| {
-        let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
+        let service = &fleet.services[service.at()].name;
+        let region = &fleet.regions[region.at()].name;
         format!("{service} has no address at {region}: not resolved: {hosts}")
     });
     messages.collect()

@@ -30,7 +30,8 @@ pub(crate) fn resources(
     used: &mut SecretNames,
 ) -> Result<(Listener, Cluster), TranslateError> {
     let service = &fleet.services[inbound.service.at()];
-    let (is_tcp, max_header_kib) = (service.listener.settings.tcp, service.listener.settings.max_header_kib);
+    let is_tcp = service.listener.settings.tcp;
+    let max_header_kib = service.listener.settings.max_header_kib;
     let settings = ListenerSettings { max_header_kib, ..ListenerSettings::default() };
     let mutual = ListenerTls {
         certificates: Vec::from_iter(sidecar.identity.clone()),

@@ -98,7 +98,8 @@ pub fn translate_resolved(
     let FleetResources { listeners, clusters, .. } = FleetResources::of(fleet, Profile::Edge, &frontends)?;
     let listeners: Vec<_> = listeners.into_iter().map(|listener| (listener.name.clone(), listener)).collect();
     let for_group = |group| {
-        let (mut group_clusters, mut endpoints) = (Vec::new(), Vec::new());
+        let mut group_clusters = Vec::new();
+        let mut endpoints = Vec::new();
         for class in routed_classes(fleet, plan, group) {
             let name = names::cluster(fleet, class);
             let assignment = plan.split(class, group).map(|split| endpoints::assignment(fleet, split, &by_region));
@@ -128,7 +129,8 @@ struct FleetResources {
 
 impl FleetResources {
     fn of(fleet: &Fleet, profile: Profile<'_>, frontends: &[Frontend<'_>]) -> Result<Self, TranslateError> {
-        let (mut secrets, hosts) = (tls::SecretNames::new(), clusters::endpoint_counts(fleet));
+        let mut secrets = tls::SecretNames::new();
+        let hosts = clusters::endpoint_counts(fleet);
         let mut listeners = match profile {
             Profile::Grpc => frontends.iter().map(listeners::for_grpc).collect(),
             Profile::Edge | Profile::Sidecar(_) => listeners::all(fleet, frontends, &mut secrets)?,

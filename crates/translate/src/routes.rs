@@ -147,7 +147,8 @@ impl Builder<'_> {
     }
 
     fn virtual_hosts(&self) -> Vec<VirtualHost> {
-        let (service, by_host) = (self.service(), class_hosts(self.fleet, self.service()));
+        let service = self.service();
+        let by_host = class_hosts(self.fleet, self.service());
         let host = |name: String, domains: Vec<String>, class: Option<ClassIx>| {
             let malformed = matchers::malformed_hosts(&domains, self.listener_domains).into_iter();
             let mut routes: Vec<Route> =
@@ -174,7 +175,8 @@ impl Builder<'_> {
 
     /// All routes for the requests that meet `conditions`, which belong to `class`.
     fn class_routes(&self, class: ClassIx, conditions: &Conditions, tag: &str) -> Vec<Route> {
-        let (fleet, routes) = (self.fleet, &self.service().routes);
+        let fleet = self.fleet;
+        let routes = &self.service().routes;
         let name = format!("{tag}{}", fleet.class_name(class));
         // Another service may be available even if this one is not.
         let uses_others =

@@ -28,7 +28,8 @@ pub struct Estimate {
 /// Estimates the migration of `record`, which has just begun. Starting and stopping pods is not included.
 #[must_use]
 pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
-    let (settings, bytes) = (&facts.settings, record.bytes());
+    let settings = &facts.settings;
+    let bytes = record.bytes();
     let copy = settings.copy_time(bytes).0;
     if record.migration.as_ref().is_none_or(|migration| migration.loss_max_ms.is_none()) {
         let write_pause = Millis(copy.saturating_mul(2));
@@ -85,7 +86,8 @@ pub(crate) fn failover(
         let names = Vec::from_iter(counted.iter().map(String::as_str)).join(" or ");
         return Err(format!("the fence cannot be proven until the agent of {names} reports"));
     }
-    let (loss, allowed) = (expected_loss(record, newest, facts), accept_loss.unwrap_or(facts.settings.loss_max));
+    let loss = expected_loss(record, newest, facts);
+    let allowed = accept_loss.unwrap_or(facts.settings.loss_max);
     if loss > allowed {
         return Err(too_much_loss(loss, allowed));
     }
@@ -136,7 +138,8 @@ fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snaps
         return Err(format!("cluster {to} is not reporting its volumes; see `tidegate clusters`"));
     };
     if let Some(claim) = claims.iter().find(|claim| !report.storage_classes.contains(&claim.storage_class)) {
-        let (name, class) = (&claim.name, &claim.storage_class);
+        let name = &claim.name;
+        let class = &claim.storage_class;
         return Err(format!(
             "cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there, with a CSI provisioner"
         ));
@@ -161,13 +164,15 @@ impl VolumeRecord {
     #[must_use]
     pub fn immovable(&self) -> Option<String> {
         if let Some(claim) = self.claims.iter().find(|claim| !claim.pinned.is_empty()) {
-            let (name, why) = (&claim.name, &claim.pinned);
+            let name = &claim.name;
+            let why = &claim.pinned;
             return Some(format!("claim {name} {why}, so the workload is pinned and needs a standby instead"));
         }
         if self.claims.is_empty() {
             return Some(format!("the workload has no claim in cluster {}", self.holder));
         }
-        let (node, holder) = (self.fence.unfenced.first()?, &self.holder);
+        let node = self.fence.unfenced.first()?;
+        let holder = &self.holder;
         Some(format!("node {node} of {holder} runs a pod without a lease, so it cannot be fenced; run csi-gate there"))
     }
 }

@@ -86,7 +86,8 @@ impl Coordinator {
 
     /// Follows the planner's advice, or else keeps up the backups.
     fn serve(&self, draft: &mut Draft) {
-        let (facts, record) = (draft.facts, &draft.next);
+        let facts = draft.facts;
+        let record = &draft.next;
         let is_lost = self.down.as_ref().is_some_and(|(_, at)| facts.now >= *at + facts.settings.failover_after);
         let advice = facts.advice.clone().filter(|advice| advice.from == record.holder);
         let Some(advice) = advice.filter(|advice| advice.cause != Cause::Outage || is_lost) else {
@@ -115,13 +116,17 @@ impl Coordinator {
 
     /// Advances a migration. An error abandons it.
     fn migrate(&self, draft: &mut Draft, migration: &Migration) -> Result<(), String> {
-        let (facts, phase, waited) = (draft.facts, draft.next.phase, draft.next.time_in_phase(draft.facts.wall));
-        let (from, to) = (migration.from.as_str(), migration.to.as_str());
+        let facts = draft.facts;
+        let phase = draft.next.phase;
+        let waited = draft.next.time_in_phase(draft.facts.wall);
+        let from = migration.from.as_str();
+        let to = migration.to.as_str();
         if phase < Phase::Starting {
             self.check_progress(facts, migration, phase)?;
             draft.next.immovable().map_or(Ok(()), Err)?;
         }
-        let (is_failover, is_overdue) = (migration.loss_max_ms.is_some(), waited > facts.ready_timeout);
+        let is_failover = migration.loss_max_ms.is_some();
+        let is_overdue = waited > facts.ready_timeout;
         match phase {
             Phase::Copying => {
                 if let Some(backup) = draft.finished_backup()? {
@@ -171,7 +176,8 @@ impl Coordinator {
 
     /// Fails if a migration that can still be abandoned should be.
     fn check_progress(&self, facts: &Facts, migration: &Migration, phase: Phase) -> Result<(), String> {
-        let (from, to) = (&migration.from, &migration.to);
+        let from = &migration.from;
+        let to = &migration.to;
         if let Some(why) = checks::forbidden(facts, to, migration.snapshots) {
             return Err(why);
         }

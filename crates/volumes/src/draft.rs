@@ -122,7 +122,8 @@ impl<'a> Draft<'a> {
     fn finished_task(&self, cluster: &str, what: &str, expected: &[Claim]) -> Result<Option<Vec<Claim>>, String> {
         let Some(task) = &self.next.task else { return Ok(None) };
         let report = self.facts.report(cluster).and_then(|(_, report)| report.task.as_ref());
-        let (report, failed) = (report.filter(|r| r.name == task.name), format!("{what} {} in {cluster}", task.name));
+        let report = report.filter(|r| r.name == task.name);
+        let failed = format!("{what} {} in {cluster}", task.name);
         match report.map(|report| (report.state(), report)) {
             Some((State::Failed, report)) => Err(format!("{failed} failed: {}", report.message)),
             Some((State::Done, report)) => {
@@ -165,7 +166,8 @@ impl<'a> Draft<'a> {
 
     /// Runs the scheduled backups.
     pub(crate) fn back_up(&mut self) {
-        let (facts, holder) = (self.facts, self.next.holder.clone());
+        let facts = self.facts;
+        let holder = self.next.holder.clone();
         let forbidden = checks::forbidden(facts, &holder, false);
         let has_data = !self.next.claims.is_empty() && self.next.claims.iter().all(|c| c.bound && c.pinned.is_empty());
         // A new claim is unbound for a moment.
@@ -207,7 +209,8 @@ impl<'a> Draft<'a> {
         let is_newer = |backup: &&Backup| tried.as_ref().is_some_and(|tried| tried != *backup);
         let next = all.skip_while(is_newer).nth(usize::from(tried.is_some())).cloned();
         let Some(backup) = next else { return Err(error.unwrap_or_else(|| "there is no backup".to_owned())) };
-        let (loss, allowed) = (Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms), loss_max_ms.unwrap_or(0));
+        let loss = Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms);
+        let allowed = loss_max_ms.unwrap_or(0);
         let cause = error.map(|error| format!("{error}. With an older backup, ")).unwrap_or_default();
         if loss.0 > allowed {
             return Err(format!("{cause}{}", checks::too_much_loss(loss, Millis(allowed))));
@@ -227,7 +230,8 @@ impl<'a> Draft<'a> {
 
     /// Makes the target the holder. Its history begins with the restored backup, and the source's backups are void.
     pub(crate) fn hand_over(&mut self, migration: &Migration, claims: Vec<Claim>) {
-        let (now, next) = (self.facts.wall, &mut self.next);
+        let now = self.facts.wall;
+        let next = &mut self.next;
         (next.holder, next.holder_epoch, next.moved_ms) = (migration.to.clone(), next.epoch, Some(now.0));
         (next.claims, next.backups, next.next_backup_ms, next.fence) = (claims, Vec::new(), 0, Fence::default());
         next.fence.configure(self.facts, &migration.to);
@@ -259,7 +263,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(crate) fn end(&mut self, error: Option<String>) {
-        let (now, holder) = (self.facts.wall, &self.next.holder);
+        let now = self.facts.wall;
+        let holder = &self.next.holder;
         self.event = Some(match &error {
             Some(why) => format!("the move is abandoned, and {holder} keeps the volumes: {why}"),
             None => format!("the volumes have moved to {holder}"),

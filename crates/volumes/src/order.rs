@@ -9,7 +9,8 @@ use tidegate_proto::v1::{BackupTask, RestoreTask, VolumeOrder};
 #[must_use]
 pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: &str, forbidden: bool) -> VolumeOrder {
     let location = &settings.backup_location;
-    let (backup_location, bucket) = (location.name.clone(), location.bucket.clone());
+    let backup_location = location.name.clone();
+    let bucket = location.bucket.clone();
     let report_only = VolumeOrder { backup_location, bucket, ..VolumeOrder::default() };
     let Some(record) = record else { return report_only };
     let paused = (Phase::Stopping..Phase::Starting).contains(&record.phase);
@@ -27,7 +28,8 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
 }
 
 fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
-    let (name, timeout_ms) = (record.task.as_ref()?.name.clone(), settings.copy_timeout.0);
+    let name = record.task.as_ref()?.name.clone();
+    let timeout_ms = settings.copy_timeout.0;
     let snapshots =
         record.migration.as_ref().is_some_and(|migration| migration.snapshots) && record.phase < Phase::Starting;
     if record.phase != Phase::Restoring {
@@ -35,6 +37,7 @@ fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Opti
         return (record.holder == cluster).then_some(Task::Backup(backup));
     }
     let source = record.migration.as_ref().filter(|migration| migration.to == cluster)?.source.as_ref()?;
-    let (backup, claims) = (source.name.clone(), source.claims.iter().map(Into::into).collect());
+    let backup = source.name.clone();
+    let claims = source.claims.iter().map(Into::into).collect();
     Some(Task::Restore(RestoreTask { name, backup, snapshots, claims, timeout_ms }))
 }

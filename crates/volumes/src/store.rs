@@ -53,7 +53,8 @@ impl RecordStore<'_> {
     }
 
     pub fn read(self) -> Result<Stored, StoreError> {
-        let (Incarnation(incarnation), row) = (incarnation(self.store)?, self.store.get(&self.key())?);
+        let Incarnation(incarnation) = incarnation(self.store)?;
+        let row = self.store.get(&self.key())?;
         let decoded = row.as_ref().map(|row| serde_json::from_slice(&row.value)).transpose().map_err(|error| {
             let hint = "use the newest build that wrote it, or restore a backup of the global store";
             StoreError::Corrupt { file: format!("the record `{}`", self.key()), what: error.to_string(), hint }

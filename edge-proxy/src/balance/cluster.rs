@@ -347,7 +347,8 @@ impl Cluster {
         let weighted = || hosts.iter().zip(&self.localities[locality].host_weights).filter(|(host, _)| fits(host));
         let total: u64 = weighted().map(|(_, weight)| u64::from(*weight)).sum();
         if total > 0 {
-            let (drawn, mut sum) = (random_below(total), 0);
+            let drawn = random_below(total);
+            let mut sum = 0;
             let found = weighted().find(|(_, weight)| {
                 sum += u64::from(**weight);
                 drawn < sum
@@ -364,7 +365,8 @@ impl Cluster {
                 let first = random_below(many);
                 let second = (first + 1 + random_below(many - 1)) % many;
                 // A host may have reached its limit since the count.
-                let (a, b) = (nth(first)?, nth(second).or_else(|| nth(first))?);
+                let a = nth(first)?;
+                let b = nth(second).or_else(|| nth(first))?;
                 Some(Arc::clone(if b.in_flight() < a.in_flight() { b } else { a }))
             }
         }

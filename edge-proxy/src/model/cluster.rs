@@ -128,8 +128,8 @@ fn protocol(name: &str, cluster: &Cluster) -> Result<(bool, Option<Duration>), I
     if let Some(other) = all.keys().next() {
         return refused(format!("cluster `{name}`: the protocol options `{other}` are not supported"));
     }
-    let (options, prefix): (HttpProtocolOptions, _) =
-        (decode("cluster", name, &encoded.value)?, format!("cluster `{name}`: "));
+    let options: HttpProtocolOptions = decode("cluster", name, &encoded.value)?;
+    let prefix = format!("cluster `{name}`: ");
     only_fields!(prefix, &options; common_http_protocol_options, upstream_protocol_options)?;
     let common = options.common_http_protocol_options.unwrap_or_default();
     only_fields!(prefix, &common; idle_timeout)?;

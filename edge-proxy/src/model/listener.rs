@@ -147,7 +147,8 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         _ => return refused("exactly one filter chain is required, and at most one more for trusted hops"),
     };
     only_fields!("", listener; name, address, filter_chains, listener_filters, per_connection_buffer_limit_bytes, tcp_keepalive)?;
-    let (config, (load_balancers, sources)) = (network_filter(chain)?, sources(chain)?);
+    let config = network_filter(chain)?;
+    let (load_balancers, sources) = sources(chain)?;
     let filters: Vec<&str> = listener.listener_filters.iter().map(|filter| filter.name.as_str()).collect();
     if !sources.is_empty() || filters != Vec::from_iter(load_balancers.first().map(|_| extensions::PROXY_PROTOCOL)) {
         return refused("the setting `Listener.listener_filters` is not supported, except for the PROXY protocol");

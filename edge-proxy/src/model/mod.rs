@@ -57,7 +57,8 @@ fn reject_set_field<M: Name + Default + PartialEq + Debug>(message: &M) -> Resul
         return Ok(());
     }
     // The generated types have no reflection, but their debug output starts each field on its own line.
-    let (set, unset) = (format!("{message:#?}"), format!("{:#?}", M::default()));
+    let set = format!("{message:#?}");
+    let unset = format!("{:#?}", M::default());
     let line = set.lines().zip(unset.lines()).find(|(set, unset)| set != unset).map_or("", |(set, _)| set);
     Err(format!("the setting `{}.{}` is not supported", M::NAME, line.trim().split(':').next().unwrap_or_default()))
 }

@@ -337,7 +337,8 @@ fn claim_matcher(matcher: &MetadataMatcher) -> Result<Matcher, InvalidResourceEr
     else {
         return refused("the only supported metadata is a token's top-level claim");
     };
-    let (name, pattern) = (format!(":claim/{claim}"), string_pattern(text, &mut BTreeMap::new())?);
+    let name = format!(":claim/{claim}");
+    let pattern = string_pattern(text, &mut BTreeMap::new())?;
     Ok(Matcher { name, pattern, ignore_case: text.ignore_case, invert: false, missing_is_empty: false })
 }
 

@@ -31,7 +31,8 @@ pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>
     if cluster.transport_socket.is_some() || !cluster.transport_socket_matches.is_empty() {
         return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
-    let (permitted, mut members) = (permitted(name, &cluster)?, Vec::new());
+    let permitted = permitted(name, &cluster)?;
+    let mut members = Vec::new();
     for endpoint in cluster.load_assignment.iter().flat_map(|a| &a.endpoints).flat_map(|l| &l.lb_endpoints) {
         let Some((host, port)) = host_port(endpoint) else {
             return refused(format!("cluster `{name}`: an endpoint's address is not a host and a port"));

@@ -71,10 +71,8 @@ fn common(context: Option<CommonTlsContext>) -> Result<Common, InvalidResourceEr
     let (ca_file, names) = match context.validation_context_type {
         None => (None, Vec::new()),
         Some(ValidationContextType::CombinedValidationContext(combined)) => {
-            let (rules, secret) = (
-                combined.default_validation_context.unwrap_or_default(),
-                combined.validation_context_sds_secret_config,
-            );
+            let rules = combined.default_validation_context.unwrap_or_default();
+            let secret = combined.validation_context_sds_secret_config;
             only_fields!("", &rules; match_typed_subject_alt_names)?;
             let secret = secret.unwrap_or_default().name;
             let path = secrets::ca_path(&secret).ok_or_else(|| unknown(&secret))?;

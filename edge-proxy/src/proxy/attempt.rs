@@ -120,7 +120,8 @@ impl Attempt {
 
     /// Opens a new connection to the endpoint.
     pub(crate) async fn connect(&self) -> Option<Transport> {
-        let (endpoint, spec) = (self.host.address, &self.cluster.spec);
+        let endpoint = self.host.address;
+        let spec = &self.cluster.spec;
         let connected = pool::connect(endpoint, self.cluster.hostname(&self.host), spec).await;
         // Ejection limits how often this is logged.
         if let Some(why) = connected.as_ref().err().and_then(BackendTls::rejection).filter(|_| !self.host.is_ejected())
@@ -147,7 +148,8 @@ impl Attempt {
 
     pub(crate) fn headers_received(&mut self, shared: &Shared) {
         if std::mem::replace(&mut self.waiting, false) {
-            let (detector, now_ms) = (&self.cluster.localities[self.locality].silence, shared.now_ms());
+            let detector = &self.cluster.localities[self.locality].silence;
+            let now_ms = shared.now_ms();
             let sent_ms = self.sent_ms.filter(|_| shared.stall.counts(self.began_ms, now_ms));
             self.took_ms = sent_ms.map(|sent_ms| now_ms.saturating_sub(sent_ms));
             detector.answered(self.began_ms, now_ms);
@@ -186,7 +188,9 @@ impl Attempt {
         }
         self.meters().ejections.inc();
         let locality = &self.cluster.localities[self.locality];
-        let (class, region, endpoint) = (&self.cluster.spec.class, &locality.region, self.host.address);
+        let class = &self.cluster.spec.class;
+        let region = &locality.region;
+        let endpoint = self.host.address;
         tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");
         self.meters().set_ejected(locality.hosts.iter().filter(|h| h.is_ejected()).count());
         self.cluster.refresh();

@@ -97,7 +97,8 @@ impl<'a> Exchange<'a> {
         &mut self,
         whole_body: Option<Bytes>,
     ) -> Result<(Box<ResponseHeader>, bool), Stop> {
-        let (has_body, uses_tls) = (!self.session.is_body_empty(), self.attempt.cluster.spec.tls.is_some());
+        let has_body = !self.session.is_body_empty();
+        let uses_tls = self.attempt.cluster.spec.tls.is_some();
         match timeout(self.stall_limit(), self.upstream.send_head(self.session.req_header(), has_body, uses_tls)).await
         {
             Ok(sent) => sent.map_err(|error| backend_failure(&error))?,
@@ -226,7 +227,8 @@ impl<'a> Exchange<'a> {
         if data.is_none() || self.session.is_body_done() {
             self.upload = Upload::Ending;
         }
-        let (end, limit) = (self.upload == Upload::Ending, self.stall_limit());
+        let end = self.upload == Upload::Ending;
+        let limit = self.stall_limit();
         let sent = self.upstream.send_body(data.unwrap_or_default(), end, limit).await;
         if self.upstream.is_sending() {
             // On a route without a timeout, flow control may hold a stream back for any time.

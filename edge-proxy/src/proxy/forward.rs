@@ -105,7 +105,8 @@ impl<'a> Forwarding<'a> {
     }
 
     fn pick(&mut self) -> Result<Attempt, LocalReply> {
-        let (shared, cluster) = (&self.client.shared, self.cluster()?);
+        let shared = &self.client.shared;
+        let cluster = self.cluster()?;
         let key = self.session_key.as_ref().filter(|_| self.tried.hosts.is_empty());
         let sticky = key.and_then(|key| cluster.pick_for_session(&key.value, shared.now_ms()));
         let (locality, host) =
@@ -233,7 +234,8 @@ impl<'a> Forwarding<'a> {
     }
 
     fn reserve_retry(&mut self, cluster: &Cluster, failure: Failure) -> bool {
-        let (metrics, class) = (&self.client.shared.metrics, self.route.class.as_str());
+        let metrics = &self.client.shared.metrics;
+        let class = self.route.class.as_str();
         let denied = |why: &str| {
             metrics.retries_denied.with_label_values(&[class, why]).inc();
             false
@@ -293,8 +295,8 @@ impl Tunnel {
     pub(super) async fn relay(self: Box<Self>, shared: &Shared, mut session: HttpSession) {
         let Self { backend, early, attempt, _admission } = *self;
         let Some(client_early) = upstream::buffered(session.read_body_bytes()).await else { return };
-        let ((from_client, mut to_client), (from_backend, mut to_backend)) =
-            (split(session.into_inner()), split(backend));
+        let (from_client, mut to_client) = split(session.into_inner());
+        let (from_backend, mut to_backend) = split(backend);
         let mut from_client = AsyncReadExt::chain(&client_early[..], from_client);
         let mut from_backend = AsyncReadExt::chain(&early[..], from_backend);
         let forbidden = async {

@@ -135,7 +135,8 @@ fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()>
 
 /// The target of a redirect. As in Envoy, a new host has no port, and a new scheme drops the old one's default port.
 pub(super) fn location(head: &RequestHeader, to: &Redirect, peer: &Peer, trusted: bool) -> Vec<u8> {
-    let (old_scheme, old_host) = (scheme(head, peer, trusted), super::request::host(head));
+    let old_scheme = scheme(head, peer, trusted);
+    let old_host = super::request::host(head);
     let scheme = to.scheme.as_deref().unwrap_or(old_scheme);
     let default_port = if old_scheme == "https" { "443" } else { "80" };
     let split = old_host.rsplit_once(':').filter(|(_, port)| !port.contains(']'));

@@ -177,7 +177,8 @@ impl Client {
 
     fn route(&self, session: &mut ServerSession, settings: &HttpSettings, routes: &str) -> Result<Action, LocalReply> {
         request::normalise(session).inspect_err(|_| session.set_keepalive(None))?;
-        let (table, head) = (self.shared.table.load(), session.req_header());
+        let table = self.shared.table.load();
+        let head = session.req_header();
         let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
         let host = table.routes.get(routes).and_then(|routes| routes.host(request::host(head))).ok_or_else(no_route)?;
         let verifier = host.token_verifier.as_ref().and_then(|name| settings.token_verifiers.get(name));

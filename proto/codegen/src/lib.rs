@@ -50,7 +50,8 @@ struct Generator {
 impl ServiceGenerator for Generator {
     fn generate(&mut self, mut service: prost_build::Service, out: &mut String) {
         let methods = service.methods.drain(..).map(Method).collect();
-        let (service, generator) = (Service(service, methods), CodeGenBuilder::new());
+        let service = Service(service, methods);
+        let generator = CodeGenBuilder::new();
         let mut code = generator.generate_client(&service, "");
         if self.build_server {
             code.extend(generator.generate_server(&service, ""));

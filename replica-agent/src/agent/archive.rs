@@ -76,7 +76,8 @@ async fn fill_one(sql: &Sql, data_dir: &DataDir) -> Result<Duration> {
 /// Hands the file to PostgreSQL's archiver, and returns whether it was archived. After a failure, returns only once
 /// another file has been archived, so that an outage of the archive counts as one attempt.
 async fn submit(connection: &SqlConnection, data_dir: &DataDir, timeline: u32) -> Result<bool> {
-    let (before, ready) = (Archiver::read(connection).await?, data_dir.archive_status(timeline, "ready"));
+    let before = Archiver::read(connection).await?;
+    let ready = data_dir.archive_status(timeline, "ready");
     File::create(&ready)?;
     let wake_archiver = async || connection.query("select pg_reload_conf()").await.map_err(|why| anyhow!(why));
     wake_archiver().await?;

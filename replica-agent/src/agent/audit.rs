@@ -111,7 +111,8 @@ pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
 }
 
 async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAudit, SqlError> {
-    let (database, version) = (deps.me.database(), deps.data_dir.major_version());
+    let database = deps.me.database();
+    let version = deps.data_dir.major_version();
     let may_be_promoted = database.member(deps.me.id).is_some_and(|member| member.promote);
     let facts = [deps.me.quorum.to_string(), (database.members.len() - 1).to_string(), may_be_promoted.to_string()];
     let query = format!("({})", WARNINGS.join(" limit 5) union all ("));
@@ -131,8 +132,8 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
     let rows = connection.rows(SHOULD_BE_EQUAL, &[MemberAudit::FAILOVER_SLOTS]).await?;
     let settings = rows.iter().map(|row| (row.get(0), row.get::<_, Option<String>>(1).unwrap_or_default()));
     let audit = MemberAudit { warnings, settings: settings.collect() };
-    let (marker, is_logical) =
-        (deps.data_dir.data.join(LOGICAL), audit.settings.get("wal_level").is_some_and(|l| l == "logical"));
+    let marker = deps.data_dir.data.join(LOGICAL);
+    let is_logical = audit.settings.get("wal_level").is_some_and(|l| l == "logical");
     if marker.exists() != is_logical {
         if is_logical { File::create(marker).map(drop) } else { remove(&marker) }.map_err(|error| error.to_string())?;
     }

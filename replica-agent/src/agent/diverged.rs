@@ -101,8 +101,9 @@ pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) ->
     };
     let fork =
         fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
-    let (wal, mut dump, mut tally) =
-        (data_dir.data.join("pg_wal"), data_dir.program("pg_waldump"), DivergenceTally::default());
+    let wal = data_dir.data.join("pg_wal");
+    let mut dump = data_dir.program("pg_waldump");
+    let mut tally = DivergenceTally::default();
     dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
     // Ignore the exit status: `pg_waldump` always fails at the end of the WAL.
     let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -115,7 +116,9 @@ pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) ->
         return Ok(false);
     }
     let report_dir = data_dir.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
-    let (to, end, text) = (report_dir.clone(), tally.end, tally.text(&data_dir.name, fork));
+    let to = report_dir.clone();
+    let end = tally.end;
+    let text = tally.text(&data_dir.name, fork);
     let save = move || save_segments(&wal, &to, fork, end).and_then(|()| write_atomic(&to.join("report.txt"), &text));
     tokio::task::spawn_blocking(save).await?.map_err(|error| {
         Error::other(format!(
@@ -123,14 +126,16 @@ pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) ->
             report_dir.display()
         ))
     })?;
-    let (bytes, rows) = (end.bytes_since(fork.lsn), tally.all_rows());
+    let bytes = end.bytes_since(fork.lsn);
+    let rows = tally.all_rows();
     tracing::warn!(%fork, bytes, rows, kept = %report_dir.display(), "rewinding writes that only this member has");
     Ok(true)
 }
 
 /// Whether any segment belongs to a later timeline.
 fn has_later_timeline(wal: &Path, timeline: u32) -> io::Result<bool> {
-    let (files, next) = (std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?, format!("{:08X}", timeline + 1));
+    let files = std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?;
+    let next = format!("{:08X}", timeline + 1);
     Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == 24 && name > *next))
 }
 
@@ -138,7 +143,8 @@ fn save_segments(wal: &Path, to: &Path, fork: WalPosition, end: Lsn) -> io::Resu
     std::fs::create_dir_all(to)?;
     for file in std::fs::read_dir(wal)? {
         let file = file?;
-        let (name, size) = (file.file_name().to_string_lossy().into_owned(), file.metadata()?.len());
+        let name = file.file_name().to_string_lossy().into_owned();
+        let size = file.metadata()?.len();
         let suffix =
             name.strip_prefix(&format!("{:08X}", fork.timeline)).filter(|suffix| suffix.len() == 16).map(str::to_owned);
         if suffix.is_some() && (segment(fork.lsn, size)..=segment(end, size)).contains(&suffix) {

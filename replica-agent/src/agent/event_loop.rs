@@ -268,8 +268,9 @@ impl EventLoop {
 
     fn claim(&mut self, due: Option<(LeaseClaim, Mono)>) {
         let Some((claim, sent)) = due else { return };
-        let (records, known, inputs) =
-            (self.deps.records.clone(), self.last_record.clone(), self.signals.inputs.clone());
+        let records = self.deps.records.clone();
+        let known = self.last_record.clone();
+        let inputs = self.signals.inputs.clone();
         self.jobs.spawn(async move {
             let claimed = records.with(move |records| records.renew(known, &claim)).await;
             let _ = inputs.send(AgentInput::Claimed(sent, claimed)).await;
@@ -343,10 +344,12 @@ impl EventLoop {
     }
 
     fn compare(&mut self, stamp: EpochStamp) {
-        let (upstream, has_slot) = (self.upstream(), self.slotless != Some(stamp));
+        let upstream = self.upstream();
+        let has_slot = self.slotless != Some(stamp);
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
-            let (data_dir, sql, inputs) =
-                (self.deps.data_dir.clone(), self.deps.sql.clone(), self.signals.inputs.clone());
+            let data_dir = self.deps.data_dir.clone();
+            let sql = self.deps.sql.clone();
+            let inputs = self.signals.inputs.clone();
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE_INTERVAL / 2).await;
@@ -421,7 +424,8 @@ impl EventLoop {
     fn read(&mut self) {
         if self.reading.is_none() {
             (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
-            let (records, inputs) = (self.deps.records.clone(), self.signals.inputs.clone());
+            let records = self.deps.records.clone();
+            let inputs = self.signals.inputs.clone();
             self.jobs.spawn(async move {
                 let read = records.with(DatabaseRecordStore::read).await;
                 // Sending fails only if the loop has ended.
@@ -494,8 +498,9 @@ impl EventLoop {
                 }
             },
             AgentEffect::Promote => {
-                let (sql, data_dir, epoch) =
-                    (self.deps.sql.clone(), self.deps.data_dir.clone(), self.machine.seen.epoch);
+                let sql = self.deps.sql.clone();
+                let data_dir = self.deps.data_dir.clone();
+                let epoch = self.machine.seen.epoch;
                 self.promotion = Some(self.jobs.spawn(promote(sql, data_dir, epoch)));
             }
             AgentEffect::WaitFor(sync) => {
@@ -520,7 +525,8 @@ impl EventLoop {
     }
 
     fn request_confirmation(&mut self, member: MemberId, request: ConfirmationRequest) {
-        let (agents, inputs) = (self.deps.agents.load_full(), self.signals.inputs.clone());
+        let agents = self.deps.agents.load_full();
+        let inputs = self.signals.inputs.clone();
         self.jobs.spawn(async move {
             if let Err(error) = agents.request_confirmation(member, request).await {
                 let why = error.to_string();
@@ -536,8 +542,10 @@ impl EventLoop {
         if std::mem::replace(&mut self.is_preparing, true) {
             return;
         }
-        let (data_dir, config) = (self.deps.data_dir.clone(), self.config(MemberSet::NONE));
-        let (inputs, start_error) = (self.signals.inputs.clone(), self.signals.start_error.clone());
+        let data_dir = self.deps.data_dir.clone();
+        let config = self.config(MemberSet::NONE);
+        let inputs = self.signals.inputs.clone();
+        let start_error = self.signals.start_error.clone();
         let copies = config.upstream.is_some() && data_dir.ensure_complete().is_err();
         self.failed_copies = if copies && start_error.borrow().is_some() { self.failed_copies + 1 } else { 0 };
         let delay = RETRY_DELAY * (1 << self.failed_copies.min(DOUBLINGS_MAX));

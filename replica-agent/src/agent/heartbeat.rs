@@ -67,11 +67,14 @@ pub(super) async fn run_heartbeat(
     mut urgent: watch::Receiver<Option<Duration>>,
     inputs: mpsc::Sender<AgentInput>,
 ) {
-    let (mut state, mut last_error) = (HeartbeatState::default(), None);
-    let ((sender, hangs), mut watcher) = (watch::channel(false), JoinSet::new());
+    let mut state = HeartbeatState::default();
+    let mut last_error = None;
+    let (sender, hangs) = watch::channel(false);
+    let mut watcher = JoinSet::new();
     watcher.spawn(watch_postmaster(sql.run.join(".s.PGSQL.5432"), sender));
     loop {
-        let (begun, is_hung) = (Instant::now(), *hangs.borrow());
+        let begun = Instant::now();
+        let is_hung = *hangs.borrow();
         let result = if is_hung { Err("the postmaster hangs".to_owned()) } else { state.tick(&sql, &me).await };
         let pause = urgent.borrow_and_update().map_or(HEARTBEAT_INTERVAL, urgent_interval);
         match result {

@@ -64,7 +64,8 @@ async fn relay(
     event_tx: &mpsc::Sender<LinkEvent>,
 ) -> bool {
     let (reader, mut writer) = stream.into_split();
-    let (mut lines, mut is_new) = (BufReader::new(reader).lines(), true);
+    let mut lines = BufReader::new(reader).lines();
+    let mut is_new = true;
     loop {
         tokio::select! {
             line = lines.next_line() => {

@@ -170,13 +170,15 @@ pub(crate) async fn start(deps: AgentDeps, tasks: &mut JoinSet<()>) -> io::Resul
     let (machine, effects) =
         Agent::start(AgentSettings { me: deps.me.id, times: TIMES, sync }, seen, postgres, clock::now());
     let gate_state = Arc::new(GateState::new(machine.clone()));
-    let ((inputs, input_rx), (audits, audit)) = (mpsc::channel(INPUTS_MAX), watch::channel(MemberAudit::default()));
+    let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
+    let (audits, audit) = watch::channel(MemberAudit::default());
     let signals = Signals {
         inputs: inputs.clone(),
         heartbeat_urgent: watch::Sender::new(None),
         start_error: watch::Sender::new(None),
     };
-    let (sql, start_error) = (deps.sql.clone(), signals.start_error.subscribe());
+    let sql = deps.sql.clone();
+    let start_error = signals.start_error.subscribe();
     tasks.spawn(run_heartbeat(sql.clone(), Arc::clone(&deps.me), signals.heartbeat_urgent.subscribe(), inputs.clone()));
     tasks.spawn(archive::fill_gaps(sql.clone(), deps.data_dir.clone()));
     tasks.spawn(audit::run(deps.clone(), audits));

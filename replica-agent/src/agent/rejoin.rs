@@ -72,7 +72,8 @@ impl DataDir {
         if conn.is_paused().await.ok()? && self.has_low_limit(&conn).await? {
             return Some(RejoinAction::Restart);
         }
-        let (upstream, recovery) = (upstream?, conn.recovery().await.ok()?);
+        let upstream = upstream?;
+        let recovery = conn.recovery().await.ok()?;
         let action = match recovery {
             Recovery::Streaming if has_slot || self.was_primary() => return Some(RejoinAction::Streaming),
             Recovery::Streaming | Recovery::Replaying => RejoinAction::Wait,

@@ -174,7 +174,8 @@ impl Sql {
         config.connect_timeout(QUERY_TIMEOUT).options(format!("{SESSION_SETTINGS} {LOCK_TIMEOUT}"));
         let (client, connection) = config.connect(NoTls).await.map_err(|error| describe_error(&error))?;
         let major = connection.parameter("server_version").and_then(|version| version.get(..2)?.parse::<u8>().ok());
-        let (has_transaction_timeout, mut task) = (major >= Some(17), JoinSet::new());
+        let has_transaction_timeout = major >= Some(17);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             // A pending query reports the error.
             let _ = connection.await;
@@ -189,7 +190,8 @@ impl Sql {
     /// The local standby's position, once it has stopped advancing.
     pub(super) async fn settled(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let conn = self.connection().await?;
-        let (mut last, mut equal) = (None, 0);
+        let mut last = None;
+        let mut equal = 0;
         for _ in 0..READINGS_MAX {
             let recovery = conn.recovery().await?;
             let next = conn.replica().await?;
@@ -332,7 +334,8 @@ impl SqlConnection {
         let heartbeat = heartbeat_row.and_then(|row| row.get(0)?.parse().ok()).map(Wall);
         let timeline = row.get(3).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
         let system_id = row.get(2).and_then(|number| number.parse().ok()).ok_or("no system identifier")?;
-        let (received, replayed) = (row.get(0).and_then(lsn), row.get(1).and_then(lsn));
+        let received = row.get(0).and_then(lsn);
+        let replayed = row.get(1).and_then(lsn);
         Ok(Some(ReplicaStatus { system_id, timeline, received, replayed, heartbeat }))
     }
 }

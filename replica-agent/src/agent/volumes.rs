@@ -50,7 +50,8 @@ impl Volumes {
         state: &Path,
         tablespaces: impl Iterator<Item = &'a str>,
     ) -> io::Result<Self> {
-        let (suffix, wal_link) = (format!("before-{}", clock::wall().0), data.join("pg_wal"));
+        let suffix = format!("before-{}", clock::wall().0);
+        let wal_link = data.join("pg_wal");
         if !is_empty(data) {
             if !state.join(WAL_DIR).exists() && wal_link.is_symlink() {
                 write_atomic(&state.join(WAL_DIR), &data.join(fs::read_link(&wal_link)?).to_string_lossy())?;

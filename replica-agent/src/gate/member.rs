@@ -98,7 +98,8 @@ impl MemberAccess {
         let connection = self.connection().await.map_err(unavailable)?;
         let (secret, rules) = self.read(&connection, user).await.map_err(unavailable)?;
         let (kind, encryption) = if is_encrypted { ("hostssl", "SSL") } else { ("hostnossl", "no") };
-        let (mut is_admitted, mut is_named) = (true, false);
+        let mut is_admitted = true;
+        let mut is_named = false;
         if let Some(rules) = rules {
             let here = if from.is_loopback() || from == to { "samehost" } else { "" };
             let parameters = [&rules, user, database, &from.to_string(), &is_physical.to_string(), kind, here];
@@ -137,7 +138,8 @@ impl MemberAccess {
     /// Like PostgreSQL, rereads the rules at a reload, and keeps the old ones if the file is invalid.
     async fn read(&self, connection: &SqlConnection, user: &str) -> Result<(ScramSecret, Option<Arc<str>>), SqlError> {
         let row = connection.rows(SECRET, &[user]).await?.pop().ok_or("no row")?;
-        let (loaded, mut catalog): (String, _) = (row.get(0), self.catalog.lock().await);
+        let loaded: String = row.get(0);
+        let mut catalog = self.catalog.lock().await;
         if catalog.loaded != loaded {
             let rules = connection.rows(RULES, &[]).await?.pop().ok_or("no row")?;
             if rules.get(0) || catalog.loaded.is_empty() {

@@ -135,7 +135,8 @@ impl Gate {
             let listeners = ports.iter().map(|(port, listener)| Ok((*port, listener.try_clone()?)));
             let listeners = listeners.collect::<io::Result<BTreeMap<_, _>>>()?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (gate, mut closed) = (Arc::clone(self), open.0.subscribe());
+            let gate = Arc::clone(self);
+            let mut closed = open.0.subscribe();
             std::thread::Builder::new().name("gate".to_owned()).spawn(move || {
                 runtime.block_on(async {
                     tokio::select! {

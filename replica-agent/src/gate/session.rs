@@ -55,12 +55,14 @@ impl ClientConnection<'_> {
     pub(super) async fn run(&self, client: TcpStream) -> Result<(), SessionError> {
         client.set_nodelay(true)?;
         keep_alive(&client).map_err(std::io::Error::from)?;
-        let (local, tls) = (client.local_addr()?.ip(), self.gate.tls.load_full());
+        let local = client.local_addr()?.ip();
+        let tls = self.gate.tls.load_full();
         let late = || FatalError::new("08P01", "timed out waiting for the startup packet");
         let negotiated = timeout(STARTUP_TIMEOUT, handshake(client, tls.as_deref())).await;
         let (mut client, packet, startup) = negotiated.unwrap_or_else(|_| Err(late().into()))?;
         let Some(startup) = startup else { return self.cancel(&packet).await };
-        let (user, database) = (String::from_utf8_lossy(&startup.user), String::from_utf8_lossy(&startup.database));
+        let user = String::from_utf8_lossy(&startup.user);
+        let database = String::from_utf8_lossy(&startup.database);
         let attempt = Attempt {
             port: self.port,
             from: self.from.ip().to_canonical(),
@@ -74,7 +76,8 @@ impl ClientConnection<'_> {
             Ok(session) => session,
             Err(refused) => return Err(refuse(&mut client, refused).await),
         };
-        let (mut progress, tls) = (ReplyProgress::default(), tls.filter(|_| attempt.is_encrypted));
+        let mut progress = ReplyProgress::default();
+        let tls = tls.filter(|_| attempt.is_encrypted);
         let outcome = match self.connect(&attempt, &packet, tls, &mut client).await {
             Ok(server) => self.relay((session, &attempt), client, server, &mut progress).await,
             Err(SessionError::Refused(refused)) => Err(refuse(&mut client, refused).await),

@@ -139,7 +139,8 @@ pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
         CANCEL => Ok(Opening::Cancel),
         _ if code >> 16 == VERSION => Ok(Opening::Session(parse_startup(rest)?)),
         _ => {
-            let (major, minor) = (code >> 16, code & 0xFFFF);
+            let major = code >> 16;
+            let minor = code & 0xFFFF;
             let message = format!("unsupported frontend protocol {major}.{minor}: server supports 3.0 and later");
             Err(FatalError::new("0A000", message))
         }
@@ -148,7 +149,9 @@ pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
 
 /// Parses NUL-terminated names and values, followed by a final NUL.
 fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
-    let (mut kind, mut user, mut database) = (None, None, None);
+    let mut kind = None;
+    let mut user = None;
+    let mut database = None;
     // PostgreSQL would use the last value, or mix them.
     let twice = |name| malformed(format!("the parameter `{name}` appears twice in the startup packet"));
     loop {
@@ -158,7 +161,8 @@ fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
                 // Trailing data would be ignored or misinterpreted.
                 return Err(layout());
             }
-            let (user, database) = (user.unwrap_or_default(), database.unwrap_or_default());
+            let user = user.unwrap_or_default();
+            let database = database.unwrap_or_default();
             return Ok(StartupParams { kind: kind.unwrap_or(SessionKind::Statements), user, database });
         }
         let (value, after) = text(after)?;

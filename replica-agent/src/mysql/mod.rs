@@ -91,7 +91,8 @@ impl Mysql {
             return;
         }
         state.running = Some(operation);
-        let (this, epoch) = (Arc::clone(self), state.seen.epoch);
+        let this = Arc::clone(self);
+        let epoch = state.seen.epoch;
         tracing::info!(%epoch, "starting to {}", operation.as_str());
         tokio::spawn(async move {
             let database = this.me.database();
@@ -180,7 +181,8 @@ impl Engine for Mysql {
         let password = run.standby_password_file.as_deref().map(server::password).transpose()?.unwrap_or_default();
         ensure!(password.len() <= PASSWORD_MAX, "--standby-password-file: MySQL allows at most {PASSWORD_MAX} bytes");
         let login = GroupLogin { user: run.standby_user.clone(), password_file: run.standby_password_file.clone() };
-        let (server, stamp_file) = (Server::new(&run.mysql)?, StampFile::new(&run.state_dir));
+        let server = Server::new(&run.mysql)?;
+        let stamp_file = StampFile::new(&run.state_dir);
         let state = Mutex::new(State { seen: stamp_file.read().context("--state-dir")?, ..State::default() });
         let this = Arc::new(Self { me, server, login, stamp_file, session: tokio::sync::Mutex::default(), state });
         tasks.spawn(upkeep::write_heartbeats(Arc::clone(&this)));

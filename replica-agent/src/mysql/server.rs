@@ -98,6 +98,7 @@ pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
     // It applies nothing until that lock ends, so its lag is about to grow by an unknown amount.
     let heartbeat = if read_lock_holder(conn).await?.is_some() { None } else { heartbeat };
     let view = members.into_iter().map(|(id, state, _)| (id, state == "ONLINE")).collect();
-    let (transactions, writable) = (transactions.parse()?, !is_read_only);
+    let transactions = transactions.parse()?;
+    let writable = !is_read_only;
     Ok(GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed: false })
 }

@@ -71,10 +71,12 @@ pub(super) async fn maintain_settings(mysql: Arc<Mysql>) {
 }
 
 async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
-    let (mut conn, mut tables) = (mysql.server.connect().await?, None::<(Instant, Option<String>)>);
+    let mut conn = mysql.server.connect().await?;
+    let mut tables = None::<(Instant, Option<String>)>;
     loop {
         if mysql.state().running.is_none() {
-            let (database, status) = (mysql.me.database(), server::status(&mut conn).await?);
+            let database = mysql.me.database();
+            let status = server::status(&mut conn).await?;
             let variables = Variables::read(&mut conn).await?;
             match database.member(mysql.me.id) {
                 Some(me) => variables.pin(&mut conn, &database, me).await?,

@@ -136,7 +136,8 @@ impl<'a> Player<'a> {
     /// Starts at the home layout. Does not read the game's costs, so static-best stays there.
     #[must_use]
     pub fn new(rule: Baseline, game: &'a Game) -> Self {
-        let (mut tracker, mut memory) = (MoveTracker::new(game), vec![0; game.open.len()]);
+        let mut tracker = MoveTracker::new(game);
+        let mut memory = vec![0; game.open.len()];
         tracker.optimum.take_if(|_| !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction));
         if rule == Baseline::WorkFunction {
             memory = (0..memory.len())
@@ -155,8 +156,11 @@ impl<'a> Player<'a> {
     /// Sees the costs of a tick by layout, and moves or stays.
     pub fn play(&mut self, row: &[i128]) {
         self.tracker.begin_tick(row);
-        let (game, at, memory) = (self.tracker.game, self.tracker.at, &mut self.memory);
-        let (moves, tracker) = (&game.moves[at], &self.tracker);
+        let game = self.tracker.game;
+        let at = self.tracker.at;
+        let memory = &mut self.memory;
+        let moves = &game.moves[at];
+        let tracker = &self.tracker;
         let others = (0..row.len()).filter(|k| *k != at && game.open[*k]);
         let cheapest = || others.clone().filter(|k| row[*k] < row[at]).min_by_key(|k| row[*k]);
         let much_cheaper = || cheapest().filter(|k| 5 * row[*k] < 4 * row[at]);

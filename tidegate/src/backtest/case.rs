@@ -49,7 +49,8 @@ impl Case {
             fleet.regions.iter().map(|r| Millis(if r.area == fleet.regions[at.at()].area { 10 } else { 100 })).collect()
         };
         let rtts = fleet.vantages.iter().map(|v| from(v.region)).collect();
-        let (origin, start) = (Origin::default(), Wall(1_735_689_600_000));
+        let origin = Origin::default();
+        let start = Wall(1_735_689_600_000);
         Self { origin, fleet: Arc::new(fleet), start, ticks, readings: Vec::new(), rtts, caveats: Vec::new() }
     }
 
@@ -67,8 +68,8 @@ impl Case {
     /// A reading available from this tick on. It never expires, because an expiry would reveal when the next one comes.
     #[must_use]
     pub fn reading(&self, tick: usize, region: RegionIx, signal: FeedValue) -> FeedReading {
-        let (fact, at) =
-            (FeedFact::Region(self.fleet.regions[region.at()].name.clone(), signal), self.start + self.time(tick));
+        let fact = FeedFact::Region(self.fleet.regions[region.at()].name.clone(), signal);
+        let at = self.start + self.time(tick);
         FeedReading { fact, at, available_at: at, fresh_until: Wall(i64::MAX) }
     }
 

@@ -111,7 +111,8 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
         ..*options
     };
-    let (before, after) = (with(old, new), with(new, old));
+    let before = with(old, new);
+    let after = with(new, old);
     let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
     let mut diff = PolicyDiff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..PolicyDiff::default() };
     diff.notes.extend(traces.notes.iter().cloned());
@@ -170,7 +171,9 @@ fn countries<'a>(
 }
 
 fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, BacktestError> {
-    let (fleet, done, market) = (&case.fleet, replay(case, policy)?, Market::of(case, |r| r.at));
+    let fleet = &case.fleet;
+    let done = replay(case, policy)?;
+    let market = Market::of(case, |r| r.at);
     let mut steps = BTreeMap::new();
     for ((class, group), path) in &done.paths {
         let name = format!("{}@{}", fleet.class_name(*class), fleet.groups[group.at()].name);
@@ -264,7 +267,8 @@ impl fmt::Display for PolicyDiff {
         }
         writeln!(f, "\nDecisions that differ: {} of {}", self.differences.len(), self.decisions)?;
         for d in self.differences.iter().take(SHOWN) {
-            let (minutes, trace) = (d.after_ms / 60_000, &d.origin.trace);
+            let minutes = d.after_ms / 60_000;
+            let trace = &d.origin.trace;
             let when = format!("day {} {:02}:{:02}", minutes / 1_440 + 1, minutes / 60 % 24, minutes % 60);
             writeln!(
                 f,

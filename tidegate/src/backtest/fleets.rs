@@ -129,7 +129,8 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
 
 fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
     let at = fleet.services.len();
-    let (called, second) = (format!("service-{}", at + 1), Millis(1_000));
+    let called = format!("service-{}", at + 1);
+    let second = Millis(1_000);
     fleet.services.push(Service {
         name: name(&called),
         listener: Listener {
@@ -226,7 +227,8 @@ pub(crate) fn synthetic_world(zones: &[String], tick: Millis) -> Fleet {
         latency_price: from_dollars(0.003),
         ..Workload::compute_only(class.into(), LOAD)
     };
-    let (tariffs, workloads) = ((0..3).map(tariff).collect(), (0..fleet.classes.len()).map(workload).collect());
+    let tariffs = (0..3).map(tariff).collect();
+    let workloads = (0..fleet.classes.len()).map(workload).collect();
     fleet.economics =
         Some(Economics { carbon_price: from_dollars(200.0), tariffs, workloads, ..synthetic_economics(&fleet, tick) });
     fleet

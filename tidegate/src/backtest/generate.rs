@@ -22,7 +22,9 @@ impl Availability {
         let mut made = Self { name: format!("generated-{seed}"), generated: true, tick, sites: Vec::new() };
         let ticks = made.ticks_of(days);
         for site in 0..sites {
-            let (mut counts, mut up, uptime_share) = (Vec::new(), rng.random_bool(0.5), rng.random_range(0.3..0.8));
+            let mut counts = Vec::new();
+            let mut up = rng.random_bool(0.5);
+            let uptime_share = rng.random_range(0.3..0.8);
             while counts.len() < ticks {
                 let scale = 3.0 * if up { uptime_share } else { 1.0 - uptime_share };
                 let hours = scale * (rng.random_range(0.005..1.0_f64).powf(-0.8) - 1.0);
@@ -40,7 +42,9 @@ impl Grid {
     /// Two months of daily cycles and weather noise around a mean derived from the zone's name.
     pub(crate) fn generated(zone: &str) -> Self {
         let mut rng = seeded(zone.bytes().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(byte)));
-        let (mean, noon, mut noise) = (rng.random_range(50e3..450e3), rng.random_range(0.0..24.0), 0.0_f64);
+        let mean = rng.random_range(50e3..450e3);
+        let noon = rng.random_range(0.0..24.0);
+        let mut noise = 0.0_f64;
         let hour = |hour: u32| {
             noise = 0.98 * noise + rng.random_range(-0.07..0.07);
             let sun = ((f64::from(hour) - noon) / 24.0 * std::f64::consts::TAU).cos();

@@ -40,8 +40,8 @@ fn table(table: &Table) -> String {
         let class = if bad { "bad" } else { highlight };
         format!("<tr class=\"{class}\">{}</tr>\n", cells("td", row))
     };
-    let (open, rows) =
-        (if table.rows.len() <= OPEN_MAX { " open" } else { "" }, table.rows.iter().map(row).collect::<String>());
+    let open = if table.rows.len() <= OPEN_MAX { " open" } else { "" };
+    let rows = table.rows.iter().map(row).collect::<String>();
     format!(
         "<details{open}><summary>{}</summary><table><tr>{}</tr>\n{rows}</table></details>\n",
         escaped(&table.title),
@@ -55,7 +55,8 @@ fn figure(title: &str, caption: &str, svg: &str) -> String {
 
 fn study(study: &Study) -> String {
     let head = format!("<h2>{}</h2><p>{}</p>\n", escaped(&study.title), escaped(&study.notes().join(" ")));
-    let (rows, coloured) = (&study.rows, plots::coloured(&study.rows));
+    let rows = &study.rows;
+    let coloured = plots::coloured(&study.rows);
     let (Some((own, colour)), Some(timeline_data)) = (coloured.first(), &study.timeline) else { return head };
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();

@@ -19,7 +19,8 @@ pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<I
 
 /// Cost of a move. Each region's loss is distributed proportionally over the regions that gain.
 pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> CostTerms {
-    let (mut sum, moved) = (CostTerms::default(), gains(from, to).map(|w| u64::from(w.share.get())).sum());
+    let mut sum = CostTerms::default();
+    let moved = gains(from, to).map(|w| u64::from(w.share.get())).sum();
     for (lost, won) in gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won))) {
         let terms = subject.costing.moving(lost.region, won.region);
         for term in CostTerm::ALL {
@@ -31,7 +32,9 @@ pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> Cost
 
 /// Builds the unit's game at these rates. Layouts that residency forbids are included, but not `open`.
 pub(crate) fn game(subject: &MoveUnit, rates: &[Changes<Rate>], mask: &PolicyMask, home: &[Weight]) -> Game {
-    let (case, fleet, class) = (subject.case, &subject.case.fleet, subject.class());
+    let case = subject.case;
+    let fleet = &subject.case.fleet;
+    let class = subject.class();
     let may = |r: usize| {
         fleet.permits(class, r.into()) && mask.allows(class, fleet.regions[r].jurisdiction, MoveKind::Economic)
     };
@@ -66,7 +69,8 @@ pub(crate) fn game(subject: &MoveUnit, rates: &[Changes<Rate>], mask: &PolicyMas
 }
 
 fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], may: impl Fn(usize) -> bool) -> BTreeSet<Vec<Weight>> {
-    let (fleet, w) = (&subject.case.fleet, subject.costing.workload);
+    let fleet = &subject.case.fleet;
+    let w = subject.costing.workload;
     let class = &fleet.classes[w.class.at()];
     let capacity_bps = |r: usize| {
         let limit = fleet.regions[r].safe_utilisation.of(fleet.regions[r].capacity.0);
@@ -79,7 +83,9 @@ fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], may: impl Fn(usize) -> b
     let ring =
         |r: usize| if w.rtt_max.or(w.rtt_mean_max).is_some() { 0 } else { fleet.ring(subject.busiest(), r.into()) };
     let fill = |order: &[usize], most: u64| {
-        let (mut left, mut free, mut weights) = (10_000, vec![most; fleet.providers.len()], Vec::new());
+        let mut left = 10_000;
+        let mut free = vec![most; fleet.providers.len()];
+        let mut weights = Vec::new();
         for r in order {
             let free = &mut free[fleet.regions[*r].provider.at()];
             let share = capacity_bps(*r).min(left).min(*free);
@@ -92,7 +98,8 @@ fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], may: impl Fn(usize) -> b
     // A provider's share cap applies only if the other providers can carry the rest.
     let most =
         Some(u64::from(class.provider_share_max.get())).filter(|most| !w.single_site && fill(&order, *most).is_some());
-    let (most, nearest) = (most.unwrap_or(10_000), order.iter().map(|r| ring(*r)).min());
+    let most = most.unwrap_or(10_000);
+    let nearest = order.iter().map(|r| ring(*r)).min();
     let alone: Vec<_> = order.iter().filter(|r| Some(ring(**r)) == nearest).map(|r| fill(&[*r], most)).collect();
     let mut mixes: BTreeMap<Vec<Weight>, usize> = BTreeMap::new();
     if alone.contains(&None) {

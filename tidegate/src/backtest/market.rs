@@ -37,15 +37,18 @@ impl Market {
     /// Builds the market with each reading effective from the time that `from` returns. A value applies until the next
     /// one, however stale.
     pub(crate) fn of(case: &Case, from: fn(&FeedReading) -> Wall) -> Self {
-        let (fleet, economics, regions) = (&*case.fleet, case.economics(), case.fleet.regions.len());
+        let fleet = &*case.fleet;
+        let economics = case.economics();
+        let regions = case.fleet.regions.len();
         let classes: BTreeMap<String, ClassIx> =
             (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
         let capacity = fleet.regions.iter().fold(0, |sum, r| r.capacity.0.saturating_add(sum));
         let mut readings: Vec<&FeedReading> = case.readings.iter().collect();
         readings.sort_by_key(|r| from(r));
         let mut readings = readings.into_iter().peekable();
-        let (mut quotes, mut evicting, mut demands) =
-            (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
+        let mut quotes = vec![Quote::default(); regions];
+        let mut evicting = BTreeMap::new();
+        let mut demands = BTreeMap::new();
         let mut market = Self { prices: vec![Vec::new(); regions], stale: 0, demand: BTreeMap::new() };
         for tick in 0..case.ticks {
             let now = case.start + case.time(tick);
@@ -118,7 +121,9 @@ pub(crate) struct MoveUnit<'a> {
 impl<'a> MoveUnit<'a> {
     /// All units that have demand.
     pub(crate) fn all(case: &'a Case, market: &Market) -> Vec<Self> {
-        let (fleet, economics, mut all) = (&*case.fleet, case.economics(), Vec::new());
+        let fleet = &*case.fleet;
+        let economics = case.economics();
+        let mut all = Vec::new();
         for workload in &economics.workloads {
             let sum = |group: usize| {
                 (0..case.ticks).map(|tick| load(case, market, workload, group.into(), tick)).sum::<u64>()
@@ -126,8 +131,8 @@ impl<'a> MoveUnit<'a> {
             let loads: Vec<u64> = (0..fleet.groups.len()).map(|group| sum(group).div_ceil(case.ticks as u64)).collect();
             let busy: Vec<GroupIx> = (0..loads.len()).filter(|g| loads[*g] > 0).map(GroupIx::from).collect();
             for groups in busy.chunks(if workload.single_site { usize::MAX } else { 1 }) {
-                let (demand, class_demand) =
-                    (MilliRps(groups.iter().map(|g| loads[g.at()]).sum()), MilliRps(loads.iter().sum()));
+                let demand = MilliRps(groups.iter().map(|g| loads[g.at()]).sum());
+                let class_demand = MilliRps(loads.iter().sum());
                 let costing = CostModel { fleet, economics, workload, demand, class_demand };
                 all.push(Self { case, groups: groups.to_vec(), costing, loads: loads.clone() });
             }
@@ -140,7 +145,8 @@ impl<'a> MoveUnit<'a> {
     }
 
     pub(crate) fn name(&self) -> String {
-        let (fleet, class) = (&self.case.fleet, self.case.fleet.class_name(self.class()));
+        let fleet = &self.case.fleet;
+        let class = self.case.fleet.class_name(self.class());
         match self.groups[..] {
             [one] if fleet.groups.len() > 1 => format!("{class}@{}", fleet.groups[one.at()].name),
             _ => class,
@@ -164,7 +170,8 @@ impl<'a> MoveUnit<'a> {
 
     /// By region.
     pub(crate) fn rates(&self, market: &Market) -> Vec<Changes<Rate>> {
-        let (span, workload) = (self.case.time(1), self.costing.workload);
+        let span = self.case.time(1);
+        let workload = self.costing.workload;
         let hours = span.0 as f64 / Millis::HOUR.0 as f64;
         let read = market.demand.iter().filter(|(split, _)| split.0 == self.class()).flat_map(|(_, changes)| changes);
         let region_rates = |(region, prices): (usize, &Changes<Option<InstancePrice>>)| {
@@ -174,8 +181,8 @@ impl<'a> MoveUnit<'a> {
                 let load = |group: GroupIx| load(self.case, market, workload, group, tick);
                 let demand = MilliRps(self.groups.iter().copied().map(load).sum());
                 let class_demand = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
-                let (costing, price) =
-                    (CostModel { demand, class_demand, ..self.costing }, prices[index(prices, tick)].1.as_ref());
+                let costing = CostModel { demand, class_demand, ..self.costing };
+                let price = prices[index(prices, tick)].1.as_ref();
                 let hourly = costing.hourly(region.into(), price, rtt);
                 let kilograms = price.map_or(0, |p| costing.carbon(p)) as f64 / 1e6 * hours;
                 let terms = CostTerm::ALL.map(|t| dollars(hourly[t]) * hours);
@@ -195,7 +202,8 @@ impl<'a> MoveUnit<'a> {
         }
         let mut current: Vec<&Step> = paths.iter().map(|(path, _)| &path[0]).collect();
         let together = |current: &[&Step], step: &Step| {
-            let (mut amounts, mut shed) = (vec![0; self.case.fleet.regions.len()], 0);
+            let mut amounts = vec![0; self.case.fleet.regions.len()];
+            let mut shed = 0;
             for (step, (_, load)) in current.iter().zip(&paths) {
                 step.weights.iter().for_each(|w| amounts[w.region.at()] += load * u64::from(w.share.get()));
                 shed += load * u64::from(step.shed.get());

@@ -57,7 +57,9 @@ impl Game {
     /// Total running and migration cost of a route.
     #[must_use]
     pub fn cost(&self, route: &Route) -> i128 {
-        let (mut at, mut sum, mut moves) = (self.home, 0, route.iter().peekable());
+        let mut at = self.home;
+        let mut sum = 0;
+        let mut moves = route.iter().peekable();
         for (tick, row) in self.rows().enumerate() {
             let to = moves.next_if(|next| next.0 == tick).map_or(at, |next| next.1);
             (sum, at) = (sum + self.moves[at][to] + row[to], to);
@@ -184,7 +186,10 @@ impl<'a> Hindsight<'a> {
     }
 
     pub(crate) fn take(&mut self, row: &[i128]) {
-        let (game, tick, least, slot) = (self.game, self.tick, self.least(), self.tick % self.held.len());
+        let game = self.game;
+        let tick = self.tick;
+        let least = self.least();
+        let slot = self.tick % self.held.len();
         let frozen = self.oracle == Oracle::SameRules && game.is_frozen(tick);
         for to in (0..row.len()).filter(|k| !frozen && (game.open[*k] || self.oracle == Oracle::NoCompliance)) {
             let by = |from: &usize| {

@@ -114,8 +114,8 @@ pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> Strin
     rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Alternative && !row.disqualified));
     svg(HALF, |area| {
         let label = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
-        let (x, y) =
-            (padded_range(rows.iter().map(|r| r.0.total.billed())), padded_range(rows.iter().map(|r| figure(r.0))));
+        let x = padded_range(rows.iter().map(|r| r.0.total.billed()));
+        let y = padded_range(rows.iter().map(|r| figure(r.0)));
         let mut chart = chart(area, 80, ("billed dollars", x, 6, &label), (title, y, 6, &label))?;
         for (row, colour) in rows.iter().rev() {
             let at = (row.total.billed(), figure(row));

@@ -45,7 +45,8 @@ impl Policy {
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
             files = list_files(path, &mut BTreeSet::new())?;
-            let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
+            let yaml = |f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml");
+            let rego = |f: &PathBuf| ends(f, ".rego");
             // The folder is a configuration if its shallowest file is YAML, because Rego lies beside or below that.
             let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
             if highest.is_none_or(yaml) {
@@ -60,7 +61,8 @@ impl Policy {
             let sibling = policy.or_else(|| name.strip_suffix(".rego").map(|stem| format!("{stem}_test.rego")));
             files.extend(sibling.map(PathBuf::from).filter(|f| f.exists()));
         }
-        let (mut texts, mut tests) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut tests = Vec::new();
         let root = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
         for file in files {
             let text = tidegate_process::text::read(&file).map_err(|e| unread(&file, e))?;
@@ -80,7 +82,8 @@ impl Policy {
     pub fn evaluate(&self, fleet: &Fleet) -> Result<MaskOutcome, BacktestError> {
         let outcome = self.bundle.mask(fleet, None);
         let Some(e) = outcome.errors.first() else { return Ok(outcome) };
-        let (name, kind) = (&self.name, e.kind.as_str());
+        let name = &self.name;
+        let kind = e.kind.as_str();
         Err(BacktestError::Policy(format!("{name}: {} to {} ({kind}): {}", e.class, e.country, e.message)))
     }
 }

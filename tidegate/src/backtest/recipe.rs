@@ -100,7 +100,9 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
 /// all sites of the first file.
 #[must_use]
 pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
-    let (mut rng, mut slices, mut turn) = (seeded(options.seed), Vec::new(), 0);
+    let mut rng = seeded(options.seed);
+    let mut slices = Vec::new();
+    let mut turn = 0;
     for file in &traces.availability {
         let run_lengths: Vec<usize> =
             SHORT_RUN_DAYS.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
@@ -110,8 +112,8 @@ pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) ->
                 slices.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
             }
             for run_length in run_lengths.iter().cycle().take(if options.sweep { SHORT_RUNS_PER_SET } else { 0 }) {
-                let (first, home) =
-                    (rng.random_range(0..=file.ticks() - run_length), rng.random_range(0..whole.columns.len()));
+                let first = rng.random_range(0..=file.ticks() - run_length);
+                let home = rng.random_range(0..whole.columns.len());
                 let prices = PRICES[turn % PRICES.len()];
                 let rows = first..first + run_length;
                 slices.push(TraceSlice { rows, home, prices, seed: rng.random(), ..whole.clone() });
@@ -125,7 +127,8 @@ pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) ->
 /// Site sets: all columns, then those of each instance type. With only one type, those of each region and every second
 /// column.
 fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
-    let (mut regions, mut types) = (BTreeMap::<&str, Vec<usize>>::new(), BTreeMap::<&str, Vec<usize>>::new());
+    let mut regions = BTreeMap::<&str, Vec<usize>>::new();
+    let mut types = BTreeMap::<&str, Vec<usize>>::new();
     for (column, (name, _)) in file.sites.iter().enumerate() {
         // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
         let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
@@ -159,7 +162,8 @@ struct TraceSlice<'a> {
 
 impl<'a> TraceSlice<'a> {
     fn whole(traces: &'a Traces, file: &'a Availability, options: &Options) -> Self {
-        let (name, columns) = ("all".to_owned(), (0..file.sites.len()).collect());
+        let name = "all".to_owned();
+        let columns = (0..file.sites.len()).collect();
         let Options { need, seed, .. } = *options;
         Self { traces, file, name, columns, rows: 0..file.ticks(), home: 0, prices: BASE, need, seed }
     }
@@ -205,10 +209,14 @@ impl<'a> TraceSlice<'a> {
     /// Builds the case with readings for every pool. `zones` gives each region's grid or country.
     fn with_readings(&self, fleet: Fleet, zones: &[String]) -> Case {
         let mut case = Case::new(fleet, self.rows.len());
-        let (mut readings, mut generated, mut rng) = (Vec::new(), BTreeSet::new(), seeded(self.seed));
-        let (economics, grids) = (case.economics(), &self.traces.grids);
+        let mut readings = Vec::new();
+        let mut generated = BTreeSet::new();
+        let mut rng = seeded(self.seed);
+        let economics = case.economics();
+        let grids = &self.traces.grids;
         for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
-            let (zone, method) = (&zones[pool.region.at()], economics.carbon_method);
+            let zone = &zones[pool.region.at()];
+            let method = economics.carbon_method;
             let exact = grids.iter().find(|g| g.zone == *zone);
             let grid = exact.or_else(|| grids.iter().find(|g| fleets::country(&g.zone).as_str() == zone));
             // Grid files hold average intensities, which must not be used as marginal ones.
@@ -252,7 +260,8 @@ impl<'a> TraceSlice<'a> {
 
     /// A caveat about the effect of `need` on this file, if that is not obvious.
     fn need_caveat(&self) -> Option<String> {
-        let (name, need) = (&self.file.name, self.need);
+        let name = &self.file.name;
+        let need = self.need;
         match self.file.sites.iter().flat_map(|site| &site.1).max() {
             Some(most) if *most < need => Some(format!(
                 "{name}: NO SPOT AT ANY TIME: it has at most {most} instances but {need} are needed, so all ratios look better than they are."
@@ -300,15 +309,19 @@ pub(crate) fn recorded(
         let hint = "declare pools and workloads (docs/concepts/cost.md)";
         return Err(input_error("--fleet", "it has no Economics document, so readings have no effect", hint));
     };
-    let (start, end) = (readings[0].available_at, readings[readings.len() - 1].available_at);
+    let start = readings[0].available_at;
+    let end = readings[readings.len() - 1].available_at;
     let ticks = (end - start).0 / economics.tick.0 + 1;
     if ticks > TICKS_MAX {
-        let (start, end) = (format_millis(start.0), format_millis(end.0));
+        let start = format_millis(start.0);
+        let end = format_millis(end.0);
         let what = format!("the range {start} to {end} has {ticks} ticks, more than {TICKS_MAX}");
         let hint = "replay a shorter period, or lengthen the fleet's tick";
         return Err(input_error(name, what, hint));
     }
-    let (trace, sites, source) = (name.to_owned(), format!("all ({})", economics.pools.len()), "recorded");
+    let trace = name.to_owned();
+    let sites = format!("all ({})", economics.pools.len());
+    let source = "recorded";
     let counts =
         |signal: &FeedValue| matches!(signal, FeedValue::Carbon(_, method) if *method == economics.carbon_method);
     let read = |pool: &&InstancePool| {
@@ -335,7 +348,8 @@ fn fleet_from_readings(observed: &BTreeMap<&RegionName, Vec<FeedValue>>) -> Flee
     let mut fleet = fleets::synthetic(&sites, 0, &MIGRATIONS, Millis(300_000));
     let economics = fleet.economics.get_or_insert_default();
     for (pool, signals) in economics.pools.iter_mut().zip(observed.values()) {
-        let (mut list, mut by_spot) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut by_spot = Vec::new();
         for signal in signals.iter().rev() {
             match *signal {
                 FeedValue::OnDemand(price) if price.0 > 0 => list.push(price),
@@ -344,7 +358,8 @@ fn fleet_from_readings(observed: &BTreeMap<&RegionName, Vec<FeedValue>>) -> Flee
                 FeedValue::OnDemand(_) | FeedValue::Spot(_) | FeedValue::Available(_) => {}
             }
         }
-        let (list, by_spot) = (median(list), median(by_spot));
+        let list = median(list);
+        let by_spot = median(by_spot);
         pool.list_price = list.or(by_spot).unwrap_or(pool.list_price);
         pool.spot_share = by_spot.map_or(Bps::ZERO, |_| Bps::FULL);
     }

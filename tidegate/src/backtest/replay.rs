@@ -98,7 +98,9 @@ pub struct ReplayRunner<'a> {
 impl<'a> ReplayRunner<'a> {
     /// Runs the controller up to just before the case's first tick, without using any of its readings.
     pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, BacktestError> {
-        let (fleet, outcome, tick) = (&case.fleet, policy.evaluate(&case.fleet)?, case.time(1).0);
+        let fleet = &case.fleet;
+        let outcome = policy.evaluate(&case.fleet)?;
+        let tick = case.time(1).0;
         let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| IncomingReport {
             vantage: vantage.name.to_string(),
             incarnation: 1,

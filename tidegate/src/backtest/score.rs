@@ -119,7 +119,8 @@ impl PathScorer<'_> {
     /// Scores a path without its migration costs.
     pub(crate) fn running(&self, path: &[Step]) -> Score {
         let case = self.subject.case;
-        let (end, objective) = (case.time(case.ticks).0, self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE));
+        let end = case.time(case.ticks).0;
+        let objective = self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE);
         let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(objective)).collect();
         let mut score = Score { daily: vec![0.0; end.div_ceil(DAY.0) as usize], ..Score::default() };
         for (step, until) in path.iter().zip(path.iter().skip(1).map(|next| next.at.0).chain([end])) {
@@ -134,12 +135,14 @@ impl PathScorer<'_> {
     }
 
     fn stay(&self, score: &mut Score, weight: Weight, mut from: u64, until: u64) {
-        let (rates, tick) = (&self.rates[weight.region.at()], self.subject.case.time(1).0);
+        let rates = &self.rates[weight.region.at()];
+        let tick = self.subject.case.time(1).0;
         while from < until {
             let at = index(rates, (from / tick) as usize);
             let to =
                 rates.get(at + 1).map_or(until, |next| next.0 as u64 * tick).min(until).min((from / DAY.0 + 1) * DAY.0);
-            let (rate, ticks) = (&rates[at].1, fraction(weight.share) * (to - from) as f64 / tick as f64);
+            let rate = &rates[at].1;
+            let ticks = fraction(weight.share) * (to - from) as f64 / tick as f64;
             // As a difference, so that rounding does not depend on where a stay is cut.
             let upto = |time: u64| rate.cost.share(weight.share).mul_div(time, tick);
             score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
@@ -149,7 +152,9 @@ impl PathScorer<'_> {
     }
 
     fn count_moves_and_violations(&self, score: &mut Score, path: &[Step]) {
-        let (case, fleet, class) = (self.subject.case, &self.subject.case.fleet, self.subject.class());
+        let case = self.subject.case;
+        let fleet = &self.subject.case.fleet;
+        let class = self.subject.class();
         let is_allowed = |w: &Weight, kind| {
             fleet.permits(class, w.region) && self.mask.allows(class, fleet.regions[w.region.at()].jurisdiction, kind)
         };
@@ -164,9 +169,11 @@ impl PathScorer<'_> {
             score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
         }
         let Some((mut was, steps)) = path.split_first() else { return };
-        let (mut moved, mut left) = (None, vec![None; fleet.regions.len()]);
+        let mut moved = None;
+        let mut left = vec![None; fleet.regions.len()];
         for ramp in steps.chunk_by(|_, next| next.continues) {
-            let (first, last) = (&ramp[0], &ramp[ramp.len() - 1]);
+            let first = &ramp[0];
+            let last = &ramp[ramp.len() - 1];
             if was.weights == last.weights {
                 continue;
             }

@@ -217,7 +217,8 @@ impl Study {
 }
 
 fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, BacktestError> {
-    let (own, mut others) = (replay(case, policy)?, Vec::new());
+    let own = replay(case, policy)?;
+    let mut others = Vec::new();
     for opponent in against {
         if let Against::Policy(policy) = opponent {
             others.push((opponent.player().0, replay(case, policy)?));
@@ -259,8 +260,10 @@ struct CaseContext<'a> {
 
 impl CaseContext<'_> {
     fn cell(&self, subject: &MoveUnit) -> Cell {
-        let (case, mask, path, rates) =
-            (subject.case, &self.own.mask, subject.path(self.own), subject.rates(self.market));
+        let case = subject.case;
+        let mask = &self.own.mask;
+        let path = subject.path(self.own);
+        let rates = subject.rates(self.market);
         let scorer = PathScorer { subject, rates: &rates, mask };
         let game = layouts::game(subject, &rates, mask, &path[0].weights);
         let seen = self.known.map(|known| layouts::game(subject, &subject.rates(known), mask, &path[0].weights));
@@ -290,7 +293,8 @@ impl CaseContext<'_> {
     }
 
     fn timeline(&self, subject: &MoveUnit) -> TimelineData {
-        let (case, path) = (subject.case, subject.path(self.own));
+        let case = subject.case;
+        let path = subject.path(self.own);
         let game = layouts::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
         let lane = |at: usize| {
             let prices = &self.market.prices[at];

@@ -39,7 +39,8 @@ impl Spread {
     /// Returns `None` if there are no ratios.
     pub fn of(ratios: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut all: Vec<f64> = ratios.into_iter().collect();
-        let (p95, worst) = (quantile(&mut all, 950)?, quantile(&mut all, 1_000)?);
+        let p95 = quantile(&mut all, 950)?;
+        let worst = quantile(&mut all, 1_000)?;
         Some(Self { cells: all.len(), mean: all.iter().sum::<f64>() / all.len() as f64, p95, worst })
     }
 }
@@ -123,7 +124,8 @@ pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row
 /// How often each day is drawn, by trace, resample and day: the circular block bootstrap of Politis and Romano (1992).
 /// Cells of one trace share their draws, or a thousand cells would count as a thousand independent months.
 fn draws(cells: &[Cell]) -> BTreeMap<&str, Vec<Vec<f64>>> {
-    let (mut lengths, mut rng) = (BTreeMap::<&str, usize>::new(), seeded(0));
+    let mut lengths = BTreeMap::<&str, usize>::new();
+    let mut rng = seeded(0);
     for cell in cells {
         let days = lengths.entry(&cell.origin.trace).or_default();
         *days = (cell.origin.first_day + cell.optimum().daily.len()).max(*days);

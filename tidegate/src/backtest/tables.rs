@@ -54,9 +54,12 @@ impl Study {
         let mut notes = Vec::new();
         if !self.cells.is_empty() {
             let prices = self.distinct(|c| c.origin.prices.split(' ').next().unwrap_or_default());
-            let (traces, carbon) = (self.distinct(|c| c.origin.source), self.distinct(|c| c.origin.carbon));
+            let traces = self.distinct(|c| c.origin.source);
+            let carbon = self.distinct(|c| c.origin.carbon);
             notes.push(format!("Traces: {traces}. Prices: {prices}. Carbon: {carbon}."));
-            let (cases, cells, evaluations) = (self.cases, self.cells.len(), self.policy_evaluations);
+            let cases = self.cases;
+            let cells = self.cells.len();
+            let evaluations = self.policy_evaluations;
             notes.push(format!("Cases: {cases}. Results (one per class and case): {cells}. Rego runs: {evaluations}."));
             notes.push(format!("Residency rules add ${:.2} to the optimum's cost.", self.price_of_compliance));
         }

@@ -34,7 +34,8 @@ pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<
 
 fn print(breakdown: &CostBreakdown) {
     let clients = breakdown.group.as_ref().map_or_else(|| "for all clients".to_owned(), |group| format!("at {group}"));
-    let (rps, hourly) = (breakdown.demand_milli_rps as f64 / 1e3, dollars(breakdown.hourly_micros));
+    let rps = breakdown.demand_milli_rps as f64 / 1e3;
+    let hourly = dollars(breakdown.hourly_micros);
     out!("{} {clients}: {rps} rps, {hourly} an hour", breakdown.class);
     let mut regions: Vec<&RegionCost> = breakdown.regions.iter().collect();
     regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));

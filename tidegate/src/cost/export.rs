@@ -25,7 +25,8 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
     }
     let unwritten = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
     fs::create_dir_all(dir).map_err(unwritten)?;
-    let (spans, mut rows) = (spans(now_ms(), last), [0, 0]);
+    let spans = spans(now_ms(), last);
+    let mut rows = [0, 0];
     for ((what, _, part), rows) in files.iter().zip(&mut rows) {
         let mut file = File::create(part).map_err(unwritten)?;
         for (i, span) in spans.iter().enumerate() {

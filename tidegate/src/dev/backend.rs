@@ -42,7 +42,8 @@ pub(crate) async fn serve(SampleBackend { region, listen }: &SampleBackend) -> R
 
 async fn answer(mut stream: TcpStream, body: String) -> std::io::Result<()> {
     let (reader, mut writer) = stream.split();
-    let (mut reader, mut request) = (BufReader::new(reader).take(HEAD_MAX_BYTES), Vec::new());
+    let mut reader = BufReader::new(reader).take(HEAD_MAX_BYTES);
+    let mut request = Vec::new();
     while !request.ends_with(b"\n\r\n") && !request.ends_with(b"\n\n") {
         if reader.read_until(b'\n', &mut request).await? == 0 {
             return Ok(());

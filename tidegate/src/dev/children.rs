@@ -122,7 +122,8 @@ impl Children {
     pub(super) async fn supervise(&mut self) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::new(format!("cannot supervise a child process: {error}"), "");
         let (status, at, _) = select_all(self.running.iter_mut().map(|child| Box::pin(child.process.wait()))).await;
-        let (status, child) = (status.map_err(failed)?, &mut self.running[at]);
+        let status = status.map_err(failed)?;
+        let child = &mut self.running[at];
         let ProcessLine { role, name, address, log, .. } = &child.line;
         if let (Role::Backend, Some(address)) = (role, address) {
             eprintln!("The backend in {name} has stopped. To bring it back, run:");

@@ -116,7 +116,8 @@ fn listeners(fleet: &Fleet, on_free_ports: bool, ports: &mut Reservations) -> Re
 /// The sample backend for a loopback endpoint at which nothing listens.
 fn backend(fleet: &Fleet, endpoint: &Endpoint, ports: &mut Reservations) -> Option<(SocketAddr, String)> {
     let ip = if endpoint.host == "localhost" { LOCALHOST } else { endpoint.host.parse().ok()? };
-    let (address, service) = (SocketAddr::new(ip, endpoint.port), &fleet.services[endpoint.service.at()]);
+    let address = SocketAddr::new(ip, endpoint.port);
+    let service = &fleet.services[endpoint.service.at()];
     if !ip.is_loopback() {
         return None;
     }

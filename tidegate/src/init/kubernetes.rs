@@ -53,9 +53,11 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
     let surveys = futures::future::try_join_all(contexts.iter().map(|context| survey(context, namespace))).await?;
     let chosen = choose_workload(&surveys, args.workload.as_deref(), prompt)?;
     let Workload { target, check, .. } = &surveys[0].workloads[&chosen];
-    let (mut clusters, mut regions) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
+    let mut regions = Vec::new();
     for (i, survey) in surveys.iter().enumerate() {
-        let (context, workload) = (survey.context, &survey.workloads[&chosen]);
+        let context = survey.context;
+        let workload = &survey.workloads[&chosen];
         if workload.target != *target || workload.check != *check {
             let what = format!("{chosen} has another Service, port or probe in `{context}` than in `{}`", contexts[0]);
             eprintln!("warning: {what}; the fleet follows the latter");
@@ -67,7 +69,8 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
         if !regions.contains(&region) {
             regions.push(region.clone());
         }
-        let (name, pods_max) = (cluster_name(context, &clusters), pods_max(&survey.nodes));
+        let name = cluster_name(context, &clusters);
+        let pods_max = pods_max(&survey.nodes);
         clusters.push(Cluster { name, region, pods_max, has_load_balancer: workload.has_load_balancer });
     }
     if let Target { service, port: Some(port), .. } = target {
@@ -93,7 +96,8 @@ async fn survey<'a>(context: &'a str, namespace: Option<&str>) -> Result<Survey<
     let config = kube::Config::from_kubeconfig(&options).await;
     let config = config.map_err(|e| failed(e.to_string(), "check KUBECONFIG and `kubectl config get-contexts`"))?;
     let read = async {
-        let (client, all) = (kube::Client::try_from(config)?, ListParams::default());
+        let client = kube::Client::try_from(config)?;
+        let all = ListParams::default();
         let (deployments, services): (Api<Deployment>, Api<Service>) = match namespace {
             Some(name) => (Api::namespaced(client.clone(), name), Api::namespaced(client.clone(), name)),
             None => (Api::all(client.clone()), Api::all(client.clone())),
@@ -137,9 +141,11 @@ fn choose_workload(surveys: &[Survey<'_>], given: Option<&str>, prompt: &mut Pro
 
 /// Pairs a Deployment with the Service that selects its pods, preferring a load balancer, then the same name.
 fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
-    let (name, namespace) = (deployment.name_any(), deployment.namespace()?);
+    let name = deployment.name_any();
+    let namespace = deployment.namespace()?;
     let template = &deployment.spec.as_ref()?.template;
-    let (labels, containers) = (template.metadata.as_ref()?.labels.as_ref()?, &template.spec.as_ref()?.containers);
+    let labels = template.metadata.as_ref()?.labels.as_ref()?;
+    let containers = &template.spec.as_ref()?.containers;
     let in_namespace = services.iter().filter(|service| service.metadata.namespace.as_ref() == Some(&namespace));
     let candidates = in_namespace.filter_map(|service| {
         let spec = service.spec.as_ref()?;
@@ -173,7 +179,8 @@ fn check(container: &Container, served: &ServicePort) -> Option<HealthCheck> {
             ports.find(|port| port.name.as_ref() == Some(name)).map(|port| port.container_port)
         }
     };
-    let (probe, target) = (container.readiness_probe.as_ref()?, served.target_port.as_ref().and_then(number)?);
+    let probe = container.readiness_probe.as_ref()?;
+    let target = served.target_port.as_ref().and_then(number)?;
     if let Some(http) = probe.http_get.as_ref().filter(|http| number(&http.port) == Some(target)) {
         let path = format!("/{}", http.path.as_deref().unwrap_or_default().trim_start_matches('/'));
         return Some(HealthCheck::Http { path, tls: http.scheme.as_deref() == Some("HTTPS") });

@@ -68,7 +68,8 @@ impl Draft {
             "  regions: # the cheapest healthy region is filled first; capacities and costs are examples".into(),
         ];
         lines.extend(self.regions.iter().zip(2..).map(|(Region { name, country }, tenths)| {
-            let (country, cost) = (scalar(country), format!("${}.{}0", tenths / 10, tenths % 10));
+            let country = scalar(country);
+            let cost = format!("${}.{}0", tenths / 10, tenths % 10);
             format!("    {name}: {{ jurisdiction: {country}, area: main, capacity: 1000 rps, costPerMillion: {cost} }}")
         }));
         lines.push("  vantages: # one health-prober each; they vote on which regions are down".into());
@@ -119,7 +120,8 @@ impl HealthCheck {
 
 impl Cluster {
     fn render(&self) -> String {
-        let (Self { region, pods_max, .. }, name) = (self, scalar(&self.name));
+        let Self { region, pods_max, .. } = self;
+        let name = scalar(&self.name);
         let reach = if self.has_load_balancer { "gateway" } else { "pods" };
         format!("    {name}: {{ region: {region}, podsMax: {pods_max}, reach: {reach} }}")
     }

@@ -69,7 +69,8 @@ pub(super) async fn watch(
 
 impl Watcher {
     fn request(&self, for_ms: u64, dry_run: bool) -> NoticeRequest {
-        let (endpoint, reason) = (self.report.borrow().endpoint.clone(), METADATA_NOTICE_REASON.to_owned());
+        let endpoint = self.report.borrow().endpoint.clone();
+        let reason = METADATA_NOTICE_REASON.to_owned();
         NoticeRequest { endpoint, for_ms, reason, dry_run }
     }
 
@@ -99,7 +100,9 @@ impl Watcher {
 
     /// Follows the poller until it stops.
     async fn poll(&self, feeds: &Feeds, mut batches: Receiver<ReadingBatch>) {
-        let (mut last, mut received, mut has_notice) = (String::new(), 0, false);
+        let mut last = String::new();
+        let mut received = 0;
+        let mut has_notice = false;
         loop {
             match timeout(STATUS_INTERVAL, batches.recv()).await {
                 Ok(Some(batch)) => {
@@ -136,7 +139,8 @@ impl Watcher {
 
     /// Relays notices to one server independently, so that a hung server does not delay the others.
     async fn relay_notices(&self, server: &Server<'_>) {
-        let (mut until, mut last) = (self.until.subscribe(), String::new());
+        let mut until = self.until.subscribe();
+        let mut last = String::new();
         while until.wait_for(|until| *until > Instant::now() + RESEND_INTERVAL).await.is_ok() {
             if let Some(request) = self.notice() {
                 let answer = server.send(&request).await;
@@ -150,7 +154,8 @@ impl Watcher {
 
     /// Reports to one server at every change, and periodically so that silence is detected.
     async fn relay_reports(&self, server: &Server<'_>) {
-        let (mut reports, mut last) = (self.report.subscribe(), String::new());
+        let mut reports = self.report.subscribe();
+        let mut last = String::new();
         loop {
             let report = reports.borrow_and_update().clone();
             let answer = server.post("/v1/notices/watchers", &report).await;

@@ -93,7 +93,8 @@ pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, F
     if let Some(twice) = args.primary.iter().find(|url| args.standby.contains(url)) {
         return Err(Failure::usage(format!("{twice} is listed for both clusters"), "check --primary and --standby"));
     }
-    let (primary, standby) = (cluster(global, args, &args.primary)?, cluster(global, args, &args.standby)?);
+    let primary = cluster(global, args, &args.primary)?;
+    let standby = cluster(global, args, &args.standby)?;
     let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
     let output = PromotionOutput { api_version: tidegate_api::VERSION, dry_run: args.dry_run, promotion };
     show(global.output, &output, |output| print_each("", describe(output)))
@@ -102,10 +103,12 @@ pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, F
 /// The regions that both the class's permitted set and the policy allow.
 fn permitted(args: &Promote) -> Result<BTreeSet<String>, Failure> {
     let loaded = load(&args.config)?;
-    let (fleet, mask) = (&loaded.fleet, bundle(&loaded)?.mask(&loaded.fleet, None).mask);
+    let fleet = &loaded.fleet;
+    let mask = bundle(&loaded)?.mask(&loaded.fleet, None).mask;
     let names: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
     let class = names.iter().position(|name| *name == args.class).map(ClassIx::from).ok_or_else(|| {
-        let (dir, class) = (args.config.display(), &args.class);
+        let dir = args.config.display();
+        let class = &args.class;
         Failure::usage(format!("--class: {dir} has no class `{class}`"), format!("use one of {}", names.join(", ")))
     })?;
     let allowed = fleet.regions.iter().enumerate().filter(|(at, region)| {

@@ -92,11 +92,13 @@ type Line = (&'static str, Vec<(&'static str, String)>, String);
 
 /// Alerts for providers that are down, and for down regions whose provider is not.
 fn down_locations(model: &Model) -> Vec<Line> {
-    let (fleet, findings) = (&model.fleet, model.findings());
+    let fleet = &model.fleet;
+    let findings = model.findings();
     let down = || model.verdicts.iter().filter(|v| v.health == Health::Down);
     let gone = |provider| down().any(|v| v.subject == Subject::Provider(provider));
     let lines = down().filter_map(|verdict| {
-        let (name, evidence) = (fleet.subject_name(verdict.subject), verdict.evidence(fleet, &findings));
+        let name = fleet.subject_name(verdict.subject);
+        let evidence = verdict.evidence(fleet, &findings);
         let message = format!("{name} is down: {evidence}");
         match verdict.subject {
             Subject::Provider(_) => Some(("TidegateProviderDown", vec![("provider", name)], message)),
@@ -112,7 +114,8 @@ fn down_locations(model: &Model) -> Vec<Line> {
 
 /// Alerts for failing paths. A region that no prober reaches gets a second one, which pages.
 fn failing_paths(model: &Model) -> Vec<Line> {
-    let (fleet, lost) = (&model.fleet, crate::outages::unreachable_regions(model));
+    let fleet = &model.fleet;
+    let lost = crate::outages::unreachable_regions(model);
     let mut lines = Vec::new();
     for same in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
         let from = match same[0].from {

@@ -136,8 +136,8 @@ impl Paging {
     /// Renders the delivery metric in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
-        let (name, failing) =
-            ("tidegate_alertmanagers_failing", self.statuses().iter().filter(|p| p.error.is_some()).count());
+        let name = "tidegate_alertmanagers_failing";
+        let failing = self.statuses().iter().filter(|p| p.error.is_some()).count();
         format!(
             "# HELP {name} Alertmanagers that are not accepting this server's alerts.\n# TYPE {name} gauge\n{name} {failing}\n"
         )
@@ -178,7 +178,8 @@ impl Paging {
         let target = &self.targets[at];
         let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
         let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
-        let (mut delays, mut client) = (backoff.build(), None);
+        let mut delays = backoff.build();
+        let mut client = None;
         loop {
             let body = alerts.borrow_and_update().clone();
             let result = self.post(&target.address, &mut client, &body).await;
@@ -218,7 +219,8 @@ impl Paging {
     }
 
     fn record_result(&self, target: &AlertmanagerTarget, result: Result<()>) {
-        let (address, now) = (&target.address, (self.clock)().mono);
+        let address = &target.address;
+        let now = (self.clock)().mono;
         let mut failure = lock(&target.error);
         match result {
             Ok(()) => {

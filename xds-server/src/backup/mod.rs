@@ -153,7 +153,8 @@ impl Write for Pipe {
 
 /// Splits keys into batches that each fit one transaction.
 fn batches(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
-    let (mut batches, mut bytes) = (vec![Vec::new()], 0);
+    let mut batches = vec![Vec::new()];
+    let mut bytes = 0;
     for (key, value) in keys {
         let size = key.len() + value.len();
         if bytes + size > TXN_MAX || batches.last().is_some_and(|p| p.len() == OPS_MAX) {
@@ -293,7 +294,8 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
         generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} is now generation {is}"));
     let alarm =
         format!("the store was restored from a backup; {outcome}; what was decided after the backup is not on record");
-    let (subject, kind) = (Principal("server".to_owned()), EventKind::AlarmRaised { alarm });
+    let subject = Principal("server".to_owned());
+    let kind = EventKind::AlarmRaised { alarm };
     let event = Event { subject, reason: String::new(), kind, decision: None };
     let entry = Entry::following(&history::end(store)?, now, EntryBody::Event(event));
     puts.insert(keys::journal(entry.sequence), encode_entry(&entry));

@@ -36,7 +36,9 @@ impl Edges {
 
 /// Never returns.
 pub(super) async fn watch(app: Arc<App>) {
-    let (started, mut edges, mut sent) = (clock::mono(), Edges::default(), None);
+    let started = clock::mono();
+    let mut edges = Edges::default();
+    let mut sent = None;
     let mut has_served = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL + crate::observations::progress_interval(&app)).await;
@@ -48,7 +50,8 @@ pub(super) async fn watch(app: Arc<App>) {
         let nodes = app.peers.nodes().into_iter().map(|(_, node)| {
             (node.node.id.clone(), node.types.iter().map(|t| t.synced_tag.unwrap_or(0)).min().unwrap_or(0))
         });
-        let (missing, connected) = (edges.missing(nodes.collect(), model.generation, now), app.peers.connected());
+        let missing = edges.missing(nodes.collect(), model.generation, now);
+        let connected = app.peers.connected();
         // If none has connected, they may all be backing off after an outage of this server.
         let expects_edges = has_served && edges.0.is_empty() && !model.fleet.groups.is_empty();
         let is_complete = now.since(started) >= if expects_edges { RECONNECT_TIME } else { CONNECT_TIME }

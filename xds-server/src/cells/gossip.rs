@@ -93,7 +93,8 @@ async fn receive(app: &App, CellExchange { state, ages_ms, .. }: CellExchange) -
 
 /// Keeps one link to every server of every other cell. Never returns.
 pub(super) async fn run(app: Arc<App>) {
-    let (mut links, mut tasks) = (BTreeMap::<String, AbortHandle>::new(), JoinSet::new());
+    let mut links = BTreeMap::<String, AbortHandle>::new();
+    let mut tasks = JoinSet::new();
     loop {
         let urls: BTreeSet<String> = app.model.load().as_deref().map_or_else(BTreeSet::new, |model| {
             let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
@@ -116,7 +117,8 @@ struct Connection {
 }
 
 async fn link(app: Arc<App>, url: String) {
-    let (mut connection, mut changes) = (None, app.cells.outgoing.0.subscribe());
+    let mut connection = None;
+    let mut changes = app.cells.outgoing.0.subscribe();
     loop {
         changes.mark_unchanged();
         let result = timeout(TIMEOUT, exchange(&app, &url, connection.take())).await;

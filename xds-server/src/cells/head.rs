@@ -23,12 +23,14 @@ pub(crate) fn commit(app: &App, HeadProposal { number, state, agreeing, change, 
 
 /// Passes each new head to the controller, with its configuration.
 pub(super) async fn follow(app: Arc<App>) -> Result<()> {
-    let (mut answered, mut offered) = (None, None);
+    let mut answered = None;
+    let mut offered = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(model) = app.model.load_full() else { continue };
         let Some(cell) = model.cell.clone() else { continue };
-        let (shared, polling) = (Arc::clone(&app), cell.clone());
+        let shared = Arc::clone(&app);
+        let polling = cell.clone();
         let polled = tokio::task::spawn_blocking(move || poll(&shared, &model, &polling)).await?;
         let answers =
             !matches!(polled, Err(GlobalError::Store(_) | GlobalError::UnknownOutcome(_) | GlobalError::Empty));
@@ -49,7 +51,9 @@ pub(super) async fn follow(app: Arc<App>) -> Result<()> {
             }
             Ok(_) | Err(_) => continue,
         };
-        let (shared, wanted, attempt) = (Arc::clone(&app), head.clone(), (head.sequence, cell.state.phase));
+        let shared = Arc::clone(&app);
+        let wanted = head.clone();
+        let attempt = (head.sequence, cell.state.phase);
         match tokio::task::spawn_blocking(move || configuration(&shared, &cell, &wanted)).await? {
             Ok(candidate) => {
                 if let Some(candidate) = &candidate {

@@ -41,8 +41,8 @@ pub(crate) fn all(app: &App, model: &Model) -> Vec<(ProblemKind, String)> {
     let mut problems = Vec::from_iter(unusable);
     problems.extend(not_active(&snapshot).map(|why| (ProblemKind::NotActive, why)));
     for (name, _) in state.others().filter(|(name, _)| snapshot.silence(name) >= CELL_REACHABLE_WITHIN) {
-        let (errors, urls) =
-            (lock(&app.cells.link_errors), model.fleet.cell(name).into_iter().flat_map(|cell| &cell.servers));
+        let errors = lock(&app.cells.link_errors);
+        let urls = model.fleet.cell(name).into_iter().flat_map(|cell| &cell.servers);
         let cause = urls.filter_map(|url| Some(format!(" ({url}: {})", errors.get(url)?))).next().unwrap_or_default();
         problems.push((ProblemKind::Silent, format!("cell {name} is silent{cause}")));
     }

@@ -48,7 +48,8 @@ impl<'a> Snapshot<'a> {
         let missing = confirmed.iter().filter_map(|cell| Some((cell, self.state.report_of(cell)?)));
         let missing =
             missing.flat_map(|(cell, r)| r.confirmed.missing_edges.iter().map(move |edge| format!("{cell}/{edge}")));
-        let (done, all) = (confirmed.len(), confirmed.len() + waiting_for.len());
+        let done = confirmed.len();
+        let all = confirmed.len() + waiting_for.len();
         let waits: Vec<String> = waiting_for.iter().map(|name| self.waiting_for(name)).collect();
         let summary = match (enforced, all) {
             (true, 1) => "enforced in the only running cell".to_owned(),
@@ -83,9 +84,11 @@ impl<'a> Snapshot<'a> {
     }
 
     pub(super) fn quotas(&self) -> Vec<api::QuotaLine> {
-        let (fleet, mut lines) = (&self.model.fleet, Vec::new());
+        let fleet = &self.model.fleet;
+        let mut lines = Vec::new();
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
-            let (name, limit) = (region_resource(fleet, region), safe_limit(fleet, region));
+            let name = region_resource(fleet, region);
+            let limit = safe_limit(fleet, region);
             let (Some(ledger), Some(owner)) = (self.state.ledger(&name, &name), fleet.owner_of(region)) else {
                 continue;
             };
@@ -108,8 +111,10 @@ impl<'a> Snapshot<'a> {
     }
 
     fn line(&self, cell: &Cell) -> api::CellLine {
-        let (name, state) = (cell.name.as_str(), self.state);
-        let (report, is_here) = (state.report_of(name), name == state.name);
+        let name = cell.name.as_str();
+        let state = self.state;
+        let report = state.report_of(name);
+        let is_here = name == state.name;
         let is_member = is_here || state.others().any(|(other, _)| other == name);
         let status = match report {
             _ if is_here && state.phase == Phase::Undeclared => "removed",
@@ -148,7 +153,8 @@ impl<'a> Snapshot<'a> {
 }
 
 pub(crate) fn cells(app: &App, model: &Model) -> api::Cells {
-    let (api_version, revision) = (api::VERSION.to_owned(), model.fleet.revision.to_string());
+    let api_version = api::VERSION.to_owned();
+    let revision = model.fleet.revision.to_string();
     let Some(snapshot) = Snapshot::of(model) else {
         return api::Cells { api_version, revision, ..api::Cells::default() };
     };

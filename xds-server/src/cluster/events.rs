@@ -32,7 +32,8 @@ impl Events {
     /// Logs an event and broadcasts it. On a follower, only journaled events are broadcast.
     pub fn emit(&self, event: EventNotification, is_leader: bool) {
         let line = line(event);
-        let (decision, by) = (line.decision.unwrap_or(0), line.by.as_deref().unwrap_or(""));
+        let decision = line.decision.unwrap_or(0);
+        let by = line.by.as_deref().unwrap_or("");
         tracing::info!(target: "tidegate::event", kind = line.kind, decision, by, about = line.about, "{}", line.text);
         if line.sequence > 0 || is_leader {
             self.push(&mut lock(&self.recent), line);

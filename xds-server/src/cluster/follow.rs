@@ -75,7 +75,8 @@ impl Peers {
 }
 
 fn candidate(server: &impl ServerContext, head: &HeadSnapshot) -> Result<Candidate> {
-    let (peers, root) = (server.peers(), head.documents()?);
+    let peers = server.peers();
+    let root = head.documents()?;
     let cached = lock(&peers.followed.candidate).clone();
     if let Some((cached_root, candidate)) = cached
         && (cached_root == root || root.is_none())
@@ -221,8 +222,10 @@ fn store_state(error: &anyhow::Error) -> StoreState {
 /// Forwards other servers' writes to the main loop until it exits.
 pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>) {
     let mut heads = HeadPoller::default();
-    let (mut leader, mut plan) = (None, None);
-    let (mut store, mut reload) = (StoreState::Healthy, true);
+    let mut leader = None;
+    let mut plan = None;
+    let mut store = StoreState::Healthy;
+    let mut reload = true;
     loop {
         let reloading = take(&mut reload);
         let context = Arc::clone(&server);

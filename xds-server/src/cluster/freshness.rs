@@ -12,13 +12,15 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Never returns. One check serves all waiting streams.
 pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
-    let (engine, mut settled) = (&server.peers().engine, true);
+    let engine = &server.peers().engine;
+    let mut settled = true;
     loop {
         if settled {
             engine.freshness_requested().await;
         }
         // Capture the streams before the read, which proves nothing about streams that open later.
-        let (streams, context) = (engine.streams(), Arc::clone(&server));
+        let streams = engine.streams();
+        let context = Arc::clone(&server);
         let tag = tokio::task::spawn_blocking(move || newest(&*context)).await.ok().flatten();
         settled = tag.map(|tag| engine.confirm_freshness(FreshnessBound { streams, tag })).is_some();
         tokio::time::sleep(PAUSE).await;

@@ -10,7 +10,8 @@ use tidegate_proto::v1::{ServerRow, UpdatesReply};
 /// future timestamps and can be rendered.
 pub fn news(data: &[u8]) -> bool {
     let Ok(response) = UpdatesReply::decode(data) else { return false };
-    let (name, now) = (response.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });
+    let name = response.name.clone();
+    let now = Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) };
     let mut others = PeerTable::default();
     others.update_members(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);
     let Ok(update) = others.apply_response(&name, response, 7, (now, now)) else { return false };

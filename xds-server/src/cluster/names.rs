@@ -104,7 +104,8 @@ pub struct HostResolver {
 impl HostResolver {
     #[must_use]
     pub fn new(store: Arc<dyn Store>, clock: fn() -> Now) -> Self {
-        let (cache, slots) = (watch::Sender::new(HostCache::default()), Semaphore::new(MAX_CONCURRENT_LOOKUPS));
+        let cache = watch::Sender::new(HostCache::default());
+        let slots = Semaphore::new(MAX_CONCURRENT_LOOKUPS);
         Self { store, clock, cache, slots, stored: Mutex::default() }
     }
 
@@ -135,7 +136,8 @@ impl HostResolver {
     /// Resolves `hosts` (lowercase names with ports), waiting at most two seconds. Later results are cached when they
     /// arrive.
     pub async fn look_up(self: &Arc<Self>, hosts: &BTreeMap<String, u16>) {
-        let (now, mut due) = ((self.clock)().mono, Vec::new());
+        let now = (self.clock)().mono;
+        let mut due = Vec::new();
         self.cache.send_modify(|cache| due = cache.start_lookups(hosts, now));
         for (host, port) in due {
             let this = Arc::clone(self);
@@ -170,7 +172,8 @@ impl HostResolver {
         if known == stored.addresses && (term == stored.term || known.is_empty()) {
             return;
         }
-        let (store, found) = (Arc::clone(&self.store), known.clone());
+        let store = Arc::clone(&self.store);
+        let found = known.clone();
         // A single server needs no term check.
         let checked_term = store.is_shared().then_some(term);
         let written = tokio::task::spawn_blocking(move || persist::save_resolved(&*store, &found, checked_term)).await;
@@ -187,7 +190,8 @@ impl HostResolver {
 /// Calls the system resolver. The call cannot be cancelled, so it gets its own thread instead of the blocking pool that
 /// the store uses.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<IpAddr>> {
-    let (name, (sender, receiver)) = (host.to_owned(), oneshot::channel());
+    let name = host.to_owned();
+    let (sender, receiver) = oneshot::channel();
     let lookup = move || {
         let found = (name.as_str(), port).to_socket_addrs();
         let found = found.map(|all| all.map(|address| address.ip()).collect::<BTreeSet<IpAddr>>());

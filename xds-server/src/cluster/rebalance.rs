@@ -30,7 +30,8 @@ pub(crate) struct EdgeRebalancer {
 /// Returns how far `own` exceeds the mean of all servers, and whether the excess is over a fifth of the mean. The mean
 /// is rounded up, so one extra edge is never too many.
 fn above(own: usize, others: &[usize]) -> (usize, bool) {
-    let (all, servers) = (own + others.iter().sum::<usize>(), others.len() + 1);
+    let all = own + others.iter().sum::<usize>();
+    let servers = others.len() + 1;
     (own.saturating_sub(all.div_ceil(servers)), own * servers * 5 > all * 6)
 }
 

@@ -148,7 +148,8 @@ impl Peers {
     /// Records a load report from one of this server's edges.
     pub fn record_load(&self, load: &LoadEvent) {
         if self.store.is_shared() {
-            let (load, now) = (load.clone(), (self.clock)().mono);
+            let load = load.clone();
+            let now = (self.clock)().mono;
             lock(&self.updates).1.load(load, now);
         }
     }
@@ -238,7 +239,8 @@ impl Peers {
             return;
         }
         if served.lag_persists {
-            let (newest, edges) = (served.tag, self.engine.connected());
+            let newest = served.tag;
+            let edges = self.engine.connected();
             tracing::warn!(own, newest, edges, "this server is behind another one: redirecting clients");
         } else {
             tracing::info!(own, "this server has caught up: accepting edges again");
@@ -255,7 +257,8 @@ impl Peers {
     /// Sheds edges if this server has more than its share.
     fn rebalance(&self) {
         let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
-        let (own, others) = (self.engine.connected(), lock(&self.others).shares(generation, now));
+        let own = self.engine.connected();
+        let others = lock(&self.others).shares(generation, now);
         let mut chosen = false;
         let streams = || {
             chosen = true;
@@ -296,7 +299,8 @@ impl Peers {
     /// This server, other live servers, and probers with a recent handshake.
     #[must_use]
     pub fn components(&self) -> Vec<ComponentInfo> {
-        let (now, version) = ((self.clock)().mono, env!("CARGO_PKG_VERSION").to_owned());
+        let now = (self.clock)().mono;
+        let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = ComponentInfo { name: self.me.name.clone(), version, ahead: Some((0, 0)) };
         let others = lock(&self.others).lines(now).into_iter().filter(|line| line.state != "silent");
         let servers = std::iter::once(own).chain(others.map(|line| ComponentInfo::from(&line)));
@@ -317,7 +321,9 @@ impl Peers {
             return Ok(None);
         }
         let LocalServer { name, api, grpc, .. } = self.me.clone();
-        let (own, version, wall_ms) = (key(&name), env!("CARGO_PKG_VERSION").to_owned(), (self.clock)().wall.0);
+        let own = key(&name);
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let wall_ms = (self.clock)().wall.0;
         let (_, rows) = self.store.range(keys::SERVERS)?;
         let read = |(key, row): (String, Row)| Some((key, row.modified, ServerRow::decode(row.value.as_slice()).ok()?));
         let (own_row, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
@@ -333,7 +339,8 @@ impl Peers {
         let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
         let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
-            let (key, condition) = (key(&name), Condition::Modified(written));
+            let key = key(&name);
+            let condition = Condition::Modified(written);
             self.store.txn(Txn::of(vec![Op::delete(key.clone())]).when(key, condition))?;
         }
         Ok(None)
@@ -358,7 +365,8 @@ impl Peers {
         inputs: mpsc::Sender<Input>,
     ) -> Result<()> {
         let mut pollers: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
-        let (mut tasks, mut ticks) = (JoinSet::new(), interval(MEMBERSHIP_INTERVAL));
+        let mut tasks = JoinSet::new();
+        let mut ticks = interval(MEMBERSHIP_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -378,7 +386,8 @@ impl Peers {
             pollers.extract_if(.., |server, _| !live.contains(server)).for_each(|(_, task)| task.abort());
             for server in live {
                 pollers.entry(server).or_insert_with_key(|(name, address)| {
-                    let (name, address) = (name.clone(), address.clone());
+                    let name = name.clone();
+                    let address = address.clone();
                     tasks.spawn(Arc::clone(&self).poll_peer(name, address, loads.clone(), inputs.clone()))
                 });
             }
@@ -402,7 +411,8 @@ impl Peers {
             Ok(endpoint) => endpoint,
             Err(error) => return mark_unreachable(error.to_string()),
         };
-        let (mut client, mut ticks) = (None, interval(POLL_INTERVAL));
+        let mut client = None;
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -447,7 +457,8 @@ impl Peers {
                 ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };
-        let (request, sent_at) = (lock(&self.others).next_request(name), (self.clock)());
+        let request = lock(&self.others).next_request(name);
+        let sent_at = (self.clock)();
         let response = connected.news(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);

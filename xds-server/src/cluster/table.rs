@@ -78,7 +78,8 @@ impl PeerState {
                 let known = held.and_then(|(_, h)| h.types.iter().find(|h| h.kind == t.kind)).and_then(|h| h.nacked);
                 let new = t.nacked.filter(|generation| known != Some(*generation));
                 let Some((generation, kind)) = new.zip(TypeUrl::ALL.get(t.kind as usize)) else { continue };
-                let (node, resource_type) = (edge.node.clone(), kind.short().to_owned());
+                let node = edge.node.clone();
+                let resource_type = kind.short().to_owned();
                 nacks.push(Input::Nacked { node, resource_type, generation, message: t.message.clone() });
             }
             self.edges.insert(edge.stream, (now, edge));
@@ -130,7 +131,8 @@ impl PeerTable {
     ) -> anyhow::Result<PeerUpdate> {
         let Some(other) = self.0.get_mut(name) else { return Ok(PeerUpdate::default()) };
         if response.name != name {
-            let (found, at) = (&response.name, &other.row.grpc);
+            let found = &response.name;
+            let at = &other.row.grpc;
             bail!("{at} leads to {found}: start {name} with an --xds-url that other servers can reach");
         }
         let loads = wire::loads(&response)?;
@@ -144,7 +146,8 @@ impl PeerTable {
             let at = Mono(answered.0.saturating_sub(age.0.saturating_mul(1_000_000)));
             Input::RemoteLoad { server: Arc::clone(&other.process_id), at, load }
         }));
-        let (then, half) = (sent_at.wall + Millis(round_trip / 2), round_trip / 2 + 1);
+        let then = sent_at.wall + Millis(round_trip / 2);
+        let half = round_trip / 2 + 1;
         other.ahead = Some((response.wall_ms.saturating_sub(then.0), half));
         (other.process, other.last, other.generation) = (response.process, response.last, response.generation);
         if response.generation == generation || other.last_seen.is_none() {

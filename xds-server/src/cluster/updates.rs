@@ -74,7 +74,8 @@ impl UpdateLog {
         let mut gone: BTreeSet<u64> = self.numbers.keys().copied().collect();
         for node in nodes.iter().filter(|n| n.connected) {
             gone.remove(&node.stream);
-            let (edge, before) = (wire::edge(node), self.numbers.get(&node.stream).copied().unwrap_or(0));
+            let edge = wire::edge(node);
+            let before = self.numbers.get(&node.stream).copied().unwrap_or(0);
             if self.edges.get(&before).is_some_and(|(_, held)| wire::same(held, &edge)) {
                 continue;
             }
@@ -108,7 +109,8 @@ impl UpdateLog {
             ..UpdatesReply::default()
         };
         let first = self.entries.partition_point(|(number, ..)| *number <= after);
-        let (mut names, mut bytes) = (NameTable::default(), 0);
+        let mut names = NameTable::default();
+        let mut bytes = 0;
         let revision = self.revision();
         for (number, at, entry) in self.entries.range(first..) {
             if bytes >= LOADS_BYTES {

@@ -168,7 +168,8 @@ fn rows<const N: usize>(numbers: &[u64]) -> anyhow::Result<&[[u64; N]]> {
 }
 
 fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyhow::Result<LoadEvent> {
-    let (edge, stream) = (name(names, source.edge.into())?, source.stream);
+    let edge = name(names, source.edge.into())?;
+    let stream = source.stream;
     match LoadEventKind::try_from(source.kind) {
         Ok(LoadEventKind::Opened) => return Ok(LoadEvent::Opened { edge, stream }),
         Ok(LoadEventKind::Gone) => return Ok(LoadEvent::Gone { edge, stream }),
@@ -177,11 +178,13 @@ fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyho
     }
     let class = |c: &PeerClassLoad| {
         let region = |(at, &[region, issued, errors, open, timed, took]): (usize, &[u64; 6])| {
-            let (region, successful) = (name(names, region)?, c.successful.get(at).copied());
+            let region = name(names, region)?;
+            let successful = c.successful.get(at).copied();
             Ok(RegionLoad { region, issued, errors, open, timed, took: Millis(took), successful })
         };
         let regions = rows(&c.regions)?.iter().enumerate().map(region).collect::<anyhow::Result<_>>()?;
-        let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
+        let class = name(names, c.class.into())?;
+        let interval = Millis(c.interval_ms);
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
     let endpoint = |&[index, issued, errors, timed, took]: &[u64; 5]| {
@@ -190,6 +193,7 @@ fn decode_load(source: &PeerLoad, names: &[String], revision: Revision) -> anyho
     };
     let classes = source.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
     let endpoints = rows(&source.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;
-    let (group, endpoints) = (name(names, source.group.into())?, EndpointLoads { revision, rows: endpoints });
+    let group = name(names, source.group.into())?;
+    let endpoints = EndpointLoads { revision, rows: endpoints };
     Ok(LoadEvent::Reported { edge, group, stream, classes, endpoints })
 }

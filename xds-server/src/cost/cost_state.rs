@@ -10,7 +10,8 @@ use tidegate_store::record::{SavedCostState, decode_cost_state, encode_cost_stat
 const FILE: &str = "books";
 
 pub(crate) fn write(dir: &Path, saved: &SavedCostState) -> Result<()> {
-    let (bytes, new) = (encode_cost_state(saved), dir.join("books.new"));
+    let bytes = encode_cost_state(saved);
+    let new = dir.join("books.new");
     let replace = || {
         fs::create_dir_all(dir)?;
         let mut file = File::create(&new)?;

@@ -21,7 +21,8 @@ pub(crate) struct Span {
 impl Market {
     /// Exports `costs` or `readings`, as named by `what`.
     pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
-        let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
+        let from = Wall(span.from);
+        let to = span.to.map_or((self.now)().wall, Wall);
         if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {
             let why = "`to` is not within a day after `from`";
             return Err(ApiError::new(Code::BadRequest, why, "request one day at a time").into());
@@ -31,7 +32,8 @@ impl Market {
         let history = self.history.get().ok_or_else(none)?;
         let _permit = self.exporting.acquire().await;
         self.flush().await;
-        let (this, mut csv) = (Arc::clone(self), Vec::new());
+        let this = Arc::clone(self);
+        let mut csv = Vec::new();
         let written = match what {
             "costs" => {
                 let mut records = history.costs(from, to).await.map_err(failed)?;

@@ -18,7 +18,8 @@ impl Market {
     /// `GET /v1/cost/feeds`.
     #[must_use]
     pub(crate) fn feeds(&self, model: &Model) -> CostFeeds {
-        let (now, economy) = ((self.now)().wall, &model.economy);
+        let now = (self.now)().wall;
+        let economy = &model.economy;
         let feed = |feed: FeedStatus| FeedLine {
             name: feed.name,
             kind: feed.kind.as_str().to_owned(),
@@ -93,8 +94,8 @@ impl Market {
             parts.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
         }
         let decisions = &model.economy.evaluation.decisions;
-        let (moving, refused) =
-            (decisions.iter().filter(|r| r.stay.is_none()).count(), decisions.iter().filter(|r| is_blocked(r)).count());
+        let moving = decisions.iter().filter(|r| r.stay.is_none()).count();
+        let refused = decisions.iter().filter(|r| is_blocked(r)).count();
         parts.push(format!("{} evaluated: {moving} moving, {refused} blocked", counted(decisions.len(), "split")));
         Some(parts.join(" · "))
     }

@@ -96,7 +96,8 @@ impl Meter {
     pub(crate) fn partial_hour(&self, end: Wall) -> Vec<CostRecord> {
         let start = self.start.unwrap_or(end).min(end);
         let records = self.sums.iter().map(|((service, class, region, term), cost)| {
-            let (service, class) = (service.to_string(), class.to_string());
+            let service = service.to_string();
+            let class = class.to_string();
             CostRecord { start, end, service, class, region: region.clone(), term: *term, cost: *cost }
         });
         records.collect()

@@ -32,7 +32,8 @@ impl Market {
     }
 
     fn render(&self, model: &Model) -> Result<String> {
-        let (page, all) = (Page(Registry::new_custom(Some("tidegate_cost".to_owned()), None)?), self.feeds(model));
+        let page = Page(Registry::new_custom(Some("tidegate_cost".to_owned()), None)?);
+        let all = self.feeds(model);
         let count = |name, help, count: usize| page.gauge(name, help).map(|gauge| gauge.set(count as f64));
         let failing = all.feeds.iter().filter(|f| !f.failing.is_empty()).count();
         count("feeds_failing", "Feeds whose last poll of a subject failed.", failing)?;
@@ -40,7 +41,8 @@ impl Market {
         count("pools_stale", "Pools with a figure that is too old or missing.", stale)?;
         let over_budget = month(model).iter().filter(|s| s.over_budget).count();
         count("budgets_passed", "Services that have exceeded a budget this month.", over_budget)?;
-        let (evicted, errors) = (model.economy.evaluation.evicted.len(), all.persistence_errors.len());
+        let evicted = model.economy.evaluation.evicted.len();
+        let errors = all.persistence_errors.len();
         count("endpoints_evicted", "Endpoints with an active eviction notice.", evicted)?;
         count("unkept", "Number of cost outputs (cost state, history) that cannot be written.", errors)?;
         let help = "Feed polls by outcome: ok or the cause of the failure.";

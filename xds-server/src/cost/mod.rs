@@ -86,7 +86,8 @@ impl Market {
     #[must_use]
     pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
         let (opened, history, newest, meter, write_error, watchers, notice_history) = Default::default();
-        let (computing, exporting) = (Arc::new(Semaphore::new(1)), Semaphore::new(1));
+        let computing = Arc::new(Semaphore::new(1));
+        let exporting = Semaphore::new(1);
         Self {
             inputs,
             now,
@@ -175,7 +176,9 @@ impl Market {
             }
         };
         let poll = async {
-            let (mut revision, mut metered, mut saved) = (None, 0, 0);
+            let mut revision = None;
+            let mut metered = 0;
+            let mut saved = 0;
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let Some(model) = model() else { continue };
@@ -236,7 +239,8 @@ impl Market {
             }
             let recorded = this.history().map(|history| history.record_costs(&ended));
             if save_state {
-                let (fleet, cost_state) = (Arc::clone(&model.fleet), Arc::clone(&model.economy.cost_state));
+                let fleet = Arc::clone(&model.fleet);
+                let cost_state = Arc::clone(&model.economy.cost_state);
                 let written = this.dir().and_then(|dir| cost_state::write(dir, &SavedCostState { fleet, cost_state }));
                 let failure = written.and(recorded).err().map(|e| format!("{e:#}"));
                 let before = std::mem::replace(&mut *lock(&this.write_error), failure.clone());
@@ -256,7 +260,8 @@ impl Market {
     }
 
     fn history(&self) -> Result<&History> {
-        let (dir, opened) = (self.dir()?.join("history"), self.opened.get().context("cost tracking has not started")?);
+        let dir = self.dir()?.join("history");
+        let opened = self.opened.get().context("cost tracking has not started")?;
         Ok(self.history.get_or_init(|| History::open(&opened.history, &dir, &opened.server)))
     }
 }

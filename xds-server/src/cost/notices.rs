@@ -74,7 +74,8 @@ fn overlapping_notice<'a>(model: &'a Model, name: &str) -> Option<&'a String> {
 impl Market {
     /// Applies a notice from `by`, who must have the role returned by [`role_for`].
     pub(crate) async fn notice(&self, model: &Model, by: &str, request: &NoticeRequest) -> Result<Done, Box<ApiError>> {
-        let (endpoint, duration) = (request.endpoint.clone(), Millis(request.for_ms));
+        let endpoint = request.endpoint.clone();
+        let duration = Millis(request.for_ms);
         let names = matching_endpoints(model, &endpoint).join(", ");
         if names.is_empty() {
             return Err(unknown_endpoint(&endpoint));
@@ -83,7 +84,8 @@ impl Market {
             let remedy = "for a longer absence, remove the endpoint from the configuration";
             return Err(ApiError::new(Code::BadRequest, "a notice can last at most one hour", remedy).into());
         }
-        let (was_active, active) = (model.economy.notices.contains_key(&endpoint), duration.0 > 0);
+        let was_active = model.economy.notices.contains_key(&endpoint);
+        let active = duration.0 > 0;
         let duration = if active && !was_active && by == endpoint { duration.max(SELF_NOTICE_MIN) } else { duration };
         let changed = was_active != active && !request.dry_run;
         let message = match (request.dry_run, active) {
@@ -104,11 +106,13 @@ impl Market {
             history.manual_until = history.manual_until.max(Some((self.now)().mono + duration));
         }
         if changed {
-            let (by, reason) = (by.to_owned(), request.reason.clone());
+            let by = by.to_owned();
+            let reason = request.reason.clone();
             let _ = self.inputs.send(Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration }).await;
         }
         if (was_active || active) && !request.dry_run {
-            let (fact, at) = (FeedFact::Eviction { endpoint }, (self.now)().wall);
+            let fact = FeedFact::Eviction { endpoint };
+            let at = (self.now)().wall;
             self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at + duration }]).await;
         }
         Ok(Done { api_version: VERSION.to_owned(), changed, messages: vec![message] })
@@ -116,14 +120,17 @@ impl Market {
 
     /// Ends the notice for `endpoint`, whose metadata service no longer has one. Returns whether it did.
     pub(super) async fn end_withdrawn_notice(&self, model: &Model, by: &str, endpoint: &str) -> bool {
-        let (endpoint, now) = (endpoint.to_owned(), (self.now)());
+        let endpoint = endpoint.to_owned();
+        let now = (self.now)();
         let ends = model.economy.notices.contains_key(&endpoint)
             && lock(&self.notice_history).entry(endpoint.clone()).or_default().try_withdraw(now.mono);
         if ends {
-            let (by, reason) = (by.to_owned(), "its metadata service no longer has a notice".to_owned());
+            let by = by.to_owned();
+            let reason = "its metadata service no longer has a notice".to_owned();
             let entry = Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration: Millis(0) };
             let _ = self.inputs.send(entry).await;
-            let (fact, at) = (FeedFact::Eviction { endpoint }, now.wall);
+            let fact = FeedFact::Eviction { endpoint };
+            let at = now.wall;
             self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at }]).await;
         }
         ends
@@ -147,8 +154,9 @@ impl Market {
             && !model.economy.notices.contains_key(endpoint)
             && !matching_endpoints(model, endpoint).is_empty()
         {
-            let (by, reason, duration) =
-                ("server".to_owned(), format!("feed {feed}"), reading.fresh_until - reading.at);
+            let by = "server".to_owned();
+            let reason = format!("feed {feed}");
+            let duration = reading.fresh_until - reading.at;
             let _ = self.inputs.send(Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration }).await;
         }
     }

@@ -26,7 +26,8 @@ fn group_name(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
 
 /// Breaks down a service's cost in every region. Lays out the whole fleet, so do not call it on an I/O thread.
 pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::CostExplanation, Box<ApiError>> {
-    let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
+    let fleet = &model.fleet;
+    let accounting = accounting(&model.fleet)?;
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
         let remedy = "`tidegate cost report` lists the services evaluated for cost";
         return Err(ApiError::new(Code::NotFound, format!("the fleet has no service `{service}`"), remedy).into());
@@ -129,7 +130,8 @@ pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
     let evaluated = all.filter(|(_, (service, _))| service.classes.iter().any(|class| fleet.is_cost_managed(*class)));
     let lines = evaluated.map(|(at, (service, spent))| {
         let budget = fleet.economics.as_ref().and_then(|economics| economics.budget(at.into()));
-        let ((moves, total), sum) = (budget.map_or((None, None), |b| (b.moves, b.total)), spent.running + spent.moves);
+        let (moves, total) = budget.map_or((None, None), |b| (b.moves, b.total));
+        let sum = spent.running + spent.moves;
         api::SpentLine {
             service: service.name.to_string(),
             total_micros: micros(sum),

@@ -57,7 +57,8 @@ impl Market {
         by: &str,
         report: &WatcherReport,
     ) -> Result<Done, Box<ApiError>> {
-        let (endpoint, now) = (&report.endpoint, (self.now)().mono);
+        let endpoint = &report.endpoint;
+        let now = (self.now)().mono;
         if matching_endpoints(model, endpoint).is_empty() {
             return Err(unknown_endpoint(endpoint));
         }

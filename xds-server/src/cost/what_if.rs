@@ -18,7 +18,9 @@ impl WhatIfQuery {
     /// take seconds.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
-        let (fleet, lost, price_args) = (&model.fleet, list(&self.lose), list(&self.price));
+        let fleet = &model.fleet;
+        let lost = list(&self.lose);
+        let price_args = list(&self.price);
         let bad = |why: String| {
             let remedy = "pass `lose=aws`, `price=azure/westeurope=3x`, or both".to_owned();
             Denial { kind: DenialKind::BadRequest, why, remedy, details: Vec::new(), leader_url: None }
@@ -55,6 +57,8 @@ fn outlook(fleet: &Fleet, prices: Vec<String>, forecast: &WhatIfForecast) -> Cos
     let refused =
         refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), decision_line(fleet, r).message));
     let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = forecast.hourly.map(micros);
-    let (moves, refused, end) = (moves.collect(), refused.collect(), render::splits(fleet, &forecast.end));
+    let moves = moves.collect();
+    let refused = refused.collect();
+    let end = render::splits(fleet, &forecast.end);
     CostOutlook { prices, hourly_now_micros, hourly_at_once_micros, hourly_end_micros, moves, refused, end }
 }

@@ -213,8 +213,8 @@ fn answer(database: &Database, intent: OperatorRequest, record: Option<&Database
         let steps = vec![format!("the primary of {} is there already", database.name)];
         return api::DatabaseAnswer { api_version, epoch: None, to: None, steps };
     };
-    let (epoch, chosen) =
-        (record.stamp.epoch, record.last_promotion.as_ref().filter(|c| record.phase == FailoverPhase::Promoting(c.to)));
+    let epoch = record.stamp.epoch;
+    let chosen = record.last_promotion.as_ref().filter(|c| record.phase == FailoverPhase::Promoting(c.to));
     let to = chosen.map(|choice| choice.to).or(record.switchover_target).map(|id| name(database, id));
     let old = record.primary.map_or_else(|| "the previous primary".to_owned(), |id| name(database, id));
     let new = to.as_deref().unwrap_or("the most up-to-date member");

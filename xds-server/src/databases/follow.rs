@@ -35,7 +35,8 @@ fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Op
 
 /// Returns an alarm if the primary and its class are in different regions.
 pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot, model: &Model) -> Option<String> {
-    let ((site, _), name) = (site(database, model)?, &database.name);
+    let (site, _) = site(database, model)?;
+    let name = &database.name;
     let primary = database.member(snapshot.record.as_ref()?.primary?)?.region.as_ref()?;
     let remedy = "run `tidegate switchover DB --to LOCATION --reason WHY` to colocate them";
     (primary != site)
@@ -48,7 +49,8 @@ pub(crate) async fn follow(
     inputs: mpsc::Sender<Input>,
     newest: impl Fn() -> Option<Arc<Model>>,
 ) {
-    let (mut seen, mut refusal) = (None, String::new());
+    let mut seen = None;
+    let mut refusal = String::new();
     let journal = |finding: &str, evidence: String| inputs.send(finding_input(&handle.database, finding, evidence));
     let stamp = || handle.snapshot.borrow().record.as_ref().map(|record| record.stamp);
     loop {

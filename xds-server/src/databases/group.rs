@@ -45,7 +45,8 @@ pub(super) fn is_lag(why: &CandidateRejection) -> bool {
 }
 
 pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
-    let (voting, size) = (voting(snapshot).len() as usize, database.members.len());
+    let voting = voting(snapshot).len() as usize;
+    let size = database.members.len();
     let is_fragile = database.engine == DatabaseEngine::Mysql && voting <= size / 2 + 1;
     let fragile = is_fragile.then(|| {
         format!("only {voting} of {size} members are online with their agents: losing the primary would stop writes")
@@ -63,7 +64,8 @@ pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
 /// One warning for each member that its transactions keep out of the group.
 pub(super) fn errant(database: &Database, snapshot: &DatabaseSnapshot) -> impl Iterator<Item = String> {
     snapshot.group.iter().filter_map(|(id, member)| {
-        let (who, errant) = (name(database, *id), member.errant.as_ref()?);
+        let who = name(database, *id);
+        let errant = member.errant.as_ref()?;
         Some(format!(
             "{who} may not rejoin, because the group lacks its transactions {errant} (runbook blocked-errant)"
         ))
@@ -76,7 +78,8 @@ pub(super) fn what_if(
     primary: MemberId,
     lost: MemberSet,
 ) -> anyhow::Result<String> {
-    let (who, left) = (name(database, primary), voting(snapshot).difference(lost));
+    let who = name(database, primary);
+    let left = voting(snapshot).difference(lost);
     if !lost.contains(primary) {
         // MySQL itself needs only a majority of the members that are in the group now.
         let online: MemberSet = snapshot.record.iter().flat_map(|r| r.membership.acknowledged.iter()).collect();

@@ -92,7 +92,8 @@ impl Databases {
     /// A message for each database whose lock this server does not hold.
     fn elsewhere(&self) -> BTreeMap<String, String> {
         let describe = |(database, status): &(Arc<Database>, LockStatus)| {
-            let (name, why) = (&database.name, status.guard.as_ref().err()?);
+            let name = &database.name;
+            let why = status.guard.as_ref().err()?;
             Some((name.to_string(), format!("database {name} {why}")))
         };
         lock(&self.locks).iter().filter_map(describe).collect()
@@ -202,8 +203,10 @@ impl Databases {
         };
         all.extend(elsewhere.map(|why| line(grade, why, hint)));
         for (database, snapshot) in self.snapshots() {
-            let (status, name) = (render::line(&database, &snapshot), &database.name);
-            let (before, hint) = (all.len(), format!("run `tidegate explain database {name}`"));
+            let status = render::line(&database, &snapshot);
+            let name = &database.name;
+            let before = all.len();
+            let hint = format!("run `tidegate explain database {name}`");
             let failures = status.risks.iter().map(|risk| format!("database {name}: {risk}")).chain(status.outage);
             all.extend(failures.map(|found| line("failed", found, &hint)));
             let misplaced = database.residency_errors(&model.fleet).into_iter();
@@ -315,7 +318,8 @@ impl ManagedDatabase {
             running.input.send_if_modified(|before| std::mem::replace(before, input.clone()) != input);
             return running.handle.clone();
         }
-        let (database, agents) = (Arc::clone(&self.database), Arc::clone(&self.agents));
+        let database = Arc::clone(&self.database);
+        let agents = Arc::clone(&self.agents);
         let (input_out, input) = watch::channel(input);
         let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
         let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
@@ -356,11 +360,14 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
 ) -> Result<impl Future<Output = ()> + Send + use<M>> {
     let mut all = dir.map(|dir| load(dir, &deps)).transpose()?.unwrap_or_default();
     databases.configured.store(!all.is_empty(), Ordering::Relaxed);
-    let (mut tasks, newest, (changes, mut changed)) = (JoinSet::new(), model.clone(), mpsc::channel(1));
+    let mut tasks = JoinSet::new();
+    let newest = model.clone();
+    let (changes, mut changed) = mpsc::channel(1);
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
         tasks.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    let (is_leader, mut statuses) = (move || newest().is_some_and(|model| model.may_coordinate()), Vec::new());
+    let is_leader = move || newest().is_some_and(|model| model.may_coordinate());
+    let mut statuses = Vec::new();
     for managed in all.iter().filter(|_| deps.is_global_separate) {
         let (status, task) = locks::contend(managed.database.name.as_str(), &deps, is_leader.clone());
         statuses.push(status);
@@ -372,7 +379,8 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
         tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
     }
     Ok(async move {
-        let (_abort_on_drop, mut every) = (tasks, interval(POLL_INTERVAL));
+        let _abort_on_drop = tasks;
+        let mut every = interval(POLL_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
@@ -399,7 +407,8 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
                     tracing::warn!("stopping the coordinator: database {} {why}", managed.database.name);
                 }
                 let guard = guard.ok()?;
-                let (name, errors) = (&managed.database.name, || managed.database.residency_errors(&current.fleet));
+                let name = &managed.database.name;
+                let errors = || managed.database.residency_errors(&current.fleet);
                 for (what, hint) in managed.running.is_none().then(errors).unwrap_or_default() {
                     tracing::error!("database {name}: {what}; {hint}");
                 }

@@ -23,10 +23,13 @@ pub(super) async fn watch(
     mut known: Vec<Database>,
     changes: mpsc::Sender<Files>,
 ) {
-    let (mut previous, mut sent) = (None, None);
+    let mut previous = None;
+    let mut sent = None;
     loop {
         tokio::time::sleep(READ_INTERVAL).await;
-        let (dir, store, before) = (dir.clone(), Arc::clone(&store), known.clone());
+        let dir = dir.clone();
+        let store = Arc::clone(&store);
+        let before = known.clone();
         let Ok(files) = tokio::task::spawn_blocking(move || read(&dir, &store, &before)).await else { return };
         if previous.replace(files.clone()).as_ref() == Some(&files)
             && sent.replace(files.clone()).as_ref() != Some(&files)

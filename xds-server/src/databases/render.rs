@@ -30,7 +30,8 @@ pub(crate) fn detail(database: &Database, record: &DatabaseRecord) -> String {
 }
 
 pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::DatabaseLine {
-    let (serves, record) = (risks::serves(snapshot), snapshot.record.as_ref());
+    let serves = risks::serves(snapshot);
+    let record = snapshot.record.as_ref();
     let blocker = match record.map(|record| &record.phase) {
         Some(FailoverPhase::Blocked(why)) => Some(why),
         _ => snapshot.held.as_ref(),
@@ -151,8 +152,8 @@ fn runbook(refusal: &CandidateRejection) -> &'static str {
 
 fn replica(member: &DatabaseMember, snapshot: &DatabaseSnapshot) -> api::ReplicaLine {
     let (health, answer) = snapshot.members.get(&member.id).copied().unwrap_or_default();
-    let (record, last_seen_ms) =
-        (snapshot.record.as_ref(), answer.map(|answer| boot_time().since(answer.received_at).0));
+    let record = snapshot.record.as_ref();
+    let last_seen_ms = answer.map(|answer| boot_time().since(answer.received_at).0);
     // Ignore a lease from a past epoch, so that a dead primary is not shown next to its successor.
     let answer =
         answer.filter(|answer| !answer.leased || record.is_none_or(|record| answer.seen.follows(record.stamp)));

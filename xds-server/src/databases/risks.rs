@@ -45,7 +45,8 @@ pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
 
 /// Explains why a database is not accepting writes.
 pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option<String> {
-    let (record, name) = (snapshot.record.as_ref().filter(|_| !serves(snapshot))?, &database.name);
+    let record = snapshot.record.as_ref().filter(|_| !serves(snapshot))?;
+    let name = &database.name;
     let message = match (&record.phase, &snapshot.held, primary(snapshot)) {
         (FailoverPhase::Blocked(why), ..) => format!("database {name} is BLOCKED and not accepting writes: {why}"),
         (_, Some(why), _) => format!("the primary of database {name} is down, and no standby can be promoted: {why}"),
@@ -122,7 +123,8 @@ pub(crate) fn unready_slots(database: &Database, snapshot: &DatabaseSnapshot, st
 pub(crate) fn warnings(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
     let audits =
         || database.members.iter().filter_map(|member| Some((member.name.as_str(), snapshot.audits.get(&member.id)?)));
-    let (mut found, mut settings) = (Vec::<(Vec<&str>, &str)>::new(), BTreeMap::<&str, Vec<(&str, &str)>>::new());
+    let mut found = Vec::<(Vec<&str>, &str)>::new();
+    let mut settings = BTreeMap::<&str, Vec<(&str, &str)>>::new();
     for (who, audit) in audits() {
         for warning in &audit.warnings {
             match found.iter_mut().find(|(_, text)| text == warning) {

@@ -27,8 +27,9 @@ pub(crate) fn what_if(
     if database.engine == DatabaseEngine::Mysql {
         return super::group::what_if(database, snapshot, primary, lost);
     }
-    let (who, quorum, left) =
-        (name(database, primary), u32::from(record.sync.quorum), replicating(snapshot).difference(lost).len());
+    let who = name(database, primary);
+    let quorum = u32::from(record.sync.quorum);
+    let left = replicating(snapshot).difference(lost).len();
     let waits =
         format!("writes would wait: fewer than the required {quorum} synchronous standbys would be replicating");
     if !lost.contains(primary) {

@@ -46,7 +46,8 @@ fn workload(model: &Model, records: &Records, pool: PoolIx, replicas: Option<u32
         Scaler::Keda => v1::Scaler::Keda,
     };
     let forbidden = tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool);
-    let (cluster, record) = (model.fleet.cluster_of(pool), records.get(&placement.deployment));
+    let cluster = model.fleet.cluster_of(pool);
+    let record = records.get(&placement.deployment);
     let volumes = placement.volumes.as_ref().map(|settings| VolumeOrder {
         snapshot_class: cluster.storage.snapshot_class.clone(),
         ..tidegate_volumes::order(record.map(|record| &**record), settings, cluster.name.as_str(), forbidden)

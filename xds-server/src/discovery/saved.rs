@@ -44,7 +44,9 @@ pub(crate) async fn sync_saved(app: Arc<App>) -> anyhow::Result<()> {
         let Some(model) = app.model.load_full().filter(|model| !model.fleet.kubernetes.clusters.is_empty()) else {
             continue;
         };
-        let (shared, known, due) = (Arc::clone(&app), saved.take(), tick.is_multiple_of(SAVE_EVERY_SECONDS));
+        let shared = Arc::clone(&app);
+        let known = saved.take();
+        let due = tick.is_multiple_of(SAVE_EVERY_SECONDS);
         let result = tokio::task::spawn_blocking(move || match model.is_leader {
             true => save(&shared, &model, known, due).map(|saved| (Some(saved), Vec::new())),
             false if due => restore(&shared.discovery, &*shared.store).map(|inputs| (None, inputs)),

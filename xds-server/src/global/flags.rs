@@ -62,7 +62,8 @@ impl Flags {
 
     fn open_url(&self, url: &str, insecure_plaintext: bool) -> Result<Arc<dyn GlobalStore>> {
         let Self { global_store_ca: ca, global_store_cert: certificate, global_store_key: key, .. } = self.clone();
-        let (user, token) = (self.global_store_user.clone(), self.global_store_token.clone());
+        let user = self.global_store_user.clone();
+        let token = self.global_store_token.clone();
         if url.starts_with(ConsulLocation::SCHEME) {
             ensure!(user.is_none(), "Consul has no passwords: use --global-store-token instead of --global-store-user");
             let access = ConsulAccess { ca, identity: certificate.zip(key), token, insecure_plaintext };

@@ -36,7 +36,8 @@ impl FromRequestParts<Arc<App>> for Caller {
                 "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
             ApiError::new(Code::Unauthenticated, why, remedy)
         })?;
-        let (caller, path) = (Self { subject: holder.subject.clone(), role: holder.role }, parts.uri.path());
+        let caller = Self { subject: holder.subject.clone(), role: holder.role };
+        let path = parts.uri.path();
         caller.needs(if path.starts_with("/v1/notices") { Role::Machine } else { Role::Viewer }, path)?;
         Ok(caller)
     }
@@ -48,7 +49,8 @@ impl Caller {
         if self.role >= role {
             return Ok(());
         }
-        let (has, needs) = (self.role.as_str(), role.as_str());
+        let has = self.role.as_str();
+        let needs = role.as_str();
         let why = format!("{what} needs the role {needs}; the token of `{}` has the role {has}", self.subject);
         Err(Box::new(ApiError::new(Code::Forbidden, why, format!("use a token of role {needs}"))))
     }

@@ -45,7 +45,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have
 /// changed.
 async fn directory(app: &App, model: &Model) -> Option<String> {
-    let (dir, revision, policy) = (app.flags.config.clone()?, model.fleet.revision, model.bundle.clone());
+    let dir = app.flags.config.clone()?;
+    let revision = model.fleet.revision;
+    let policy = model.bundle.clone();
     let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), (revision, &policy));
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

@@ -32,7 +32,8 @@ pub(super) struct RegionQuery {
 #[utoipa::path(get, path = "/v1/regions", params(RegionQuery), responses((status = 200, body = api::Regions)))]
 pub(super) async fn regions(_: Caller, app: Shared, query: QueryParams<RegionQuery>) -> JsonResult<api::Regions> {
     let model = app.model()?;
-    let (fleet, shares) = (&model.fleet, Shares::new(&model));
+    let fleet = &model.fleet;
+    let shares = Shares::new(&model);
     let classes = match query.0.traffic.as_deref() {
         Some(traffic) => selected_classes(fleet, traffic)?,
         None => (0..fleet.classes.len()).map(ClassIx::from).collect(),
@@ -54,7 +55,8 @@ pub(super) async fn regions(_: Caller, app: Shared, query: QueryParams<RegionQue
 
 fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare]) -> Vec<api::RegionLine> {
     let fleet = &model.fleet;
-    let (loads, unreachable) = (model.loads.by_region(clock::mono()), outages::unreachable_regions(model));
+    let loads = model.loads.by_region(clock::mono());
+    let unreachable = outages::unreachable_regions(model);
     // A region is healthy while any service works there, which says too little about one selected service.
     let services: BTreeSet<_> = classes.iter().map(|class| fleet.classes[class.at()].service).collect();
     let mut is_down: BTreeMap<RegionIx, bool> = BTreeMap::new();
@@ -65,7 +67,8 @@ fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare])
     }
     let serving = fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only);
     let lines = serving.map(|(i, region)| {
-        let (ix, name) = (RegionIx::from(i), region.name.to_string());
+        let ix = RegionIx::from(i);
+        let name = region.name.to_string();
         // Policy has answers only for countries with endpoints.
         let denies = |class: ClassIx, kind: MoveKind| {
             model.mask.answers.get(&(class, region.jurisdiction, kind)).is_some_and(|answer| !answer.allow)
@@ -134,8 +137,11 @@ pub(super) struct ServiceQuery {
 
 #[utoipa::path(get, path = "/v1/services", params(ServiceQuery), responses((status = 200, body = api::Services)))]
 pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQuery>) -> JsonResult<api::Services> {
-    let (model, ServiceQuery { search, offset, limit }) = (app.model()?, query.0);
-    let (fleet, shares, search) = (&model.fleet, Shares::new(&model), search.unwrap_or_default().to_lowercase());
+    let model = app.model()?;
+    let ServiceQuery { search, offset, limit } = query.0;
+    let fleet = &model.fleet;
+    let shares = Shares::new(&model);
+    let search = search.unwrap_or_default().to_lowercase();
     let mut endpoints: BTreeMap<usize, (u32, u32, u32)> = BTreeMap::new();
     for (i, endpoint) in fleet.endpoints.iter().enumerate() {
         let (all, healthy, unknown) = endpoints.entry(endpoint.service.at()).or_default();

@@ -165,7 +165,8 @@ pub(super) struct Page {
 
 #[utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit)))]
 pub(super) async fn audit(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<api::Audit> {
-    let (after, limit) = (page.after.unwrap_or(0), page.limit.unwrap_or(AUDIT_PAGE_SIZE));
+    let after = page.after.unwrap_or(0);
+    let limit = page.limit.unwrap_or(AUDIT_PAGE_SIZE);
     let retention = Arc::clone(&app.retention);
     let slice = read(&app, move |store| retention.verified_page(store, after, limit)).await?;
     let by_operator = |e: &&Entry| matches!(&e.body, EntryBody::Event(event) if !RESERVED_SUBJECTS.contains(&event.subject.0.as_str()));
@@ -206,7 +207,8 @@ pub(super) async fn decisions(
     QueryParams(page): QueryParams<Page>,
     QueryParams(source): QueryParams<Source>,
 ) -> JsonResult<Decisions> {
-    let (model, retention) = (app.model()?, Arc::clone(&app.retention));
+    let model = app.model()?;
+    let retention = Arc::clone(&app.retention);
     let current = model.decision.as_ref().map_or(0, |d| d.id);
     // A canary has its own decision.
     let newest = current.max(model.rollout.as_ref().map_or(0, |r| r.decision));
@@ -254,7 +256,8 @@ pub(super) async fn decision(
 
 #[utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay)))]
 pub(super) async fn replay(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Replay> {
-    let (started, retention) = (clock::mono(), Arc::clone(&app.retention));
+    let started = clock::mono();
+    let retention = Arc::clone(&app.retention);
     let replayed = read(&app, move |store| {
         let Some((decision, get)) = retention.decision(store, id)? else { return Ok(None) };
         Ok(Some(tidegate_store::record::replay(&decision, get, tidegate_planner::VERSION, tidegate_planner::cycle)?))

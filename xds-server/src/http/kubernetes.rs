@@ -13,8 +13,8 @@ pub(super) async fn clusters(_: Caller, app: Shared) -> JsonResult<api::Clusters
     let model = app.model()?;
     let fleet = &model.fleet;
     let lines = fleet.kubernetes.clusters.iter().enumerate().map(|(i, cluster)| {
-        let (agent, observed) =
-            (app.discovery.agent(&cluster.name), model.pods.clusters.get(i).cloned().unwrap_or_default());
+        let agent = app.discovery.agent(&cluster.name);
+        let observed = model.pods.clusters.get(i).cloned().unwrap_or_default();
         let pools = || fleet.pools().filter(|(_, pool)| pool.cluster.at() == i).map(|(pool, _)| pool);
         let ready: std::collections::BTreeMap<_, u32> = pools()
             .filter_map(|p| Some((&fleet.placement_of(p).deployment, model.pods.pools.get(p.at())?.ready)))
@@ -86,7 +86,8 @@ fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> ap
 }
 
 fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
-    let (fleet, cluster) = (&model.fleet, model.fleet.cluster_of(pool));
+    let fleet = &model.fleet;
+    let cluster = model.fleet.cluster_of(pool);
     let (live, addresses) = app.discovery.report(&fleet.pool_key(pool)).unwrap_or_default();
     let report = model.report.pools.get(pool.at());
     let status = report.map_or(PoolStatus::Unreachable, |report| report.status);

@@ -222,9 +222,13 @@ async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) ->
 
 async fn metrics(app: Shared) -> Result<String, HttpError> {
     let model = app.model.load_full();
-    let (store, unresolved, gossip) = (app.store.health(), app.unresolved.load().len(), &app.gossip.load_full());
-    let (model, engine, servers, components) =
-        (model.as_deref(), &app.engine, &app.peers.lines(""), &app.peers.components());
+    let store = app.store.health();
+    let unresolved = app.unresolved.load().len();
+    let gossip = &app.gossip.load_full();
+    let model = model.as_deref();
+    let engine = &app.engine;
+    let servers = &app.peers.lines("");
+    let components = &app.peers.components();
     let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
     app.metrics
         .page(&ScrapeInputs {

@@ -59,14 +59,16 @@ pub(crate) async fn apply_bundle_unattended(
     model: &Arc<Model>,
     bundle: &VerifiedBundle,
 ) -> Result<(), Box<ApiError>> {
-    let (caller, label) = (Caller { subject: POLLER.to_owned(), role: Role::Admin }, label(&bundle.id()));
+    let caller = Caller { subject: POLLER.to_owned(), role: Role::Admin };
+    let label = label(&bundle.id());
     let reason = format!("{label}revision `{:.150}`", bundle.revision);
     let attempt = async {
         let write = AuditedWrite::new(app, &caller, Role::Admin, "a policy bundle".to_owned(), &reason).await?;
         // Otherwise the next poll would undo a rollback, and an old signed bundle could be replayed.
         let history = read(app, |store| Ok(persist::rollouts(store)?)).await?;
         let earlier = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label));
-        let (accept_gap, dry_run) = (!model.gaps.is_empty(), earlier.is_some());
+        let accept_gap = !model.gaps.is_empty();
+        let dry_run = earlier.is_some();
         let command = ReloadCommand { unattended: true, accept_gap, dry_run, ..ReloadCommand::default() };
         let result = apply(app, &write, model, bundle, command).await;
         let Some(earlier) = earlier else { return result };
@@ -154,7 +156,8 @@ pub(super) async fn decision_log(
     app: Shared,
     QueryParams(query): QueryParams<LogQuery>,
 ) -> JsonResult<Vec<DecisionEvent>> {
-    let (shared, model) = (Arc::clone(&app), app.model()?);
+    let shared = Arc::clone(&app);
+    let model = app.model()?;
     let events = read(&app, move |store| {
         let policy = ActivePolicy::read(&shared, &model)?;
         let plans = history::decisions(store, None, ActivePolicy::newest_decision(&model), query.last.unwrap_or(100))?;

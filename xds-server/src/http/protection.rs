@@ -53,7 +53,8 @@ pub(super) async fn unprotected(app: &App, model: &Arc<Model>) -> Vec<String> {
 }
 
 async fn traffic_gaps(protection: &Protection, model: &Arc<Model>) -> Option<Vec<(String, Vec<String>)>> {
-    let (mut latest, model) = (Arc::clone(&protection.0).lock_owned().await, Arc::clone(model));
+    let mut latest = Arc::clone(&protection.0).lock_owned().await;
+    let model = Arc::clone(model);
     if let Some(computed) = latest.as_ref().filter(|computed| computed.holds_for(&model)) {
         return Some(computed.gaps.clone());
     }

@@ -36,7 +36,8 @@ pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
 pub(super) async fn members(_: Caller, app: Shared) -> JsonResult<api::Members> {
     let model = app.model()?;
-    let (gossip, now) = (app.gossip.load_full(), clock::mono());
+    let gossip = app.gossip.load_full();
+    let now = clock::mono();
     let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
     let mut members =
         api_render::members(&model.fleet, &gossip_members, &model.reports, |i| model.ineligible_reason(i, now), now);
@@ -80,7 +81,8 @@ fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
 
 #[utoipa::path(get, path = "/v1/explain/service/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
 pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
-    let (model, name) = (app.model()?, name.0);
+    let model = app.model()?;
+    let name = name.0;
     let fleet = &model.fleet;
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == name) else {
         let known: Vec<String> = fleet.services.iter().map(|s| s.name.to_string()).collect();
@@ -89,7 +91,8 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     let in_service = |split: &SplitReport, fleet: &Fleet| fleet.classes[split.class.at()].service.at() == at;
     let locations = api_render::locations(fleet, &model.report, in_service, tidegate_planner::why::reason_message);
     let mut messages = fleet_messages(&model);
-    let (excluded, all) = (locations.iter().filter(|line| line.disposition == "excluded").count(), locations.len());
+    let excluded = locations.iter().filter(|line| line.disposition == "excluded").count();
+    let all = locations.len();
     if excluded > 0 {
         messages.push(format!("{excluded} of {all} class and region pairs are excluded; see the reasons below"));
     }
@@ -118,7 +121,8 @@ pub(super) async fn explain_endpoint(_: Caller, app: Shared, name: PathParams<St
 /// Explains a provider, region or endpoint: the evidence for its verdict, what would change it, and recent events.
 async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<api::Explanation> {
     let model = app.model()?;
-    let (fleet, now) = (&model.fleet, clock::mono());
+    let fleet = &model.fleet;
+    let now = clock::mono();
     let about = api_render::find_subject(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
     let mut locations = api_render::locations(fleet, &model.report, |_, _| true, tidegate_planner::why::reason_message);
     let service = |e: &Endpoint| format!("{}/", fleet.services[e.service.at()].name);
@@ -163,7 +167,9 @@ fn explanation(
     let now = clock::mono();
     let verdicts = model.verdicts.iter().filter(|v| concerns(v.subject));
     let verdicts = verdicts.map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
-    let (verdicts, would_change, recent_events) = (verdicts.collect(), Vec::new(), Vec::new());
+    let verdicts = verdicts.collect();
+    let would_change = Vec::new();
+    let recent_events = Vec::new();
     let api_version = api::VERSION.to_owned();
     api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }
 }

@@ -28,7 +28,9 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     if plan_losses {
         unprotected.extend(super::protection::unprotected(app, model).await);
     }
-    let (fleet, now, wall) = (&model.fleet, clock::mono(), clock::wall());
+    let fleet = &model.fleet;
+    let now = clock::mono();
+    let wall = clock::wall();
     let mut unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     unhealthy.extend(outages::failing_endpoints(model, now));
     let progress = app.peers.progress(model.generation);

@@ -126,7 +126,8 @@ pub(super) async fn begin(
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, mode, ..ReloadCommand::default() };
     let steps = ApplyOptions { skip_probes, drop_bundle };
     let (answer, narrowed_to) = apply(&app, &write, &model, documents, options, steps).await?;
-    let (CommandReply { id, changed, messages, .. }, narrowed_to) = (answer, narrowed_to.map(|to| to.to_string()));
+    let CommandReply { id, changed, messages, .. } = answer;
+    let narrowed_to = narrowed_to.map(|to| to.to_string());
     Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, narrowed_to, messages }))
 }
 
@@ -220,7 +221,8 @@ async fn narrowing_step(
     model: &Arc<Model>,
     command: &ReloadCommand,
 ) -> Result<NarrowingStep, HttpError> {
-    let (old, new) = (Arc::clone(model), command.candidate.clone());
+    let old = Arc::clone(model);
+    let new = command.candidate.clone();
     let is_same_policy = new.bundle.hash() == old.mask.bundle;
     let found = tokio::task::spawn_blocking(move || {
         let denies_more = !is_same_policy && {

@@ -57,7 +57,9 @@ fn estimate(
     record: &VolumeRecord,
     facts: &Facts,
 ) -> Option<api::MigrationEstimate> {
-    let (fleet, to, times) = (&model.fleet, &record.migration.as_ref()?.to, tidegate_volumes::estimate(record, facts));
+    let fleet = &model.fleet;
+    let to = &record.migration.as_ref()?.to;
+    let times = tidegate_volumes::estimate(record, facts);
     let is_own =
         |placement: usize| fleet.kubernetes.placements.get(placement).is_some_and(|p| p.deployment == *workload);
     let site = model.pods.volumes.iter().find(|site| is_own(site.placement.at()));

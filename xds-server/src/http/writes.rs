@@ -71,7 +71,9 @@ impl<'a> AuditedWrite<'a> {
     /// Journals a denial. The request is denied even if journaling fails.
     pub(super) async fn refused(&self, error: ApiError) -> HttpError {
         let details = if error.details.is_empty() { String::new() } else { format!(": {}", error.details.join("; ")) };
-        let (by, reason, description) = (self.caller.subject.clone(), self.reason.to_owned(), self.description.clone());
+        let by = self.caller.subject.clone();
+        let reason = self.reason.to_owned();
+        let description = self.description.clone();
         let why = format!("{}{details}", error.message);
         let _ = self.app.inputs.send(Input::Refused { by, reason, request: description, why }).await;
         HttpError::from(error)
@@ -109,7 +111,8 @@ pub(super) async fn drain(
     JsonBody(request): JsonBody<api::DrainRequest>,
 ) -> JsonResult<api::DrainAnswer> {
     let api::DrainRequest { location, service, for_ms, grace_ms, break_glass, reason, dry_run } = request;
-    let (duration, grace) = (for_ms.map(Millis), grace_ms.map_or(GRACE, Millis));
+    let duration = for_ms.map(Millis);
+    let grace = grace_ms.map_or(GRACE, Millis);
     let command = OperatorCommand::Drain(DrainCommand { location, service, duration, grace, break_glass, dry_run });
     submit_drain_or_restore(&app, &caller, &reason, dry_run, command).await
 }
@@ -278,8 +281,10 @@ pub(super) async fn prepare(
     options: ReloadCommand,
     drop_bundle: bool,
 ) -> Result<(ReloadCommand, Vec<String>), Box<ApiError>> {
-    let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.whole_fleet));
-    let (widenings_refused, policy) = (app.metrics.widenings_refused.clone(), Arc::clone(&model.bundle));
+    let dir = app.flags.config.clone();
+    let active = Arc::clone(&model.whole_fleet);
+    let widenings_refused = app.metrics.widenings_refused.clone();
+    let policy = Arc::clone(&model.bundle);
     let read = tokio::task::spawn_blocking(move || {
         let loaded = match (documents.is_empty(), dir) {
             (true, Some(dir)) => tidegate_config::load_dir(&dir),

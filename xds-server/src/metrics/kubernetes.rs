@@ -23,7 +23,8 @@ pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<
             ("incoming", Some(report.incoming)),
             ("standby", Some(report.standby)),
         ];
-        let (workload, cluster) = (fleet.placement_of(pool).name.as_str(), fleet.cluster_of(pool).name.as_str());
+        let workload = fleet.placement_of(pool).name.as_str();
+        let cluster = fleet.cluster_of(pool).name.as_str();
         for (state, count) in counts.into_iter().filter_map(|(state, count)| Some((state, count?))) {
             pods.with_label_values(&[workload, cluster, state]).set(count.into());
         }
@@ -32,7 +33,8 @@ pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<
         make.vec("workload_problems", "Problems of a workload in a cluster.", &["workload", "cluster", "kind"])?;
     for line in model.alarms.iter().take(SERIES_MAX) {
         if let Alarm::Workload { pool, problem } = &line.alarm {
-            let (workload, cluster) = (&fleet.placement_of(*pool).name, &fleet.cluster_of(*pool).name);
+            let workload = &fleet.placement_of(*pool).name;
+            let cluster = &fleet.cluster_of(*pool).name;
             problems.with_label_values(&[workload, cluster.as_str(), problem.kind.as_str()]).inc();
         }
     }

@@ -46,7 +46,9 @@ impl VerifiedBundle {
         let signatures = files.extract_if(.., |(name, _)| name.ends_with(SIGNATURES)).last();
         let (_, signatures) = signatures.context("it is not signed; build it with `opa build --signing-key`")?;
         verifier.verify(&signatures, &files)?;
-        let (mut manifest, mut data, mut documents) = (Manifest::default(), Json::Object(BTreeMap::new()), Vec::new());
+        let mut manifest = Manifest::default();
+        let mut data = Json::Object(BTreeMap::new());
+        let mut documents = Vec::new();
         for (name, bytes) in files {
             let (folder, base) = name.rsplit_once('/').unwrap_or(("", name.as_str()));
             match base {
@@ -84,7 +86,8 @@ pub(crate) fn revision_in(files: &[(String, String)]) -> Option<String> {
 
 /// The regular files of a gzipped tar archive. Nothing is written to disk.
 fn unpack(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>> {
-    let (malformed, mut tar) = ("it is not a complete .tar.gz file", Vec::new());
+    let malformed = "it is not a complete .tar.gz file";
+    let mut tar = Vec::new();
     flate2::read::MultiGzDecoder::new(archive).take(SIZE_MAX as u64 + 1).read_to_end(&mut tar).context(malformed)?;
     ensure!(tar.len() <= SIZE_MAX, "it unpacks to more than {} MiB", SIZE_MAX >> 20);
     let mut files = Vec::new();

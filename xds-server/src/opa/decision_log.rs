@@ -98,7 +98,9 @@ impl ActivePolicy {
 
     pub(crate) fn plan_event(&self, decision: &Decision) -> DecisionEvent {
         let one_move = |MoveSummary { class, group, kind, share, why }: &MoveSummary| {
-            let (group, kind, share) = (group.as_str(), kind.as_str(), share.get());
+            let group = group.as_str();
+            let kind = kind.as_str();
+            let share = share.get();
             json!({"class": class, "client_group": group, "kind": kind, "share_bps": share, "why": why})
         };
         let Decision { id, at, generation, term, fleet, policy, moves, summary, .. } = decision;

@@ -63,12 +63,14 @@ impl Flags {
     }
 
     pub(crate) fn bundle_server(&self) -> Option<Service> {
-        let (token, ca) = (self.bundle_token.clone(), self.bundle_ca.clone());
+        let token = self.bundle_token.clone();
+        let ca = self.bundle_ca.clone();
         Some(Service { prefix: "--bundle", url: self.bundle_url.clone()?, token, ca })
     }
 
     pub(crate) fn decision_log(&self) -> Option<Service> {
-        let (token, ca) = (self.decision_log_token.clone(), self.decision_log_ca.clone());
+        let token = self.decision_log_token.clone();
+        let ca = self.decision_log_ca.clone();
         Some(Service { prefix: "--decision-log", url: self.decision_log_url.clone()?, token, ca })
     }
 

@@ -118,7 +118,8 @@ impl Opa {
         let state = lock(&self.bundle);
         let refused = |waits: bool, outcome: &str| {
             let refusal = state.refusal(model).filter(|refusal| needs_approval(refusal) == waits)?;
-            let (id, why) = (state.offered.as_ref()?.id(), &refusal.message);
+            let id = state.offered.as_ref()?.id();
+            let why = &refusal.message;
             Some(format!("policy bundle {id:.12} {outcome}: {why}; see `tidegate bundle status`"))
         };
         let failure = model.economy.policy_answers.iter().find_map(|answer| answer.result.as_ref().err());

@@ -31,7 +31,8 @@ impl Poller {
     }
 
     pub(super) async fn run(mut self) {
-        let (app, interval) = (Arc::clone(&self.app), self.app.flags.opa.bundle_interval);
+        let app = Arc::clone(&self.app);
+        let interval = self.app.flags.opa.bundle_interval;
         let situation = || app.model.load().as_deref().map(|model| (model.is_leader, Basis::of(model)));
         let mut delays = backoff(interval);
         loop {

@@ -127,8 +127,10 @@ impl Verifier {
             bail!("the signature is not a JWT");
         };
         let message = format!("{header}.{claims}");
-        let (header, claims): (Header, Claims) = (decode(header)?, decode(claims)?);
-        let (found, expected) = (&header.alg, format!("{:?}", self.algorithm));
+        let header: Header = decode(header)?;
+        let claims: Claims = decode(claims)?;
+        let found = &header.alg;
+        let expected = format!("{:?}", self.algorithm);
         ensure!(*found == expected, "it is signed with {found}, but --bundle-algorithm is {expected}");
         let id = if header.kid.is_empty() { &claims.keyid } else { &header.kid };
         let key = self.keys.iter().find(|key| key.id.as_ref().is_none_or(|own| own == id));
@@ -137,7 +139,8 @@ impl Verifier {
         let key = key.read(self.algorithm).with_context(|| shown.clone())?;
         let is_valid = jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key, self.algorithm);
         ensure!(is_valid.unwrap_or(false), "its signature does not match {shown}");
-        let (found, expected) = (&claims.scope, &self.scope);
+        let found = &claims.scope;
+        let expected = &self.scope;
         ensure!(found == expected, "its signature has the scope `{found}`, but --bundle-scope is `{expected}`");
         Ok(claims)
     }

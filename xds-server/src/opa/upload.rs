@@ -78,7 +78,8 @@ async fn collect(app: &Arc<App>) {
             cursor = Cursor::default();
             continue;
         };
-        let (app, from) = (Arc::clone(app), cursor.clone());
+        let app = Arc::clone(app);
+        let from = cursor.clone();
         // A store that cannot be read has its own alarm. The next round starts from the same cursor.
         if let Ok(Ok(next)) = tokio::task::spawn_blocking(move || enqueue(&app, &model, from)).await {
             cursor = next;
@@ -122,7 +123,8 @@ async fn upload(app: &App, service: &Service) {
 /// Sends `events` as JSON arrays, which it halves while `fits` finds them too large. Returns how many events were too
 /// large even alone.
 pub(super) async fn deliver<F: Future<Output = bool>>(mut events: &[String], fits: impl Fn(String) -> F) -> u64 {
-    let (mut count, mut dropped) = (events.len(), 0);
+    let mut count = events.len();
+    let mut dropped = 0;
     while !events.is_empty() {
         let (part, rest) = events.split_at(count.min(events.len()));
         match (fits(format!("[{}]", part.join(","))).await, part.len()) {

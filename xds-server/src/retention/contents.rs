@@ -50,7 +50,8 @@ impl References {
                 let mut fetched = Blobs::new();
                 fetch(store, entries.iter().filter_map(decision_in).map(|decision| decision.input), &mut fetched)?;
                 for entry in entries {
-                    let (rollout, mut blobs) = (rollouts.remove(&entry.sequence), Blobs::new());
+                    let rollout = rollouts.remove(&entry.sequence);
+                    let mut blobs = Blobs::new();
                     if let Some(decision) = decision_in(entry) {
                         blobs.extend(fetched.remove_entry(&decision.input));
                         let added = self.add_input(store, decision.input, &mut blobs);
@@ -118,7 +119,8 @@ fn fetch(store: &dyn Store, wanted: impl IntoIterator<Item = BlobHash>, blobs: &
 
 /// Reads a sealed segment from the store.
 pub(super) fn segment(store: &dyn Store, span: Span) -> Result<Segment> {
-    let (mut segment, mut end) = (Segment::default(), span.after);
+    let mut segment = Segment::default();
+    let mut end = span.after;
     References::default().walk(store, (span.after, span.last.link.sequence), |item| {
         end = item.position;
         segment.entries.push(item.entry);

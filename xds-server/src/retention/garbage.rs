@@ -34,7 +34,8 @@ pub(super) struct Garbage {
 impl Garbage {
     /// `retained` holds the blobs of all entries after the cut. It must have been completed after `pins` was created.
     pub(super) fn find(store: &dyn Store, retained: BTreeSet<BlobHash>, pins: PinGuard, now: Mono) -> Result<Self> {
-        let (cut, mut live) = (state::cut(store)?.link.sequence, References { hashes: retained });
+        let cut = state::cut(store)?.link.sequence;
+        let mut live = References { hashes: retained };
         let (kept, expired) = partition_rollouts(persist::rollouts(store)?, cut);
         let needed = live_state(store, &kept, &mut live)?;
         let snapshot = store.snapshot()?;
@@ -42,7 +43,8 @@ impl Garbage {
         let indexes = leading_keys(&*snapshot, keys::DECISION, |_, value| sequence_in(value) <= cut)?;
         let last_entry = keys::journal(cut);
         let entries = leading_keys(&*snapshot, keys::JOURNAL, |key, _| *key <= *last_entry)?;
-        let (mut blobs, mut after) = (Vec::new(), None);
+        let mut blobs = Vec::new();
+        let mut after = None;
         while blobs.len() < FOUND_MAX {
             let page = snapshot.blob_hashes(after, 4 * PAGE)?;
             let Some(last) = page.last() else { break };
@@ -125,7 +127,8 @@ fn live_state(store: &dyn Store, rollouts: &[Rollout], live: &mut References) ->
 fn leading_keys(snapshot: &dyn Snapshot, prefix: &str, wanted: impl Fn(&str, &[u8]) -> bool) -> Result<Vec<String>> {
     let mut found: Vec<String> = Vec::new();
     loop {
-        let (page, before) = (snapshot.rows(found.last().map_or(prefix, String::as_str), PAGE)?, found.len());
+        let page = snapshot.rows(found.last().map_or(prefix, String::as_str), PAGE)?;
+        let before = found.len();
         let leading = page.into_iter().take_while(|(key, row)| key.starts_with(prefix) && wanted(key, &row.value));
         found.extend(leading.map(|(key, _)| key));
         if found.len() < before + PAGE || found.len() >= FOUND_MAX {

@@ -57,7 +57,8 @@ impl Retention {
     /// The line for `tidegate check` while retention is failing.
     pub(crate) fn warning(&self) -> Option<CheckLine> {
         let hint = "the store grows until this is fixed, but failover works; see `tidegate explain runbook archive`";
-        let (name, grade) = ("history is archived and pruned".to_owned(), "warning".to_owned());
+        let name = "history is archived and pruned".to_owned();
+        let grade = "warning".to_owned();
         lock(&self.problem).clone().map(|found| CheckLine { name, grade, found, hint: hint.to_owned() })
     }
 }

@@ -58,7 +58,8 @@ impl Flags {
         let has_limit = self.retention_age.is_some() || self.retention_size.is_some();
         let Some(enabled) = self.retention.or(has_limit.then_some(true)) else { return stored };
         let Setting { max_age, max_bytes, .. } = stored.unwrap_or(Setting::DEFAULT);
-        let (max_age, max_bytes) = (self.retention_age.unwrap_or(max_age), self.retention_size.unwrap_or(max_bytes));
+        let max_age = self.retention_age.unwrap_or(max_age);
+        let max_bytes = self.retention_size.unwrap_or(max_bytes);
         Some(Setting { enabled, max_age, max_bytes })
     }
 }

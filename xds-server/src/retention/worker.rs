@@ -102,7 +102,9 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(name: &str, store: Arc<dyn Store>, shared: Arc<Retention>, flags: Flags) -> Self {
-        let (name, archived, leadership) = (name.to_owned(), BTreeMap::new(), Leadership::default());
+        let name = name.to_owned();
+        let archived = BTreeMap::new();
+        let leadership = Leadership::default();
         Self { name, store, shared, flags, setting: None, archived, leadership }
     }
 
@@ -235,7 +237,8 @@ impl Worker {
         if self.leadership.collected || self.leadership.garbage.is_some() {
             return Ok(false);
         }
-        let (sealed, mut retained) = (state::sealed(&*self.store)?, BTreeSet::new());
+        let sealed = state::sealed(&*self.store)?;
+        let mut retained = BTreeSet::new();
         for segment in &sealed {
             let Some(blobs) = self.archived.get(&segment.span.file_name()) else { return Ok(false) };
             retained.extend(blobs);

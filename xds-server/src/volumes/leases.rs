@@ -26,7 +26,8 @@ impl Leases {
         call: fn(RecordStore, &LeaseRequest) -> Result<T, LeaseError>,
     ) -> Result<T, Status> {
         let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
-        let (request, store) = (request.into_inner(), Arc::clone(&self.0.global));
+        let request = request.into_inner();
+        let store = Arc::clone(&self.0.global);
         let is_name = |text: &String| text.len() <= NAME_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
         if ![&request.cluster, &request.workload, &request.session].into_iter().all(is_name) {
             return Err(Status::invalid_argument("a name is too long, or is not printable ASCII"));

@@ -93,14 +93,17 @@ pub(crate) async fn request(
         let why = format!("the volumes of `{}` are not managed", workload.to_string().escape_debug());
         ApiError::new(Code::NotFound, why, "`tidegate volumes` lists the workloads")
     })?;
-    let (app, request) = (Arc::clone(app), request.clone());
+    let app = Arc::clone(app);
+    let request = request.clone();
     let done = tokio::task::spawn_blocking(move || lock(&worker).request(&app, &request, dry_run)).await;
     done.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "check the server log"))?
 }
 
 /// Runs a worker for each configured workload, and passes the holders to the controller.
 pub(crate) async fn run(app: Arc<App>) -> anyhow::Result<()> {
-    let (mut tasks, mut records, mut sent) = (BTreeMap::new(), app.volumes.records(), BTreeMap::new());
+    let mut tasks = BTreeMap::new();
+    let mut records = app.volumes.records();
+    let mut sent = BTreeMap::new();
     loop {
         let model = app.model.load_full();
         let configured: Vec<_> = model.iter().flat_map(|model| managed(&model.fleet)).collect();
@@ -115,7 +118,9 @@ pub(crate) async fn run(app: Arc<App>) -> anyhow::Result<()> {
         }
         anyhow::ensure!(!tasks.values().any(AbortOnDropHandle::is_finished), "a volume coordinator has failed");
         let holder = |(name, record): (&DeploymentName, &Arc<VolumeRecord>)| {
-            let (cluster, bytes, stopped) = (record.holder.clone(), record.bytes(), record.is_stopped());
+            let cluster = record.holder.clone();
+            let bytes = record.bytes();
+            let stopped = record.is_stopped();
             (name.clone(), VolumeHolder { cluster, bytes, stopped })
         };
         let holders: BTreeMap<_, _> = records.borrow_and_update().iter().map(holder).collect();
@@ -129,7 +134,8 @@ pub(crate) async fn run(app: Arc<App>) -> anyhow::Result<()> {
 
 async fn work(app: Arc<App>, worker: Arc<Mutex<Worker>>) {
     loop {
-        let (app, worker) = (Arc::clone(&app), Arc::clone(&worker));
+        let app = Arc::clone(&app);
+        let worker = Arc::clone(&worker);
         let Ok(pause) = tokio::task::spawn_blocking(move || lock(&worker).tick(&app)).await else { return };
         tokio::time::sleep(pause).await;
     }

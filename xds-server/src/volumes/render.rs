@@ -18,7 +18,9 @@ pub(super) fn lines(app: &App, model: &Model) -> Vec<api::VolumeLine> {
 }
 
 fn line(app: &App, model: &Model, placement: &Placement, settings: &VolumeSettings) -> api::VolumeLine {
-    let (workload, location, now) = (&placement.deployment, &settings.backup_location, clock::wall());
+    let workload = &placement.deployment;
+    let location = &settings.backup_location;
+    let now = clock::wall();
     let status = lock(&app.volumes.statuses).get(workload).cloned().unwrap_or_default();
     let place = |region: &RegionIx| {
         let region = &model.fleet.regions[region.at()];
@@ -66,7 +68,8 @@ fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
         let outlook = failover_outlook(record, facts).err().filter(|why| !all.contains(why));
         all.extend(outlook.map(|why| format!("it could not fail over: {why}")));
     }
-    let (copy, limit) = (facts.settings.copy_time(record.bytes()), facts.settings.copy_timeout);
+    let copy = facts.settings.copy_time(record.bytes());
+    let limit = facts.settings.copy_timeout;
     if copy > limit {
         all.push(format!("copying full claims at `copyRate` takes {copy}, but `copyTimeout` is {limit}; raise it"));
     }
@@ -135,7 +138,8 @@ fn pinned(app: &App, fleet: &Fleet) -> Vec<String> {
 
 /// Messages for the workloads that are blocked, and for those at risk.
 pub(crate) fn problems(app: &App, model: &Model) -> [Vec<String>; 2] {
-    let (mut blocked, mut risks) = (Vec::new(), Vec::new());
+    let mut blocked = Vec::new();
+    let mut risks = Vec::new();
     for line in lines(app, model) {
         blocked.extend(line.blocked.iter().map(|why| format!("the volumes of {} are BLOCKED: {why}", line.name)));
         risks.extend(line.risks.iter().map(|risk| format!("the volumes of {}: {risk}", line.name)));
@@ -164,7 +168,8 @@ pub(crate) fn what_if(app: &App, model: &Model, mut plan: api::WhatIf) -> api::W
     for (workload, record) in app.volumes.records.borrow().clone() {
         let Some(mut facts) = facts(app, model, &workload, record.incarnation) else { continue };
         let is_lost = |region: RegionIx| {
-            let (own, provider) = (&fleet.regions[region.at()].name, &fleet.providers[fleet.provider_of(region).at()]);
+            let own = &fleet.regions[region.at()].name;
+            let provider = &fleet.providers[fleet.provider_of(region).at()];
             plan.lost.iter().any(|lost| *lost == own.to_string() || lost == provider.name.as_str())
         };
         let lost = fleet.kubernetes.clusters.iter().filter(|cluster| is_lost(cluster.region));
@@ -177,7 +182,9 @@ pub(crate) fn what_if(app: &App, model: &Model, mut plan: api::WhatIf) -> api::W
             true => Err("the bucket would be lost too; use one at another provider".to_owned()),
             false => failover_outlook(&record, &facts),
         };
-        let (after, copy, loss) = (settings.failover_after, settings.copy_time(record.bytes()), settings.loss_max);
+        let after = settings.failover_after;
+        let copy = settings.copy_time(record.bytes());
+        let loss = settings.loss_max;
         match outlook {
             Ok(to) => plan.volumes.push(format!(
                 "{workload} would be down until it is restored in {to}: {after} of waiting, {} of fencing and about {copy} of copying, with a loss of at most {loss}",

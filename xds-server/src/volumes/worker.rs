@@ -111,7 +111,8 @@ impl Worker {
 
     fn journal(&self, app: &App, finding: &str, evidence: String) {
         if app.model.load().as_ref().is_some_and(|model| model.is_leader) {
-            let (about, finding) = (format!("volumes {}", self.workload), finding.to_owned());
+            let about = format!("volumes {}", self.workload);
+            let finding = finding.to_owned();
             // It fails only during shutdown.
             let _ = app.inputs.blocking_send(Input::Finding { about, finding, evidence });
         }

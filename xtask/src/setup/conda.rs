@@ -102,7 +102,8 @@ impl Environment {
 fn with_rattler(prefix: &str, specs: &[&str]) -> Result<()> {
     ensure_pip()?;
     let dir = tools().join("py-rattler");
-    let (library, script) = (dir.to_string_lossy(), dir.join("install_packages.py"));
+    let library = dir.to_string_lossy();
+    let script = dir.join("install_packages.py");
     run(PYTHON, &["-m", "pip", "install", "--quiet", "--upgrade", "--target", &library, RATTLER])?;
     // Python imports from the script's own directory.
     fs::write(&script, RATTLER_SCRIPT)?;

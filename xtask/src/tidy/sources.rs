@@ -61,7 +61,8 @@ struct Visitor<'a> {
 
 impl Visitor<'_> {
     fn function(&mut self, name: &syn::Ident, attributes: &[syn::Attribute], body: &syn::Block) {
-        let (from, to) = (name.span().start().line, body.span().end().line);
+        let from = name.span().start().line;
+        let to = body.span().end().line;
         let lines = to.saturating_sub(from) + 1;
         if lines > FUNCTION_LINES {
             self.violations

@@ -29,7 +29,8 @@ pub(super) fn read<'a>(
     built: &PartialFleet,
     sink: &mut Sink,
 ) -> Option<DeclaredPlacement<'a>> {
-    let (raw, fleet) = (&doc.spec, &built.fleet);
+    let raw = &doc.spec;
+    let fleet = &built.fleet;
     let is_worker = raw.class.is_some() || (raw.replicas.is_some() && !doc.name.value.contains('/'));
     if is_worker {
         name(&doc.name, &doc.src, "name", sink);
@@ -121,7 +122,8 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
 }
 
 fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
-    let (raw, target) = (&doc.spec, &doc.spec.target);
+    let raw = &doc.spec;
+    let target = &doc.spec.target;
     let replicas = line(&raw.replicas).filter(|_| raw.volumes.is_none());
     for (key, line) in [("replicas", replicas), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
         if let Some(line) = line {
@@ -167,7 +169,8 @@ fn worker(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     }
     let replicas = raw.replicas.as_ref().map(|replicas| replicas.value).filter(|replicas| *replicas <= PODS_MAX);
     if replicas.is_none() {
-        let (line, hint) = (line(&raw.replicas).unwrap_or(doc.name.line), format!("write 0 to {PODS_MAX}"));
+        let line = line(&raw.replicas).unwrap_or(doc.name.line);
+        let hint = format!("write 0 to {PODS_MAX}");
         spec.1.error(&doc.src, line, "spec.replicas", "missing or out of range", &hint);
     }
     let safe_to_run_twice = raw.safe_to_run_twice.as_ref().is_some_and(|safe| safe.value);
@@ -182,7 +185,8 @@ fn permitted_clusters(
     built: &PartialFleet,
     sink: &mut Sink,
 ) -> Option<BTreeSet<usize>> {
-    let (fleet, class) = (&built.fleet, placement.classes[0]);
+    let fleet = &built.fleet;
+    let class = placement.classes[0];
     let clusters = &fleet.kubernetes.clusters;
     let permits = |i: &usize| built.incomplete || fleet.permits(class, clusters[*i].region);
     let mut found: BTreeSet<usize> = (0..clusters.len()).filter(permits).collect();
@@ -229,7 +233,8 @@ pub(super) fn merge<'a>(
         };
         match conflict(first, &next, fleet) {
             Some((what, hint)) => {
-                let (deployment, owner) = (&next.placement.deployment, &first.placement.name);
+                let deployment = &next.placement.deployment;
+                let owner = &first.placement.name;
                 let what = format!("{} {deployment} is shared with `{owner}`, {what}", next.placement.kind());
                 let line = line(&next.doc.spec.target.deployment).unwrap_or(next.doc.name.line);
                 sink.error(&next.doc.src, line, "spec.target.deployment", what, hint);
@@ -245,7 +250,8 @@ pub(super) fn merge<'a>(
 
 /// The reason why two placements cannot share their Deployment, and the fix.
 fn conflict(first: &DeclaredPlacement, next: &DeclaredPlacement, fleet: &Fleet) -> Option<(String, &'static str)> {
-    let (a, b) = (&first.placement, &next.placement);
+    let a = &first.placement;
+    let b = &next.placement;
     let service = |placement: &Placement| fleet.classes[placement.classes[0].at()].service;
     if a.per_pod().is_none() || b.per_pod().is_none() || service(a) != service(b) {
         return Some(("but only classes of one service can share pods".to_owned(), "give each its own Deployment"));

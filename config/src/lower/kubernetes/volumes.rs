@@ -50,7 +50,8 @@ pub(super) fn settings(
     tables: &Tables,
     spec: &mut SpecReader,
 ) -> VolumeSettings {
-    let (raw, location) = (&at.value, &at.value.backup_location);
+    let raw = &at.value;
+    let location = &at.value.backup_location;
     let replicas = doc.spec.replicas.as_ref().map(|at| at.value).filter(|count| (1..=PODS_MAX).contains(count));
     if replicas.is_none() {
         spec.error(at, "replicas", "missing or out of range", "write the number of pods that the workload runs");
@@ -94,7 +95,8 @@ pub(super) fn settings(
 
 /// Checks a placement with volumes against its other keys and the rest of the fleet.
 pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut SpecReader) {
-    let (raw, placement) = (&declared.doc.spec, &declared.placement);
+    let raw = &declared.doc.spec;
+    let placement = &declared.placement;
     let (Some(at), Some(settings)) = (&raw.volumes, &placement.volumes) else { return };
     let unused = [
         ("standby", line(&raw.standby)),
@@ -142,7 +144,8 @@ fn check_clusters(
         Some(format!("`{}` ({}), which {} forbids", region.name, region.jurisdiction, fleet.class_name(class)))
     };
     if let Some(place) = forbidden(&settings.backup_location.regions) {
-        let (what, hint) = (format!("backups would be stored in {place}"), "use a bucket in a permitted country");
+        let what = format!("backups would be stored in {place}");
+        let hint = "use a bucket in a permitted country";
         spec.error(&at.value.backup_location.regions, "volumes.backupLocation.regions", &what, hint);
     }
     for cluster in declared.clusters.iter().map(|i| &fleet.kubernetes.clusters[*i]) {

@@ -91,7 +91,8 @@ impl Controller {
             }
             Ok(CommandAction::Canary(proposal, answer)) => {
                 let (validated, change) = *proposal;
-                let (cx, term) = (self.context(), self.election.term);
+                let cx = self.context();
+                let term = self.election.term;
                 match transaction::propose_canary(cx, term, live, validated, &change, &requester, now) {
                     Ok(mut transaction) => {
                         transaction.pending.reply = Some((requester, answer));

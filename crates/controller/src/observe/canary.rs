@@ -63,11 +63,13 @@ pub(crate) fn choose<'a>(
         });
     }
     let preference = |edge: &&'a ConnectedEdge| {
-        let (name, stats) = (edge.name.as_str(), stats(&edge.name));
-        let (issued, idle) = (i128::from(stats.issued), !stats.is_significant());
+        let name = edge.name.as_str();
+        let stats = stats(&edge.name);
+        let issued = i128::from(stats.issued);
+        let idle = !stats.is_significant();
         let requests = if idle { -issued } else { issued };
-        let (unchanged_sidecar, partial) =
-            (!only_sidecars || sidecars.get(&edge.profile) != Some(&true), !edge.profile.is_empty());
+        let unchanged_sidecar = !only_sidecars || sidecars.get(&edge.profile) != Some(&true);
+        let partial = !edge.profile.is_empty();
         Preference {
             unchanged_sidecar,
             partial,

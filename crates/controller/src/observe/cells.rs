@@ -137,16 +137,20 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
         claimed[pool.cluster.at()] = claimed[pool.cluster.at()].saturating_add(wanted);
     }
     for ((index, pool), real) in fleet.pools().zip(observed) {
-        let (placement, cluster) = (fleet.placement_of(index), fleet.cluster_of(index));
+        let placement = fleet.placement_of(index);
+        let cluster = fleet.cluster_of(index);
         let is_owner = fleet.own_cell().is_some_and(|cell| cell.regions.contains(&cluster.region));
         let is_forbidden = !placement.classes.iter().all(|class| fleet.permits(*class, cluster.region));
         if placement.per_pod().is_none() || is_forbidden {
             continue;
         }
-        let (name, others, own) = (pool_resource(fleet, index), elsewhere[index.at()], own(index));
+        let name = pool_resource(fleet, index);
+        let others = elsewhere[index.at()];
+        let own = own(index);
         // When pods die, every cell loses the same part of its grant without waiting for the owner.
         let granted = state.ledger(&name, &region_resource(fleet, cluster.region)).map_or(0, |ledger| ledger.granted());
-        let (quota, ready) = (state.quota(&name), u64::from(real.ready));
+        let quota = state.quota(&name);
+        let ready = u64::from(real.ready);
         let ready = pods(quota.min(ready).min((quota * ready).div_ceil(granted.max(1))));
         real.ready = own.filter(|_| placement.scaled_by == Scaler::Tidegate).map_or(ready, |own| own.min(ready));
         // Replicas that no cell has asked for belong to the owner, which removes them like any surplus.

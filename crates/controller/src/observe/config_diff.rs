@@ -28,11 +28,13 @@ pub(crate) struct ChangedItem {
 
 /// Returns the classes that are matched, permitted or routed differently, and the sites with a new address.
 pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
-    let (before, after) = (classes(old), classes(new));
+    let before = classes(old);
+    let after = classes(new);
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let mut all = Vec::new();
     for name in names {
-        let (was, is) = (before.get(name).copied(), after.get(name).copied());
+        let was = before.get(name).copied();
+        let is = after.get(name).copied();
         if was.map(|c| handling(old, c)) != is.map(|c| handling(new, c)) {
             all.push(ChangedItem { what: format!("class {name}"), exercised_by: was.map(AffectedRequests::Class) });
         }
@@ -52,7 +54,8 @@ pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
 pub(crate) fn sidecars(old: &Fleet, new: &Fleet) -> BTreeMap<String, bool> {
     // Indexes shift when services are added, so compare what they refer to.
     let by_name = |fleet: &Fleet, sidecar: &Sidecar| {
-        let (mut sidecar, mut names) = (sidecar.clone(), Vec::new());
+        let mut sidecar = sidecar.clone();
+        let mut names = Vec::new();
         let mut resolve = |service: &mut ServiceIx| {
             names.push(fleet.services[std::mem::replace(service, ServiceIx(0)).at()].name.clone())
         };

@@ -87,7 +87,8 @@ impl PairDemand {
         let begin = end - length;
         let from = begin.max(end.saturating_sub(longest));
         for bucket in from / BUCKET_MS..=end / BUCKET_MS {
-            let (a, b) = (begin.max(bucket * BUCKET_MS), end.min((bucket + 1) * BUCKET_MS));
+            let a = begin.max(bucket * BUCKET_MS);
+            let b = end.min((bucket + 1) * BUCKET_MS);
             // Count in thousandths to avoid rounding losses.
             let part = u128::from(count) * 1_000 * u128::from(b.saturating_sub(a)) / u128::from(length);
             let sum = self.buckets.entry(bucket).or_default();

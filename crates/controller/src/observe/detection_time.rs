@@ -154,7 +154,8 @@ impl FailureOnsets {
             Health::Unknown => false,
         };
         let since = self.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
-        let (found, after) = (health_label(verdict.health)?, verdict.since.since(since?));
+        let found = health_label(verdict.health)?;
+        let after = verdict.since.since(since?);
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
     }
 

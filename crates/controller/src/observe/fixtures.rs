@@ -23,6 +23,7 @@ pub(super) fn class_load(class: &str, region: RegionLoad) -> ClassLoad {
 
 /// A report from an edge of the group `edge-de`, without counts by endpoint.
 pub(super) fn reported(edge: &str, stream: u64, classes: Vec<ClassLoad>) -> LoadEvent {
-    let (edge, group) = (edge.to_owned(), "edge-de".to_owned());
+    let edge = edge.to_owned();
+    let group = "edge-de".to_owned();
     LoadEvent::Reported { edge, group, stream, classes, endpoints: EndpointLoads::default() }
 }

@@ -486,7 +486,8 @@ pub(crate) fn progress(
         (false, _) => (DrainPhase::Stepping, observed.open, Vec::new()),
         (true, None) => (DrainPhase::Acking, observed.open, Vec::new()),
         (true, Some(since)) => {
-            let (unreachable, longest) = (&connected.unreachable_servers, longest_timeout(fleet, drain));
+            let unreachable = &connected.unreachable_servers;
+            let longest = longest_timeout(fleet, drain);
             let Emptying { done, open, waits } = emptying(&observed, unreachable, (since, now), drain.grace, longest);
             (if done { DrainPhase::Done } else { DrainPhase::Emptying }, open, waits)
         }

@@ -140,8 +140,8 @@ impl Reports {
             let mapping = self.previous_mapping.as_ref().filter(|m| m.revision.short() == report.revision);
             let mapping = mapping.ok_or(DiscardReason::UnknownRevision)?;
             let old_count = mapping.to_new.len();
-            let (targets, rtt): (Vec<TargetState>, Vec<RttClass>) =
-                (fit(report.targets, old_count)?, fit(report.rtt, old_count)?);
+            let targets: Vec<TargetState> = fit(report.targets, old_count)?;
+            let rtt: Vec<RttClass> = fit(report.rtt, old_count)?;
             (mapping.apply(&targets, count), mapping.apply(&rtt, count), mapping.apply_sparse(&report.causes))
         };
         // Without references, a prober cannot know that it was cut off, and returns with the failures that it saw then.

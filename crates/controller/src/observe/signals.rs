@@ -124,7 +124,8 @@ impl Signals {
         }
         let (queried, at) = &self.queried;
         for (region, service) in doubted.iter().filter(|_| !queried.is_empty() && now <= *at + TrafficStats::WINDOW) {
-            let (name, own) = (fleet.regions[region.at()].name.to_string(), fleet.services[service.at()].name.as_str());
+            let name = fleet.regions[region.at()].name.to_string();
+            let own = fleet.services[service.at()].name.as_str();
             if queried.iter().any(|f| f.region == name && f.service.as_deref().is_none_or(|service| service == own)) {
                 balance.insert(((*region, *service), None), 1);
             }

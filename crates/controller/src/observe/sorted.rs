@@ -7,7 +7,8 @@ pub(crate) fn merge<K: Ord + Copy, V: Default, T>(
     from: impl IntoIterator<Item = (K, T)>,
     mut add: impl FnMut(K, &mut V, T),
 ) {
-    let (mut at, mut new) = (0, Vec::new());
+    let mut at = 0;
+    let mut new = Vec::new();
     for (key, value) in from {
         while to.get(at).is_some_and(|(known, _)| *known < key) {
             at += 1;

@@ -56,13 +56,16 @@ fn mul_div(amount: u64, times: u64, by: u64) -> u64 {
 impl WantInputs<'_> {
     /// Every region, and every pool that serves requests.
     pub(crate) fn resources(&self) -> BTreeMap<String, Resource> {
-        let (fleet, backends) = (self.fleet, Backends::of(self.fleet));
+        let fleet = self.fleet;
+        let backends = Backends::of(self.fleet);
         let splits = self.splits(&backends);
         let mut resources = BTreeMap::new();
         for (region, want) in self.wants(&splits.iter().collect::<Vec<_>>()).into_iter().enumerate() {
             let (region, declared) = (RegionIx::from(region), &fleet.regions[region]);
-            let (name, limit) = (region_resource(fleet, region), safe_limit(fleet, region));
-            let (margin, step) = (declared.capacity.0 - limit, limit / STEPS);
+            let name = region_resource(fleet, region);
+            let limit = safe_limit(fleet, region);
+            let margin = declared.capacity.0 - limit;
+            let step = limit / STEPS;
             let want = Some(want).filter(|_| !fleet.groups.is_empty());
             if !declared.vantage_only {
                 resources.insert(name.clone(), Resource { region: name, limit: Some(limit), margin, step, want });
@@ -71,7 +74,8 @@ impl WantInputs<'_> {
         for (at, placement) in fleet.kubernetes.placements.iter().enumerate() {
             let Some(per_pod) = placement.per_pod() else { continue };
             let own: Vec<&Split> = splits.iter().filter(|s| s.backend == backends.of_placement(at.into())).collect();
-            let (loads, pools) = (self.wants(&own), fleet.pools_of(at.into()));
+            let loads = self.wants(&own);
+            let pools = fleet.pools_of(at.into());
             for pool in pools.clone().filter(|pool| !tidegate_planner::is_forbidden(fleet, self.mask, *pool)) {
                 let region = fleet.cluster_of(pool).region;
                 let siblings = pools.clone().filter(|other| fleet.cluster_of(*other).region == region).count() as u64;
@@ -87,11 +91,14 @@ impl WantInputs<'_> {
 
     /// The owner scales a pool for the total of every want, so a scaled pool makes no idle claim beyond its planned replicas.
     fn pool(&self, pool: PoolIx, mut want: Want) -> Resource {
-        let (fleet, placement) = (self.fleet, self.whole.placement_of(pool));
-        let (name, region) = (pool_resource(fleet, pool), fleet.cluster_of(pool).region);
+        let fleet = self.fleet;
+        let placement = self.whole.placement_of(pool);
+        let name = pool_resource(fleet, pool);
+        let region = fleet.cluster_of(pool).region;
         let observed = self.view.pods.pools.get(pool.at()).cloned().unwrap_or_default();
         let is_owner = fleet.own_cell().is_some_and(|cell| cell.regions.contains(&region));
-        let (elsewhere, mut limit) = (self.cell.wanted_elsewhere(&name), u64::from(observed.ready));
+        let elsewhere = self.cell.wanted_elsewhere(&name);
+        let mut limit = u64::from(observed.ready);
         if let Some(report) = self.report.pools.get(pool.at()).filter(|_| self.cell.has_planned) {
             want.used = u64::from(report.serving);
         }
@@ -129,7 +136,8 @@ impl WantInputs<'_> {
         let measured: BTreeMap<(ClassIx, GroupIx), u64> =
             view.measured_demand.iter().map(|(class, group, load)| ((*class, *group), load.0)).collect();
         let split = |class: ClassIx, group: GroupIx| {
-            let (backend, service) = (backends.of_class(class), fleet.classes[class.at()].service);
+            let backend = backends.of_class(class);
+            let service = fleet.classes[class.at()].service;
             let is_usable = |region: &RegionIx| {
                 hosted.contains(&(backend, *region))
                     && fleet.permits(class, *region)
@@ -149,7 +157,8 @@ impl WantInputs<'_> {
             };
             let load = |share: u16| mul_div(demand, (10_000 - shed) * u64::from(share), 100_000_000);
             let planned = routed.map(|split| split.weights.iter().map(|w| (w.region, load(w.share.get()))).collect());
-            let (priority, shed) = (fleet.classes[class.at()].priority, mul_div(demand, shed, 10_000));
+            let priority = fleet.classes[class.at()].priority;
+            let shed = mul_div(demand, shed, 10_000);
             Split { priority, backend, demand, usable, planned, shed }
         };
         let groups = || (0..fleet.groups.len()).map(GroupIx::from);
@@ -168,7 +177,8 @@ impl WantInputs<'_> {
                 want.tiers.insert(rank, *load);
             }
         };
-        let (mut loads, mut used) = (empty.clone(), empty.clone());
+        let mut loads = empty.clone();
+        let mut used = empty.clone();
         for priority in splits.iter().map(|split| split.priority).collect::<BTreeSet<u8>>() {
             let splits = || splits.iter().filter(|split| split.priority == priority);
             for (region, load) in splits().flat_map(|split| split.planned.iter().flatten()) {

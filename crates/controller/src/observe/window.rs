@@ -204,8 +204,8 @@ impl TrafficWindow {
             let site = (known.service, known.region);
             Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors, row.timed, row.took)))
         });
-        let (mut sites, mut endpoints) =
-            (sorted::folded(sites, RequestCounts::add), sorted::folded(rows.collect(), RequestCounts::add));
+        let mut sites = sorted::folded(sites, RequestCounts::add);
+        let mut endpoints = sorted::folded(rows.collect(), RequestCounts::add);
         let stats = canary::request_stats(classes);
         let by_class =
             |load: &ClassLoad| Some((names.class(&load.class)?, canary::request_stats(slice::from_ref(load))));
@@ -299,7 +299,9 @@ impl TrafficWindow {
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
         let mut sums = self.site_traffic(now);
         let pools = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
-        let (mut outlier_rows, mut left, mut split_sites) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
+        let mut outlier_rows = Vec::new();
+        let mut left = EndpointTraffic::TOTAL_MAX;
+        let mut split_sites = BTreeMap::new();
         for (site, pools) in pools {
             let Some(found) = outliers::find_outliers(&pools).filter(|found| found.len() <= left) else { continue };
             let Some(OutlierSplit { rest, rows }) = self.split_outliers(site, &found, now) else { continue };
@@ -339,7 +341,8 @@ impl TrafficWindow {
     fn endpoint_totals(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> {
         let mut all: Vec<((Site, EndpointIx), EndpointTotals)> = Vec::new();
         for edge in self.edges.values().filter(|_| !sites.is_empty()) {
-            let (site_totals, rows) = (edge.sites(now), edge.endpoints(sites, now));
+            let site_totals = edge.sites(now);
+            let rows = edge.endpoints(sites, now);
             let reporting = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
                 let site = own.first()?.0.0;
                 if sorted::get(&site_totals, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
@@ -363,7 +366,9 @@ impl TrafficWindow {
     /// Splits a site's traffic into the outliers `found` and the rest.
     fn split_outliers(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<OutlierSplit> {
         let enough = |e: &&Edge| e.totals(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
-        let (mut rest, mut rows, mut edges) = (BTreeMap::new(), BTreeMap::new(), 0);
+        let mut rest = BTreeMap::new();
+        let mut rows = BTreeMap::new();
+        let mut edges = 0;
         for edge in self.edges.values().filter(enough) {
             edges += 1;
             let key = (edge.group, site.0, site.1);

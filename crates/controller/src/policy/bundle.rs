@@ -212,7 +212,9 @@ fn hash(files: &[(String, String)]) -> [u8; 32] {
 pub(crate) fn compile_error(message: &str) -> PolicyError {
     let location = message.lines().find_map(|l| l.trim().strip_prefix("--> "));
     let mut parts = location.unwrap_or_default().rsplitn(3, ':');
-    let (_column, line, file) = (parts.next(), parts.next(), parts.next());
+    let _column = parts.next();
+    let line = parts.next();
+    let file = parts.next();
     let text = message.lines().rev().find_map(|l| l.trim().strip_prefix("error: ")).unwrap_or(message).trim();
     PolicyError::Compile {
         file: file.unwrap_or_default().to_owned(),

@@ -66,7 +66,8 @@ impl MovePolicy for EconomicsRule<'_> {
 /// The input document, which `config/policy/README.md` describes.
 fn input(fleet: &Fleet, proposed: &ProposedMove) -> Value {
     let ProposedMove { class, group, wall, volume, evidence, from, to } = proposed;
-    let (class, minutes) = (&fleet.classes[class.at()], wall.0.max(0) / 60_000);
+    let class = &fleet.classes[class.at()];
+    let minutes = wall.0.max(0) / 60_000;
     let layout = |regions: &[RegionFacts]| regions.iter().map(|facts| region(fleet, facts)).collect::<Vec<_>>();
     let cause = match evidence.basis {
         MoveBasis::Limits => "limits",

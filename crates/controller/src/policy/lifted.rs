@@ -7,7 +7,8 @@ use tidegate_domain::{Fleet, Jurisdiction, MoveKind, PolicyMask};
 /// own diff reports them.
 #[must_use]
 pub fn lifted_denials(old: (&Fleet, &PolicyMask), new: (&Fleet, &PolicyMask)) -> Vec<String> {
-    let (denied, allowed) = (answered(old, false), answered(new, true));
+    let denied = answered(old, false);
+    let allowed = answered(new, true);
     let message = |(class, to, kind): &(_, _, MoveKind)| {
         format!("{class}: the policy now allows {} moves to {to}", kind.as_str())
     };

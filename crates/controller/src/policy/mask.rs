@@ -107,7 +107,8 @@ impl Bundle {
             PolicyEvaluation::Fresh(answer) => (answer, Some(AnswerOrigin::Evaluated)),
             PolicyEvaluation::Failed(message) => {
                 let last = previous.and_then(|p| p.answers.get(&key)).cloned();
-                let (class, used_previous) = (fleet.class_name(class), last.is_some());
+                let class = fleet.class_name(class);
+                let used_previous = last.is_some();
                 let denied = PolicyAnswer { allow: false, reason: format!("policy failed: {message}") };
                 out.errors.push(PolicyEvaluationError { class, country, kind, input_hash, message, used_previous });
                 let origin = if used_previous { AnswerOrigin::LastAnswer } else { AnswerOrigin::Denied };
@@ -139,8 +140,8 @@ impl Bundle {
 /// Classes that share a Deployment share its pods, so a country that policy denies to one is denied to all.
 fn share_denials(fleet: &Fleet, mask: &mut PolicyMask) {
     for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
-        let (classes, country) =
-            (&fleet.placement_of(pool).classes, fleet.regions[fleet.cluster_of(pool).region.at()].jurisdiction);
+        let classes = &fleet.placement_of(pool).classes;
+        let country = fleet.regions[fleet.cluster_of(pool).region.at()].jurisdiction;
         for kind in MoveKind::ALL {
             let Some(denied) = classes.iter().find(|class| !mask.allows(**class, country, kind)) else { continue };
             let reason =

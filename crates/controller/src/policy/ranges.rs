@@ -22,7 +22,8 @@ pub(crate) fn install(engine: &mut Engine) -> Result<(), String> {
 
 fn range(arguments: &[Value]) -> Result<Value, RangeError> {
     let integer = |value: &Value| value.as_i64().map_err(|_| RangeError::Operands);
-    let (first, last) = (integer(&arguments[0])?, integer(&arguments[1])?);
+    let first = integer(&arguments[0])?;
+    let last = integer(&arguments[1])?;
     let step = arguments.get(2).map_or(Ok(1), integer).ok().filter(|step| *step > 0).ok_or(RangeError::Operands)?;
     let steps = first.abs_diff(last) / step.unsigned_abs();
     if steps > STEPS_MAX {

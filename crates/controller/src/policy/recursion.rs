@@ -51,7 +51,8 @@ fn identifiers(text: &str) -> Vec<RegoIdentifier> {
     let code = code_of(&text.replace("[\"", "[ ").replace("\"]", " ]"));
     let bytes = code.as_bytes();
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    let (mut at, mut found): (usize, Vec<RegoIdentifier>) = (0, Vec::new());
+    let mut at: usize = 0;
+    let mut found: Vec<RegoIdentifier> = Vec::new();
     while at < bytes.len() {
         let length = bytes[at..].iter().take_while(|b| is_word(**b)).count();
         if length > 0 {

@@ -63,7 +63,8 @@ impl CellSync {
         (requester, answer): (Requester, CommandReply),
         out: &mut Outbox,
     ) {
-        let (number, documents) = (out.next_number(), config.as_ref().map(documents_of));
+        let number = out.next_number();
+        let documents = config.as_ref().map(documents_of);
         out.push(Effect::CommitHead(Box::new(HeadProposal { number, state, agreeing, change, documents })));
         self.proposal = Some(Proposal { number, requester, answer, config, committed: None });
     }
@@ -101,7 +102,8 @@ impl CellSync {
     /// Answers the caller of a committed change once `cell` has adopted it.
     pub(crate) fn answer(&mut self, cell: &CellState, out: &mut Outbox, now: Now) {
         let Some((head, at)) = self.proposal.as_ref().and_then(|proposal| proposal.committed.as_ref()) else { return };
-        let (is_adopted, is_late) = (!cell.is_behind(head), *at + ADOPTION_TIMEOUT <= now.mono);
+        let is_adopted = !cell.is_behind(head);
+        let is_late = *at + ADOPTION_TIMEOUT <= now.mono;
         if let Some(Proposal { requester, mut answer, .. }) = self.proposal.take_if(|_| is_adopted || is_late) {
             answer.messages.extend((!is_adopted).then(|| "committed, but this cell has not applied it yet".to_owned()));
             requester.grant(answer, out);
@@ -116,7 +118,8 @@ impl CellSync {
         has_canary: bool,
         now: Now,
     ) -> Option<StateChange> {
-        let (cell, live) = (cx.current.cell.as_ref()?, cx.current.live.as_ref()?);
+        let cell = cx.current.cell.as_ref()?;
+        let live = cx.current.live.as_ref()?;
         if let Some(adoption) = self.adoption(cx, cell, live, report, now) {
             return Some(adoption);
         }
@@ -186,7 +189,10 @@ impl CellSync {
         if let (Phase::Standalone, Some(ConfigSwitch { live: new, .. })) = (cell.phase, &change.config_change) {
             let mut view = cx.whole_view(&Default::default(), now);
             (view.pods, view.measured_demand) = (cx.observed.clusters.view(&new.fleet, now.mono), Vec::new());
-            let (fleet, whole, mask, planner) = (&*new.fleet, &*new.whole, &*new.mask, &Default::default());
+            let fleet = &*new.fleet;
+            let whole = &*new.whole;
+            let mask = &*new.mask;
+            let planner = &Default::default();
             let resources = WantInputs { fleet, whole, mask, planner, report, view: &view, cell }.resources();
             limits.extend(resources.into_iter().map(|(name, resource)| (name, resource.limit.unwrap_or(0))));
             for (pool, observed) in fleet.pools().zip(&view.pods.pools) {
@@ -216,7 +222,8 @@ fn resources(
     report: &CycleReport,
     now: Now,
 ) -> BTreeMap<String, tidegate_cells::Resource> {
-    let (planner, view) = (&*cx.current.state, &cx.whole_view(&cx.current.intents, now));
+    let planner = &*cx.current.state;
+    let view = &cx.whole_view(&cx.current.intents, now);
     WantInputs { fleet: &live.fleet, whole: &live.whole, mask: &live.mask, planner, report, view, cell }.resources()
 }
 
@@ -237,8 +244,8 @@ fn without_orphans(cell: CellState, live: &ActiveConfig, now: Now) -> CellState 
 pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Result<(), Denial> {
     let Some(live) = &cx.current.live else { return Ok(()) };
     if let (Some(cell), None, Some(intents)) = (cx.current.own_cell(), &change.cell, &change.intents) {
-        let (before, after) =
-            (NamedIntents::of(&cx.current.intents, &live.fleet), NamedIntents::of(intents, &live.fleet));
+        let before = NamedIntents::of(&cx.current.intents, &live.fleet);
+        let after = NamedIntents::of(intents, &live.fleet);
         let expiry = || Author { by: "expiry".to_owned(), reason: String::new() };
         let author = change.reply.as_ref().map_or_else(expiry, |(requester, _)| requester.author());
         let next = cell.with_intents((&before, &after), &author, now.wall).map_err(|full| {
@@ -299,7 +306,8 @@ pub(crate) fn announce(before: &CellState, after: &CellState, out: &mut Outbox, 
     if before.shared == after.shared {
         return;
     }
-    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.shared.live().collect(), after.shared.live().collect());
+    let old: BTreeMap<_, _> = before.shared.live().collect();
+    let new: BTreeMap<_, _> = after.shared.live().collect();
     for (id, record, deny) in
         after.denies().filter(|(id, record, _)| !old.contains_key(id) && record.cell != after.name)
     {

@@ -55,13 +55,15 @@ pub(crate) fn request_deny(
     dry_run: bool,
     now: Now,
 ) -> Result<CommandAction, Denial> {
-    let (cell, whole) = (own_cell(cx)?, &live.whole);
+    let cell = own_cell(cx)?;
+    let whole = &live.whole;
     // A misspelt country would be reported as enforced, and protect nothing.
     let known = whole.regions.iter().map(|r| r.jurisdiction).chain(whole.groups.iter().map(|g| g.jurisdiction));
     let known: BTreeSet<Jurisdiction> = known.collect();
     let found = known.iter().find(|known| known.as_str().eq_ignore_ascii_case(country));
     let country = *found.ok_or_else(|| Denial::unknown_name("region or client group in", country, known.iter()))?;
-    let (deny, classes) = (Deny { country, scope }, || (0..whole.classes.len()).map(ClassIx::from));
+    let deny = Deny { country, scope };
+    let classes = || (0..whole.classes.len()).map(ClassIx::from);
     if let Some(scope) = deny.scope.as_ref().filter(|_| !classes().any(|class| deny.covers(whole, class))) {
         return Err(Denial::unknown_name("service or class", scope, classes().map(|class| whole.class_name(class))));
     }
@@ -171,7 +173,8 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
         owner.map_or(cell.name.clone(), |owner| owner.name.to_string())
     };
     for group in old.groups.iter().map(|group| &group.name).filter(|group| new.group(group).is_some()) {
-        let (from, to) = (serves(old, group), serves(new, group));
+        let from = serves(old, group);
+        let to = serves(new, group);
         if from != to {
             let remedy = "declare a new client group in the other cell, replace the edges, then remove the old group";
             return refuse(format!("client group {group} would move from cell {from} to cell {to}"), remedy);

@@ -104,7 +104,9 @@ impl Committer {
         out.journal.sent(&draft);
         (pending.end, pending.notifications, pending.phase) =
             (draft.end, draft.notifications, WritePhase::InFlight(now.mono));
-        let (number, safety, end_revision) = (pending.number, pending.safety, self.end_revision);
+        let number = pending.number;
+        let safety = pending.safety;
+        let end_revision = self.end_revision;
         self.pending = Some(pending);
         out.push(Effect::Persist { number, end_revision, puts: draft.puts, blobs: blobs.0, safety, term });
     }

@@ -23,9 +23,11 @@ pub(crate) fn request_drain(
     command: &DrainCommand,
     now: Now,
 ) -> Result<CommandAction, Denial> {
-    let (fleet, active) = (&*live.fleet, &cx.current.intents.drains);
+    let fleet = &*live.fleet;
+    let active = &cx.current.intents.drains;
     let (scope, service) = intents::target(fleet, &command.location, command.service.as_deref())?;
-    let (until, by) = (intents::expiry_time(command.duration, now.wall)?, caller(requester));
+    let until = intents::expiry_time(command.duration, now.wall)?;
+    let by = caller(requester);
     let own = active.iter().find(|d| (d.scope, d.service, &d.by) == (scope, service, &by));
     let break_glass = command.break_glass || own.is_some_and(|d| d.break_glass);
     let is_same = |d: &&Drain| (d.until, d.grace, d.break_glass) == (until, command.grace, break_glass);
@@ -38,7 +40,8 @@ pub(crate) fn request_drain(
         return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
     let (id, at) = own.map_or((next_id(cx, fleet), now.wall), |d| (d.id, d.at));
-    let (grace, reason) = (command.grace, clip(&requester.reason, REASON_MAX));
+    let grace = command.grace;
+    let reason = clip(&requester.reason, REASON_MAX);
     let mut drain = Drain { id, scope, service, until, grace, break_glass, reason, by, at };
     let (mut messages, plans) = match own {
         // A new expiry moves no traffic, so no rule may refuse it.
@@ -84,7 +87,9 @@ fn next_id(cx: Context, fleet: &Fleet) -> u64 {
 /// Checks a drain against the safety rules, and returns a description of its steps and its final plan. A drain of a
 /// dead location becomes a break-glass drain if it has traffic to move or would be refused.
 fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Result<(Vec<String>, Plan), Denial> {
-    let (fleet, state, view) = (&*live.fleet, &*cx.current.state, cx.view(&cx.current.intents, now));
+    let fleet = &*live.fleet;
+    let state = &*cx.current.state;
+    let view = cx.view(&cx.current.intents, now);
     let check = |drain: &Drain| tidegate_planner::drain_check(fleet, &live.mask, state, &view, drain, now.mono);
     let is_dead = appears_dead(fleet, state, &view, drain, now);
     let mut messages = Vec::new();
@@ -139,7 +144,8 @@ pub(crate) fn request_restore(
     command: &RestoreCommand,
     now: Now,
 ) -> Result<CommandAction, Denial> {
-    let (fleet, me) = (&*live.fleet, caller(requester));
+    let fleet = &*live.fleet;
+    let me = caller(requester);
     let (scope, service) = intents::target(fleet, &command.location, command.service.as_deref())?;
     let is_selected = |d: &Drain| match &command.owner {
         DrainOwner::Caller => d.by == me,
@@ -241,7 +247,8 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
         let inside = split.weights.iter().filter(|w| drain.covers(fleet, service, w.region));
         let share = Bps::clamped(inside.map(|w| u64::from(w.share.get())).sum());
         (share > Bps::ZERO).then(|| {
-            let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
+            let class = fleet.class_name(split.class);
+            let group = &fleet.groups[split.group.at()].name;
             format!("{share} of {class} at {group} stays on {location} until another permitted region can take it")
         })
     };

@@ -144,8 +144,8 @@ impl Election {
     pub(crate) fn follower_denial(&self, store: &StoreState, now: Now) -> Option<Denial> {
         let ElectionRole::Follower { me, observed, .. } = &self.role else { return None };
         if let Some(LeaderRow { name, api, .. }) = observed.leader(me, now.mono) {
-            let (why, remedy) =
-                (format!("this server is a follower; {name} is the leader"), format!("send it to {api}"));
+            let why = format!("this server is a follower; {name} is the leader");
+            let remedy = format!("send it to {api}");
             return Some(Denial { leader_url: Some(api.clone()), ..Denial::new(DenialKind::NotLeader, why, remedy) });
         }
         let (why, remedy) = match store {
@@ -174,7 +174,8 @@ impl Election {
     /// its heartbeats offer to step down and a server that receives their reports takes over. If there is none, it
     /// stays the leader.
     pub(crate) fn run_election(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
-        let (number, sees_probers) = (out.next_number(), Self::has_prober_reports(reports, now));
+        let number = out.next_number();
+        let sees_probers = Self::has_prober_reports(reports, now);
         match &mut self.role {
             ElectionRole::Standalone => {}
             ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
@@ -202,7 +203,8 @@ impl Election {
                 *stepping_down = !sees_probers && *grace_until <= now.mono;
                 // Offer to step down after an unanswered heartbeat, since this one too could land unanswered and reset
                 // the followers' timeouts.
-                let (me, stepping_down) = (me.clone(), std::mem::replace(unanswered, true) || *stepping_down);
+                let me = me.clone();
+                let stepping_down = std::mem::replace(unanswered, true) || *stepping_down;
                 let row = self.row(&me, stepping_down, schedule);
                 out.push(Effect::Heartbeat { number, row });
             }
@@ -247,9 +249,13 @@ impl Election {
             }
             CampaignResult::Won { term, loaded } => {
                 let me = std::mem::take(me);
-                let (name, grace_until) = (me.name.clone(), now.mono + PROBER_SILENCE);
+                let name = me.name.clone();
+                let grace_until = now.mono + PROBER_SILENCE;
                 // Become the leader first, so that another server's canary is not served. The caller rolls it back.
-                let (next, in_flight, stepping_down, unanswered) = (now.mono, None, false, false);
+                let next = now.mono;
+                let in_flight = None;
+                let stepping_down = false;
+                let unanswered = false;
                 self.role = ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered };
                 return Some(Takeover { name, term, loaded });
             }

@@ -66,7 +66,9 @@ impl Findings {
             self.pods = Arc::new(view.pods.clone());
             onsets.record_edges(view, now);
         }
-        let (demand, traffic, endpoints) = (view.measured_demand.clone(), view.traffic.clone(), view.endpoints.clone());
+        let demand = view.measured_demand.clone();
+        let traffic = view.traffic.clone();
+        let endpoints = view.endpoints.clone();
         let measurements = EdgeMeasurements { demand, cell: view.cell.clone(), traffic, endpoints };
         self.edge_measurements = Arc::new(if config_changes { EdgeMeasurements::default() } else { measurements });
     }
@@ -96,7 +98,8 @@ impl Findings {
                 out.extend(latency.map(Effect::Detected));
             }
             if changed || (self.reannounce && should_reannounce(&live.fleet, &state, verdict)) {
-                let (subject, to) = (live.fleet.subject_name(verdict.subject), verdict.health);
+                let subject = live.fleet.subject_name(verdict.subject);
+                let to = verdict.health;
                 let evidence = verdict.evidence(&live.fleet, &found);
                 let kind = EventKind::VerdictChanged { subject, from, to, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
@@ -117,7 +120,9 @@ impl Findings {
         for f in found {
             let key = (format!("{} {}", f.kind, f.name), f.status);
             if self.reannounce || !self.findings.contains(&key) {
-                let (about, finding, evidence) = (key.0.clone(), f.status.to_owned(), f.evidence.clone());
+                let about = key.0.clone();
+                let finding = f.status.to_owned();
+                let evidence = f.evidence.clone();
                 let kind = EventKind::FindingChanged { about, finding, active: true, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
             }
@@ -125,7 +130,8 @@ impl Findings {
         }
         for (about, label) in std::mem::replace(&mut self.findings, active) {
             if !self.findings.contains(&(about.clone(), label)) {
-                let (finding, evidence) = (label.to_owned(), String::new());
+                let finding = label.to_owned();
+                let evidence = String::new();
                 let kind = EventKind::FindingChanged { about, finding, active: false, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
             }
@@ -166,10 +172,12 @@ impl Findings {
     ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
         let PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, .. } = output.state;
-        let (lowered, reversals) = (output.state.lowered, output.state.reversals);
+        let lowered = output.state.lowered;
+        let reversals = output.state.reversals;
         let observed = PlannerState { lowered, reversals, ..observed.clone() };
         let state = PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, ..observed };
-        let (verdicts, report) = ((*self.verdicts).clone(), (*self.report).clone());
+        let verdicts = (*self.verdicts).clone();
+        let report = (*self.report).clone();
         CycleOutput { state, verdicts, report, wake }
     }
 }

@@ -34,7 +34,8 @@ pub(crate) fn request_automation(
     let end = |until: Option<Wall>| until.map_or("until resumed".to_owned(), |until| format!("for {}", until - wall));
     let to = if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
     let mut intents = cx.current.intents.clone();
-    let (mut messages, mut events) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut events = Vec::new();
     let switches = [
         (safety, MoveKind::Safety, &mut intents.automation.safety),
         (economic, MoveKind::Economic, &mut intents.automation.economic),
@@ -48,7 +49,8 @@ pub(crate) fn request_automation(
             && by.0 != requester.by
             && until.is_some_and(|until| theirs.is_none_or(|theirs| theirs > until))
         {
-            let (kind, end) = (kind.as_str(), end(*theirs));
+            let kind = kind.as_str();
+            let end = end(*theirs);
             messages.push(format!("automation of {kind} moves stays paused {end}, by {} ({reason})", by.0));
             continue;
         }
@@ -87,7 +89,8 @@ pub(crate) fn request_provider_api(
     let names = || fleet.providers.iter().map(|p| &p.name);
     let found = names().position(|known| known.as_str() == name).map(ProviderIx::from);
     let provider = found.ok_or_else(|| Denial::unknown_name("provider", name, names()))?;
-    let (mut intents, until) = (cx.current.intents.clone(), wall + duration);
+    let mut intents = cx.current.intents.clone();
+    let until = wall + duration;
     let existed = intents.api_overrides.iter().any(|entry| entry.provider == provider);
     intents.api_overrides.retain(|entry| entry.provider != provider);
     let provider_name = fleet.providers[provider.at()].name.clone();
@@ -102,7 +105,8 @@ pub(crate) fn request_provider_api(
             return Err(Denial::new(DenialKind::TooMany, why, "clear one with --forget"));
         }
         Some(impaired) => {
-            let (reason, by) = (clip(&requester.reason, REASON_MAX), Principal(clip(&requester.by, SUBJECT_MAX)));
+            let reason = clip(&requester.reason, REASON_MAX);
+            let by = Principal(clip(&requester.by, SUBJECT_MAX));
             intents.api_overrides.push(ApiOverride { provider, impaired, reason, by, until });
             intents.api_overrides.sort_by_key(|entry| entry.provider);
             let message = match impaired {

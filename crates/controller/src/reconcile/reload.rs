@@ -137,7 +137,8 @@ pub(super) fn committed_elsewhere(
     now: Now,
 ) -> Result<ValidatedConfig, Denial> {
     let mask = Arc::new(bundle.mask(&whole, None).mask);
-    let (fleet, gaps) = (own_part(&whole, cx.current.cell.as_deref()), Arc::new(tidegate_planner::gaps(&whole, &mask)));
+    let fleet = own_part(&whole, cx.current.cell.as_deref());
+    let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
     let row = new_rollout(cx, live, &whole.revision, &sources, requester, Default::default(), now)?;
     let row = Rollout { why: "another cell committed it".to_owned(), ..row };
     let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps }, documents: sources };
@@ -146,7 +147,8 @@ pub(super) fn committed_elsewhere(
 
 /// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
 fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), Denial> {
-    let (from, active) = (command.from, live.fleet.revision);
+    let from = command.from;
+    let active = live.fleet.revision;
     if from != active {
         let why = format!("revision {active} was applied meanwhile; this one was compared with {from}");
         return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
@@ -236,7 +238,8 @@ pub(super) fn apply_config_change(
     now: Now,
 ) -> (StateChange, CommandReply) {
     let ValidatedConfig { config_change, row, yes_remove, accept_gap } = validated;
-    let (from, to) = (live.fleet.revision, config_change.live.fleet.revision);
+    let from = live.fleet.revision;
+    let to = config_change.live.fleet.revision;
     let gaps = config_change.live.gaps.to_vec();
     let mut messages = vec![format!("revision {to} replaces {from}")];
     messages.extend(gaps.iter().map(|f| format!("not protected: {f}")));
@@ -252,7 +255,8 @@ pub(super) fn apply_config_change(
     }));
     let answer = CommandReply::applied(row.id, messages);
     let rollout = Some(Rollout { stage: Complete, ended: Some(now.wall), ..row });
-    let (config_change, intents) = (Some(config_change), Some(intents));
+    let config_change = Some(config_change);
+    let intents = Some(intents);
     (StateChange { config_change, intents, rollout, events, ..StateChange::default() }, answer)
 }
 

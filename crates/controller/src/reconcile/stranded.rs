@@ -18,7 +18,8 @@ fn key(endpoint: &Endpoint) -> EndpointKey<'_> {
 
 /// One warning for each class that `fleet` and `mask` would strand, and that the active configuration does not.
 pub(super) fn warnings(cx: Context, live: &ActiveConfig, fleet: &Fleet, mask: &PolicyMask, now: Now) -> Vec<String> {
-    let (old, state) = (&*live.fleet, &*cx.current.state);
+    let old = &*live.fleet;
+    let state = &*cx.current.state;
     let reports = cx.view(&cx.current.intents, now).reports;
     let unconfirmed = tidegate_planner::unconfirmed_failures(old, state, &reports, now.mono);
     let is_failing = |(i, e): &(usize, &Endpoint)| {

@@ -131,7 +131,9 @@ pub(crate) fn prepare(
         Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
     };
     draft.puts.extend(cell.iter().flat_map(|cell| persist::cell_rows(cell)));
-    let (cycled, safety, rows) = (outcome.input.now, outcome.safety, rollout.into_iter().collect());
+    let cycled = outcome.input.now;
+    let safety = outcome.safety;
+    let rows = rollout.into_iter().collect();
     let output = Some(outcome.output);
     let pending = PendingWrite { config_change, intents, cell, output, cycled, reply, safety, rows, ..filled };
     Ok(Transaction { draft, blobs, pending })
@@ -164,11 +166,13 @@ pub(crate) fn propose_canary(
         Denial::new(DenialKind::BadRequest, format!("the decision cannot be recorded: {error}"), remedy)
     })?;
     // The decision is the draft's last entry.
-    let (id, sequence) = (decision.id, draft.end.sequence);
+    let id = decision.id;
+    let sequence = draft.end.sequence;
     let row = Rollout { decision: id, sequence, plan: Some(root), stage: CanarySent, ended: None, ..validated.row };
     let plan = Arc::new(outcome.output.state.plan.unwrap_or_default());
     let canary = RunningCanary::new(ValidatedConfig { row: row.clone(), ..validated }, plan, now);
-    let (canary, decision) = (Some(Box::new(canary)), Some(decision));
+    let canary = Some(Box::new(canary));
+    let decision = Some(decision);
     let pending = PendingWrite { canary, decision, rows: vec![row], ..PendingWrite::default() };
     Ok(Transaction { draft, blobs, pending })
 }

@@ -38,10 +38,11 @@ const TERM_BITS: u32 = 36;
 #[must_use]
 pub fn replicas_to_run(model: &Model, pool: PoolIx, planned: Option<u32>) -> Option<u32> {
     let Some(state) = state(model).filter(|state| state.phase != Phase::Standalone) else { return planned };
-    let (placement, is_forbidden) =
-        (model.whole_fleet.placement_of(pool), tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool));
+    let placement = model.whole_fleet.placement_of(pool);
+    let is_forbidden = tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool);
     if placement.per_pod().is_none() {
-        let (worker, cluster) = (layout_name(placement), model.fleet.cluster_of(pool));
+        let worker = layout_name(placement);
+        let cluster = model.fleet.cluster_of(pool);
         let count = match is_forbidden {
             // The owner empties a forbidden cluster without waiting for the lock.
             true => state.layouts.get(&worker)?.sites.get(cluster.name.as_str())?.count.map(|_| 0),
@@ -120,10 +121,11 @@ fn worker(model: &Model, state: &CellState, index: PlacementIx, name: &str) -> O
     // The counts of the last cycle belong to another fleet for a moment after a change of the configuration.
     let plan = model.plan.as_ref().filter(|_| model.pods.pools.len() == fleet.kubernetes.pools.len())?;
     let site = |pool: PoolIx| {
-        let (cluster, observed) = (fleet.cluster_of(pool), &model.pods.pools[pool.at()]);
+        let cluster = fleet.cluster_of(pool);
+        let observed = &model.pods.pools[pool.at()];
         let owner = state.site_owner(name, &region_resource(fleet, cluster.region));
-        let (wanted, running) =
-            (plan.replicas_of(pool), observed.fresh.then_some(observed.replicas.max(observed.running)));
+        let wanted = plan.replicas_of(pool);
+        let running = observed.fresh.then_some(observed.replicas.max(observed.running));
         let is_forbidden = tidegate_planner::is_forbidden(fleet, &model.mask, pool);
         (cluster.name.to_string(), SiteFacts { wanted, running, owner, is_forbidden })
     };

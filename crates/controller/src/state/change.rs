@@ -43,7 +43,8 @@ impl Requester {
 
     /// Rejects the command and records the rejection.
     pub(crate) fn refuse(&self, denial: Denial, out: &mut Outbox, now: Now) {
-        let (request, why) = (self.description.clone(), denial.describe());
+        let request = self.description.clone();
+        let why = denial.describe();
         out.note(now, &self.by, &self.reason, EventKind::Refused { request, why });
         self.deny(denial, out);
     }

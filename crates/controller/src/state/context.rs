@@ -56,7 +56,8 @@ impl Context<'_> {
         if let Some(cell) = change.cell.as_ref().or(self.current.cell.as_ref()) {
             self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
         }
-        let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));
+        let fleet = Arc::clone(&live.fleet);
+        let mask = Arc::clone(&live.mask);
         (CycleInput { fleet, mask, state, view, now: now.mono }, live)
     }
 }

@@ -82,7 +82,8 @@ impl Decisions {
         last.acked = Some(now.mono);
         // There is no latency to measure for a decision made by another process.
         let Some(made) = last.mono else { return };
-        let (id, after) = (last.id, now.mono.since(made));
+        let id = last.id;
+        let after = now.mono.since(made);
         let kind = EventKind::Acked {
             node: format!("all {acked} edges"),
             resource_type: "ADS".to_owned(),
@@ -110,7 +111,9 @@ impl Decisions {
         // A decision that some edges have not acknowledged by now never will be, so count it as superseded.
         self.superseded +=
             u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
-        let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());
+        let id = decision.id;
+        let at = decision.at;
+        let summary = decision.summary.clone();
         self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
         self.remember_decision(decision.generation, decision.id);
         out.push(Effect::Publish { fleet, plan, generation: decision.generation, decision: id });

@@ -61,7 +61,8 @@ pub(crate) fn target(
         let remedy = format!("{}; or an endpoint from `tidegate verdicts --all`", unknown.remedy);
         return Err(Denial { remedy, ..unknown });
     };
-    let (own, region) = (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
+    let own = &fleet.services[endpoint.service.at()].name;
+    let region = &fleet.regions[endpoint.region.at()].name;
     if endpoint.is_discovered() {
         let why = format!("{name} represents the pods of a cluster, which cannot be drained as one endpoint");
         return Err(Denial::new(DenialKind::BadRequest, why, format!("name {region} and pass --service {own}")));
@@ -126,7 +127,8 @@ pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> S
         usable.any(|(i, e)| drain.scope == Scope::Endpoint(i.into()) || drain.covers(fleet, service, e.region))
     };
     drains.iter().filter(withholds).take(NAMED_MAX).fold(message, |message, drain| {
-        let (location, command) = (drain.scope.name(fleet), restore_command(fleet, drain));
+        let location = drain.scope.name(fleet);
+        let command = restore_command(fleet, drain);
         format!("{message}. {location} is drained by drain #{}; to use it, run {command}", drain.id)
     })
 }
@@ -222,7 +224,8 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
 pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(Override, String)> {
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
     let drains = intents.drains.iter().filter_map(|d| {
-        let (until, location) = (soon(d.until)?, d.scope.name(fleet));
+        let until = soon(d.until)?;
+        let location = d.scope.name(fleet);
         Some((Override::Drain(d.id, until), format!("the drain of {location} ends in {}", until - wall)))
     });
     let Automation { safety, economic } = &intents.automation;
@@ -235,7 +238,8 @@ pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(
         ))
     });
     let api_overrides = intents.api_overrides.iter().filter_map(|api| {
-        let (until, name) = (soon(Some(api.until))?, &fleet.providers[api.provider.at()].name);
+        let until = soon(Some(api.until))?;
+        let name = &fleet.providers[api.provider.at()].name;
         let text = format!("the override for the API of {name} ends in {}", until - wall);
         Some((Override::ProviderApi(api.provider, until), text))
     });

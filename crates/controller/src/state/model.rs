@@ -130,7 +130,8 @@ impl Model {
     /// Whether the last cycle allowed economic moves: no pause, held ramp or freeze window applied.
     #[must_use]
     pub fn economic_moves_allowed(&self) -> bool {
-        let (wall, intents) = (self.cycled_at, &self.intents);
+        let wall = self.cycled_at;
+        let intents = &self.intents;
         let frozen = self.fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&wall));
         let ramps_held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
         intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !ramps_held
@@ -192,7 +193,8 @@ impl Model {
         for split in self.report.splits.iter().filter(|s| !forbidden(s)) {
             let first = all.len();
             for reason in split.waits.iter().filter(|reason| filter(reason)) {
-                let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
+                let class = fleet.class_name(split.class);
+                let group = &fleet.groups[split.group.at()].name;
                 let text = format!("{class} at {group}: {}", tidegate_planner::why::reason_message(reason, fleet));
                 if !all[first..].contains(&text) {
                     all.push(text);

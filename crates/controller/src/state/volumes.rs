@@ -34,7 +34,8 @@ impl Model {
         let kind =
             if matches!(cause, Cause::Outage | Cause::Residency) { MoveKind::Safety } else { MoveKind::Voluntary };
         let cluster = |pool: PoolIx| {
-            let (cluster, observed) = (fleet.cluster_of(pool), self.pods.pools.get(pool.at()).filter(|_| is_planned));
+            let cluster = fleet.cluster_of(pool);
+            let observed = self.pods.pools.get(pool.at()).filter(|_| is_planned);
             let is_fresh = observed.is_some_and(|observed| observed.fresh);
             let mut stored_in = cluster.storage.snapshot_regions.iter().chain([&cluster.region]);
             let facts = ClusterFacts {
@@ -79,8 +80,11 @@ impl Model {
 
     /// Why volumes may not be moved to `pool` by a move of this kind.
     fn closed_to_volumes(&self, pool: PoolIx, kind: MoveKind) -> Option<String> {
-        let (fleet, placement, cluster) = (&*self.fleet, self.fleet.placement_of(pool), self.fleet.cluster_of(pool));
-        let (name, country) = (&cluster.name, fleet.regions[cluster.region.at()].jurisdiction);
+        let fleet = &*self.fleet;
+        let placement = self.fleet.placement_of(pool);
+        let cluster = self.fleet.cluster_of(pool);
+        let name = &cluster.name;
+        let country = fleet.regions[cluster.region.at()].jurisdiction;
         let service = fleet.classes[placement.classes[0].at()].service;
         let mut drains = self.intents.drains.iter().filter(|d| d.until.is_none_or(|until| until > self.cycled_at));
         if drains.any(|d| d.service.is_none_or(|only| only == service) && d.scope.covers(fleet, cluster.region)) {

@@ -97,7 +97,8 @@ impl Model {
             let remedy = "declare pools and workloads: docs/concepts/cost.md";
             return Err(Denial::new(DenialKind::BadRequest, "this fleet has no prices to change", remedy));
         };
-        let (lost, mut input) = (self.lost(lose)?, self.input(now));
+        let lost = self.lost(lose)?;
+        let mut input = self.input(now);
         let mut economy = self.economy.as_ref().clone();
         let before = hourly(&cost_breakdowns(&input, &economy));
         economy.quotes = self.repriced(economics, prices, now.wall)?;
@@ -126,7 +127,8 @@ impl Model {
             input.view.reports.iter_mut().flatten().for_each(|report| report.arrived = report.arrived + tick);
         }
         let breakdowns = cost_breakdowns(&input, &economy);
-        let (end, hourly) = (input.state.plan.unwrap_or_default(), [before, at_once, hourly(&breakdowns)]);
+        let end = input.state.plan.unwrap_or_default();
+        let hourly = [before, at_once, hourly(&breakdowns)];
         Ok(WhatIfForecast { immediate, moves, end, hourly, breakdowns })
     }
 
@@ -209,7 +211,9 @@ impl Model {
             intents: self.intents.as_ref().clone(),
             wall: now.wall,
         };
-        let (fleet, mask, state) = (Arc::clone(&self.fleet), Arc::clone(&self.mask), self.state.as_ref().clone());
+        let fleet = Arc::clone(&self.fleet);
+        let mask = Arc::clone(&self.mask);
+        let state = self.state.as_ref().clone();
         CycleInput { fleet, mask, state, view, now: now.mono }
     }
 }

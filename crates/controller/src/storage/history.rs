@@ -47,7 +47,8 @@ fn numbered(
     limit: usize,
 ) -> Result<Vec<(u64, Row)>, JournalReadError> {
     let mut found = Vec::new();
-    let (mut block, last) = (*numbers.start() >> BLOCK_BITS, *numbers.end() >> BLOCK_BITS);
+    let mut block = *numbers.start() >> BLOCK_BITS;
+    let last = *numbers.end() >> BLOCK_BITS;
     let digits = 16 - BLOCK_BITS as usize / 4;
     while block <= last && found.len() < limit && !numbers.is_empty() {
         let (_, rows) = store.range(&format!("{prefix}{block:0digits$x}"))?;

@@ -339,7 +339,8 @@ pub fn save_resolved(
     resolved: &BTreeMap<String, Vec<IpAddr>>,
     term: Option<u64>,
 ) -> Result<(), StoreError> {
-    let (mut parts, mut remaining) = (vec![Vec::new()], RESOLVED_BYTES);
+    let mut parts = vec![Vec::new()];
+    let mut remaining = RESOLVED_BYTES;
     for (host, all) in resolved {
         let lines = all.iter().map(|a| format!("{a}\n")).collect::<String>().into_bytes();
         let bytes = host.len() + lines.len() + 8;
@@ -394,7 +395,8 @@ pub fn load_of(
     let root = rollout.as_ref().filter(|r| r.stage.is_canary()).and_then(|r| r.plan);
     let canary_plan = root.map(|root| plan(store, root)).transpose()?;
     let canary_fleet = canary_plan.as_ref().map(|plan| fleet_of(store, plan)).transpose()?;
-    let (documents, version) = (heads.documents()?, version.to_owned());
+    let documents = heads.documents()?;
+    let version = version.to_owned();
     Ok(LoadedState {
         end_revision,
         end,

@@ -26,7 +26,10 @@ fn address(last: u8) -> SocketAddr {
 }
 
 fn node(keyring: Keyring, name: Name) -> Node {
-    let (advertise, role, incarnation, wall_ms) = (address(1), Role::Prober, START_MS, START_MS);
+    let advertise = address(1);
+    let role = Role::Prober;
+    let incarnation = START_MS;
+    let wall_ms = START_MS;
     Node::new(Config { name, incarnation, wall_ms, advertise, seeds: vec![], keyring, role, seed: [7; 32] }, NOW)
 }
 
@@ -37,7 +40,8 @@ fn sender() -> Id {
 
 /// A member's first message.
 fn announcement(sender: &Id) -> Vec<u8> {
-    let (sender, rest) = (Some((sender.clone(), START_MS + 2)), ContentBody::Updates(Vec::new()));
+    let sender = Some((sender.clone(), START_MS + 2));
+    let rest = ContentBody::Updates(Vec::new());
     let tag = tag_of(&foca::Message::Announce);
     wire::write(&Content { sender, incarnation: 0, tag, number: 0, about: None, rest })
 }

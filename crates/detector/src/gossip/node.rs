@@ -158,7 +158,8 @@ impl Node {
         let (received_tx, received) = channel();
         let mut rng = StdRng::from_seed(seed);
         let choices = StdRng::from_rng(&mut rng);
-        let (text, salt) = (Arc::from(name.as_str()), rng.random());
+        let text = Arc::from(name.as_str());
+        let salt = rng.random();
         let id = Id { name: text, addr: advertise, generation: incarnation, role, salt };
         let cache = ReportCache::new(name.clone(), role, received_tx);
         let transport = Transport::new(keyring, id.clone());
@@ -238,7 +239,9 @@ impl Node {
         let info = |member: &foca::Member<Id>| {
             let id = member.id();
             let suspect = member.state() == State::Suspect;
-            let (addr, role, generation) = (id.addr, id.role, id.generation);
+            let addr = id.addr;
+            let role = id.role;
+            let generation = id.generation;
             Name::new(&id.name).ok().map(|name| MemberInfo { name, addr, role, suspect, generation })
         };
         let mut members: Vec<_> = self.foca.iter_members().filter_map(info).collect();
@@ -381,7 +384,8 @@ impl Node {
     /// three random members; only the ack is sure to reach us before we declare it Down, which is final.
     fn confirm_suspect(&mut self, suspect_id: SuspectId, now: Mono, effects: &mut Vec<Effect>) {
         let Some(suspect) = self.suspect(&suspect_id) else { return };
-        let (src, dst) = (self.foca.identity().clone(), suspect.id().clone());
+        let src = self.foca.identity().clone();
+        let dst = suspect.id().clone();
         // foca does not expose its incarnation. Zero has no effect on the receiver.
         let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(self.probing.unused_number()) };
         let mut payload = Vec::with_capacity(256);
@@ -423,14 +427,16 @@ impl Node {
 
     /// Queues foca's timers, adding the direct check for a suspicion and the deadlines for a probe.
     fn schedule(&mut self, timers: Vec<(Timer<Id>, Duration)>, sends: &[(SocketAddr, Vec<u8>)], now: Mono) {
-        let (mut failed, mut indirect) = (None, None);
+        let mut failed = None;
+        let mut indirect = None;
         for (timer, after) in timers {
             let nanos = u64::try_from(after.as_nanos()).unwrap_or(u64::MAX);
             let at = Mono(now.0.saturating_add(nanos));
             match &timer {
                 Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                     failed = Some(member_id.addr);
-                    let (addr, generation) = (member_id.addr, member_id.generation);
+                    let addr = member_id.addr;
+                    let generation = member_id.generation;
                     let suspect_id = SuspectId { addr, generation, incarnation: *incarnation };
                     if self.suspicions.raise(suspect_id, timer) {
                         self.counters.suspicions += 1;
@@ -618,7 +624,8 @@ impl Node {
     fn send_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let Some(report) = &self.own.current else { return };
         let hash = hash_of(report);
-        let (vantage, sequence) = (self.name.as_str(), self.own.sequence + 1);
+        let vantage = self.name.as_str();
+        let sequence = self.own.sequence + 1;
         let same = |sent: u64| sent == hash && self.own.sent_causes == report.causes;
         let changed = self.own.sent_own != Some(report.own) || self.own.full.is_none_or(|(_, sent, _)| !same(sent));
         let base = self.own.full.filter(|(_, sent, at)| same(*sent) && now.since(*at) < FULL_EVERY);

@@ -130,7 +130,8 @@ impl Probing {
         let indirect_at = later(now, wait);
         let serial = self.serial;
         let ends = later(indirect_at, INDIRECT_MARGIN.0 * NANOS).max(now + period);
-        let (indirect, next) = (Some(indirect), Some(next));
+        let indirect = Some(indirect);
+        let next = Some(next);
         self.current = Some(Probe { serial, id, number, began: now, ends, answered: false, indirect, next });
         ProbeDeadlines { serial, indirect: indirect_at, over: now + period }
     }

@@ -378,9 +378,10 @@ impl Task {
 
     fn refresh_snapshot(&mut self) {
         (self.accepts_left, self.members_changed) = (ACCEPTS, false);
-        let (members, counters) = (self.node.members(), *self.node.counters());
-        let (outputs_dropped, locally_degraded) =
-            (self.outputs_dropped, self.node.is_locally_degraded(self.clock.now()));
+        let members = self.node.members();
+        let counters = *self.node.counters();
+        let outputs_dropped = self.outputs_dropped;
+        let locally_degraded = self.node.is_locally_degraded(self.clock.now());
         self.snapshot_out.send_replace(Snapshot { members, counters, outputs_dropped, locally_degraded });
     }
 

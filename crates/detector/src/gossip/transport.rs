@@ -58,7 +58,8 @@ fn hashes(own: &Id) -> [u64; 2] {
 impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
-        let (sealer, peers) = (Sealer::new(keyring, ours[0]), PeerTable::default());
+        let sealer = Sealer::new(keyring, ours[0]);
+        let peers = PeerTable::default();
         Self { sealer, own, ours, peers, identities: IdentityCache::default() }
     }
 
@@ -125,7 +126,8 @@ impl Transport {
             ContentBody::Updates(self.updates(&message, payload, at.now).ok()?)
         };
         let sender = (!known).then_some((src, at.wall_ms));
-        let (tag, number) = (tag_of(&message), number.unwrap_or(0));
+        let tag = tag_of(&message);
+        let number = number.unwrap_or(0);
         let content = write(&Content { sender, incarnation, tag, number, about, rest });
         let bytes = self.sealer.seal(&content, to)?;
         Some(Sealed { bytes, payload: content.len() + ADDRESSING_BYTES })

@@ -98,7 +98,8 @@ impl WindowCounts {
     /// The shortest streak with probability below one in [`CHANCE`], assuming independent failures at this rate. One
     /// extra failure is added because the sample is small.
     fn unlikely_after(&self) -> u32 {
-        let (failed, known) = (u64::from(self.failed) + 1, u64::from(self.known) + 1);
+        let failed = u64::from(self.failed) + 1;
+        let known = u64::from(self.known) + 1;
         (1..STREAK_MAX).find(|n| CHANCE * failed.pow(*n) < known.pow(*n)).unwrap_or(STREAK_MAX)
     }
 }

@@ -158,7 +158,8 @@ fn http(v1::HttpCheck { path, tls, host }: &v1::HttpCheck) -> Result<(String, bo
 }
 
 fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static str> {
-    let (interval, timeout) = (Millis(u64::from(interval_ms)), Millis(u64::from(timeout_ms)));
+    let interval = Millis(u64::from(interval_ms));
+    let timeout = Millis(u64::from(timeout_ms));
     if !(HealthCheck::INTERVAL_MIN..=HealthCheck::INTERVAL_MAX).contains(&interval) {
         return Err("interval must lie between 50 ms and 10 min");
     }
@@ -170,7 +171,8 @@ fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static
 
 fn user_path(wire: &v1::UserPath) -> Result<UserPath, &'static str> {
     let (path, tls, host) = http(wire.http.as_ref().ok_or("a user path without a path")?)?;
-    let (name, value) = (&wire.header_name, &wire.header_value);
+    let name = &wire.header_name;
+    let value = &wire.header_value;
     let none = name.is_empty() && value.is_empty();
     let sendable = UserPath::is_header_name(name) && UserPath::is_header_value(value);
     if !(none || sendable) {

@@ -385,7 +385,9 @@ impl Prober {
     }
 
     fn start(&mut self, start: Start, kind: ProbeKind, now: Mono) -> Effect {
-        let (list, tuning, running) = (Arc::clone(&self.list), self.tuning, self.running);
+        let list = Arc::clone(&self.list);
+        let tuning = self.tuning;
+        let running = self.running;
         let target = &list.targets[start.target];
         let probes = self.probe_set(kind).slots[start.target].probes;
         let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();
@@ -409,7 +411,8 @@ impl Prober {
 
     /// Starts reference checks and DNS lookups, up to the concurrency limit.
     fn check_references(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let (list, timeout) = (self.list_number, REFERENCE_TIMEOUT);
+        let list = self.list_number;
+        let timeout = REFERENCE_TIMEOUT;
         let known = self.list.references.iter().enumerate().filter_map(|(index, reference)| {
             let ip = self.dns.address(&reference.host, 0)?;
             Some(Effect::Reference { list, index, to: SocketAddr::new(ip, reference.port), timeout })
@@ -454,7 +457,8 @@ impl Prober {
             ProbeResult::Refused | ProbeResult::Connect | ProbeResult::Tls | ProbeResult::Protocol => Outcome::Failed,
             ProbeResult::Status(_) | ProbeResult::NotServing => Outcome::Failed,
         };
-        let (before, tuning) = (self.state(target), self.tuning);
+        let before = self.state(target);
+        let tuning = self.tuning;
         let slot = &mut self.probe_set(kind).slots[target];
         let too_far = opened.is_some_and(|opened| slot.reached(micros(opened), &tuning));
         if too_far && ended == ProbeResult::Timeout {

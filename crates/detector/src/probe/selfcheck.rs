@@ -56,7 +56,8 @@ impl ReferenceCounts {
         let reached = || references.iter().filter(|r| r.is_reached());
         let all: BTreeSet<&str> = references.iter().map(|r| r.network.as_str()).collect();
         let here: BTreeSet<&str> = reached().map(|r| r.network.as_str()).collect();
-        let (reached, networks) = (reached().count(), here.len());
+        let reached = reached().count();
+        let networks = here.len();
         let enough = reached >= references.len().min(2) && networks >= all.len().min(2);
         Self { reached, networks, enough, unknown: references.iter().any(|r| !r.known) }
     }

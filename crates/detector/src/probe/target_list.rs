@@ -36,7 +36,8 @@ pub fn build_target_list(
     let is_set = |flags: &[bool], at: usize| flags.get(at).copied().unwrap_or(false);
     let verified: Vec<_> = (0..fleet.classes.len()).map(|class| verified_tls(fleet, class.into())).collect();
     let endpoints = fleet.endpoints.iter().map(|e| {
-        let (service, assigned) = (&fleet.services[e.service.at()], is_set(&assignment.regions, e.region.at()));
+        let service = &fleet.services[e.service.at()];
+        let assigned = is_set(&assignment.regions, e.region.at());
         let class = service.classes.iter().find(|class| fleet.permits(**class, e.region)).or(service.classes.first());
         let tls = class.and_then(|class| verified[class.at()].clone());
         if !e.is_discovered() {

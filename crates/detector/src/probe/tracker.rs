@@ -117,7 +117,8 @@ impl TargetTracker {
     /// Records how long a connection took to open. Returns true if the previous timeout was too short for this
     /// distance, so the probe says nothing about the target.
     pub(crate) fn reached(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
-        let (had, first) = (self.timeout(check, tuning), self.network_rtt_us == 0);
+        let had = self.timeout(check, tuning);
+        let first = self.network_rtt_us == 0;
         self.network_rtt_us = if first { opened_us.max(1) } else { towards(self.network_rtt_us, opened_us, 4, 32) };
         first && self.timeout(check, tuning) > had
     }
@@ -156,7 +157,8 @@ impl TargetTracker {
         self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
         let before = self.state;
         let first = before == TargetState::Unseen;
-        let (unhealthy_after, healthy_after) = (check.unhealthy_after.max(1), check.healthy_after.max(1));
+        let unhealthy_after = check.unhealthy_after.max(1);
+        let healthy_after = check.healthy_after.max(1);
         let intermittent = match before {
             TargetState::Failing => outcome.is_good() && self.healthy < healthy_after && self.history.answers_mostly(),
             _ => self.history.is_intermittent(),

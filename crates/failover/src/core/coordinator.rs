@@ -105,7 +105,8 @@ impl Coordinator {
             self.reading_since = now;
         }
         self.read = now;
-        let (primary, sample) = (record.primary, record.sample);
+        let primary = record.primary;
+        let sample = record.sample;
         if self.renewal.is_some_and(|last| last.primary != primary) && primary.is_some() {
             // The `alive` times are on the previous primary's clock, and a dead agent would never update the one it
             // sent.
@@ -214,7 +215,8 @@ impl Coordinator {
 
     fn facts(&self, record: &DatabaseRecord, info: MemberInfo, now: Mono) -> MemberFacts {
         let MemberInfo { id, jurisdiction, permitted, promotable, health, capacity } = info;
-        let (status, health) = (self.last_status(id), self.health(record, id, health, now));
+        let status = self.last_status(id);
+        let health = self.health(record, id, health, now);
         let silent: Millis = now.since(self.last_running(id).unwrap_or(self.started));
         let stopped = self.responded.get(&id).and_then(|response| response.stopped);
         let destroyed = false;

@@ -204,7 +204,8 @@ fn furthest(query: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, Fa
     if may_lose(query) {
         return Ok(None);
     }
-    let (known, needed) = (u32::try_from(read.len()).unwrap_or(u32::MAX), sync.read_quorum());
+    let known = u32::try_from(read.len()).unwrap_or(u32::MAX);
+    let needed = sync.read_quorum();
     if known < needed {
         if let Some(end) = query
             .record
@@ -304,7 +305,8 @@ fn diverged(query: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) ->
     if replica.system_id != sample.system_id {
         return Some(CandidateRejection::OtherSystem { actual: replica.system_id, expected: sample.system_id });
     }
-    let (actual, expected) = (replica.timeline, sample.position.timeline);
+    let actual = replica.timeline;
+    let expected = sample.position.timeline;
     let may_be_behind = actual < expected && query.record.sync.quorum > 0;
     (actual != expected && !may_be_behind && !(actual > expected && is_explained(query, member, actual)))
         .then_some(CandidateRejection::OtherTimeline { actual, expected })
@@ -315,7 +317,8 @@ fn diverged(query: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) ->
 /// A candidate that was promoted but never served starts a timeline with its epoch's number, which no other member
 /// follows. After a store restore, the record does not know the latest timeline.
 fn is_explained(query: &FailoverQuery, member: MemberId, timeline: u32) -> bool {
-    let (record, epoch) = (query.record, Epoch(timeline.into()));
+    let record = query.record;
+    let epoch = Epoch(timeline.into());
     let used_by_other = record.last_promotion.as_ref().is_some_and(|promotion| {
         promotion.epoch == epoch && promotion.to != member && record.tried.contains(promotion.to)
     });
@@ -357,11 +360,13 @@ fn lag(query: &FailoverQuery, position: WalPosition, replica: &ReplicaStatus) ->
         Some(LossBound::Unbounded) | None => default,
     };
     let alive = last_alive(query, &sample);
-    let (age, age_limit) = (alive - sample.taken_at, limit(query.limits.record_age));
+    let age = alive - sample.taken_at;
+    let age_limit = limit(query.limits.record_age);
     if age > age_limit {
         return Some(CandidateRejection::RecordTooOld { age, limit: age_limit });
     }
     let Some(lag) = behind_by(&sample, alive, replica) else { return Some(CandidateRejection::LagUnknown) };
-    let (limit, bytes) = (limit(query.limits.lag), sample.position.lsn.bytes_since(position.lsn));
+    let limit = limit(query.limits.lag);
+    let bytes = sample.position.lsn.bytes_since(position.lsn);
     (lag > limit).then_some(CandidateRejection::Lagging { lag, limit, bytes })
 }

@@ -48,17 +48,20 @@ impl CredentialCache {
         sdk: &SdkThread,
         region: &str,
     ) -> Result<Credentials, FeedError> {
-        let (key, timeout) = (http.key().await?, http.timeout());
+        let key = http.key().await?;
+        let timeout = http.timeout();
         let fix = if key.is_empty() {
             "give the server an IAM role or AWS credentials in its environment, or set `keyFile`"
         } else {
             "check that `keyFile` is an AWS credentials file with one profile or [default], and check any role it names"
         };
-        let (mut cached, now) = (self.0.lock().await, SystemTime::now());
+        let mut cached = self.0.lock().await;
+        let now = SystemTime::now();
         if let Some(cached) = cached.as_ref().filter(|cached| cached.key == key && now < cached.until) {
             return Ok(cached.credentials.clone());
         }
-        let (text, region) = (key.clone(), region.to_owned());
+        let text = key.clone();
+        let region = region.to_owned();
         let loading =
             sdk.run(timeout, async move || load(&text, region, timeout).await.map_err(|error| reason(&error)));
         let credentials = loading.await.map_err(|why| not_loaded("AWS", &why, fix))?;
@@ -114,7 +117,8 @@ async fn load(key: &str, region: String, timeout: Duration) -> Result<Credential
 /// Rewrites a credentials or config file in the syntax of a config file. Also returns the profile to use: the only one,
 /// or else `default`.
 fn as_config_file(key: &str) -> (String, &str) {
-    let (mut lines, mut profiles) = (vec!["[profile default]".to_owned()], Vec::new());
+    let mut lines = vec!["[profile default]".to_owned()];
+    let mut profiles = Vec::new();
     for line in key.lines() {
         let trimmed = line.trim();
         match trimmed.strip_prefix('[').and_then(|rest| rest.split(']').next()).map(str::trim) {
@@ -151,7 +155,8 @@ impl SdkConnector {
         let mut outgoing = builder.body(request.body().bytes().unwrap_or_default().to_vec()).build()?;
         *outgoing.timeout_mut() = self.timeout;
         let response = self.transport.execute(outgoing).await?;
-        let (status, headers) = (response.status().as_u16().try_into()?, response.headers().clone());
+        let status = response.status().as_u16().try_into()?;
+        let headers = response.headers().clone();
         let mut incoming = HttpResponse::new(status, read_body(response, BODY_MAX).await?.into());
         for (name, value) in &headers {
             incoming

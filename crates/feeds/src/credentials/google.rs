@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// The headers that authenticate one poll. Nothing is cached, because polls are about as far apart as a token lasts.
 pub(crate) async fn headers(http: &RateLimitedClient, sdk: &SdkThread) -> Result<HeaderMap, FeedError> {
-    let (key, timeout) = (http.key().await?, http.timeout());
+    let key = http.key().await?;
+    let timeout = http.timeout();
     let fix = if key.is_empty() {
         "attach a service account, or check GOOGLE_APPLICATION_CREDENTIALS, or set `keyFile`"
     } else if key.starts_with('{') {

@@ -99,7 +99,8 @@ impl RequestSnapshot {
 
 pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let key = snapshot.key.as_str();
-    let (token, notice) = (format!("session-{key}"), snapshot.notices.get(&request.endpoint).copied());
+    let token = format!("session-{key}");
+    let notice = snapshot.notices.get(&request.endpoint).copied();
     let with = |header, value: &str, reply| {
         if request.header(header) == value { reply } else { (401, "Unauthorized".into()) }
     };
@@ -233,14 +234,16 @@ fn gcp_skus(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
             Measure::Spot => ("Preemptible", "Spot Preemptible "),
             _ => continue,
         };
-        let (whole, ram) = (price / 1000, price / 32_000);
+        let whole = price / 1000;
+        let ram = price / 32_000;
         for (what, unit, nanos) in [
             ("N2 Custom Instance Core", "h", whole),
             ("N2 Instance Core", "h", whole / 2 - 4 * ram),
             ("N2 Instance Ram", "GiBy.h", ram),
             ("N2D AMD Instance Ram", "GiBy.h", whole),
         ] {
-            let (units, nanos) = ((nanos / 1_000_000_000).to_string(), (nanos % 1_000_000_000) as i32);
+            let units = (nanos / 1_000_000_000).to_string();
+            let nanos = (nanos % 1_000_000_000) as i32;
             let rate =
                 json!({"startUsageAmount": 0, "unitPrice": {"currencyCode": "USD", "units": units, "nanos": nanos}});
             all.push(json!({
@@ -268,7 +271,8 @@ fn electricity_maps(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply 
 }
 
 fn watttime(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let (region, at) = (request.pair("region"), snapshot.datetime().replace('Z', "+00:00"));
+    let region = request.pair("region");
+    let at = snapshot.datetime().replace('Z', "+00:00");
     // Pounds per kilogram. Deliberately not the poller's constant, so that each checks the other.
     let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
     let data = snapshot.value(Measure::Carbon(CarbonMethod::Marginal), region).map(point);

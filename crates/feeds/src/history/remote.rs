@@ -149,7 +149,9 @@ impl PrometheusHistory {
     async fn query(&self, names: &[&str], start: i64, end: i64) -> Result<Vec<Range>, FeedError> {
         // Add a second at each end, because whether a range includes its start depends on the Prometheus version.
         let span = (end - start) / 1000 + 3;
-        let (wanted, history, server) = (names.join("|"), &self.settings.name, &self.server);
+        let wanted = names.join("|");
+        let history = &self.settings.name;
+        let server = &self.server;
         let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
         let time = (end / 1000 + 1).to_string();
         let parameters =
@@ -181,7 +183,9 @@ impl PrometheusHistory {
             let what = "more than 400 days of history were requested";
             return Err(FeedErrorKind::Refused.error(what, "use a later start time"));
         }
-        let (mut all, mut start, mut window) = (Vec::new(), from, WINDOW_MAX);
+        let mut all = Vec::new();
+        let mut start = from;
+        let mut window = WINDOW_MAX;
         while start < to {
             let end = to.min(start + window);
             let mut ranges = match self.query(&names, start, end).await {
@@ -214,7 +218,8 @@ impl PrometheusHistory {
 
     pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         self.records(READING, (from.0, to.0), |available_at, labels, [value, at, until]| {
-            let (subject, signal) = (labels.get("subject")?, labels.get("signal")?);
+            let subject = labels.get("subject")?;
+            let signal = labels.get("signal")?;
             trace::from_row(&format!("{at},{available_at},{until},{subject},{signal},{value}"))
         })
         .await

@@ -190,7 +190,8 @@ impl RingReader {
     }
 
     fn rows<T>(&self, half: &str, from: Wall, to: Wall, read: fn(&str) -> Option<T>) -> Result<Vec<T>, FeedError> {
-        let (directory, mut all) = (self.0.join(half), Vec::new());
+        let directory = self.0.join(half);
+        let mut all = Vec::new();
         for at in sizes(&directory)?.into_keys().filter(|at| (hour(from)..=hour(to)).contains(at)) {
             let path = file_of(&directory, at);
             let bytes = match fs::read(&path) {
@@ -198,7 +199,8 @@ impl RingReader {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 other => other.map_err(failed(&path))?,
             };
-            let (mut seen, mut damaged) = (HashSet::new(), 0);
+            let mut seen = HashSet::new();
+            let mut damaged = 0;
             let lines = bytes.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"\n"));
             for line in lines.filter(|line| seen.insert(*line)) {
                 match checked(line).and_then(read) {

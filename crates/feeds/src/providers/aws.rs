@@ -67,7 +67,9 @@ pub(super) async fn spot(client: &mut ProviderClient, subject: &FeedSubject) -> 
         return Err(FeedErrorKind::Implausible.error("AWS China quotes prices in yuan", "use a fixed `listPrice`"));
     }
     // Starting from now returns the current price in each zone, however long ago it was set.
-    let (start, mut token, mut zones) = (clock::iso(provider_now(client)), String::new(), ZonePrices::new());
+    let start = clock::iso(provider_now(client));
+    let mut token = String::new();
+    let mut zones = ZonePrices::new();
     for _ in 0..PAGES_MAX {
         let form = [
             ("Action", "DescribeSpotPriceHistory"),

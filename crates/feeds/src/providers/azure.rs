@@ -83,7 +83,8 @@ pub(super) async fn prices(client: &mut ProviderClient, subject: &FeedSubject) -
     );
     let mut url =
         join_url(&subject.url, "api/retail/prices", &[("api-version", "2023-01-01-preview"), ("$filter", &filter)]);
-    let (mut on_demand, mut spot) = (Offer::default(), Offer::default());
+    let mut on_demand = Offer::default();
+    let mut spot = Offer::default();
     for _ in 0..PAGES_MAX {
         let request = client.get(url.clone()).await;
         let response = client.send(request).await?.ensure_success()?;

@@ -101,7 +101,8 @@ pub(super) async fn prices(
     client: &mut ProviderClient,
     subjects: &[FeedSubject],
 ) -> Result<Vec<PollResult>, FeedError> {
-    let (mut token, mut skus) = (String::new(), Vec::new());
+    let mut token = String::new();
+    let mut skus = Vec::new();
     let authentication = google::headers(client.http(), &client.provider.sdk).await?;
     for _ in 0..PAGES_MAX {
         let url =

@@ -181,7 +181,8 @@ fn clear_cached_name(client: &ProviderClient) {
 /// `instance/preempted`: `TRUE` for at most 30 s, but the instance may power off at once. After a `FALSE`, the request
 /// therefore waits at the server for a change.
 async fn gcp(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeResult {
-    let (etag, seconds) = (client.notices.etag.take(), LONG_POLL.as_secs().to_string());
+    let etag = client.notices.etag.take();
+    let seconds = LONG_POLL.as_secs().to_string();
     let (query, wait) = match &etag {
         Some(etag) => (vec![("wait_for_change", "true"), ("last_etag", etag), ("timeout_sec", &seconds)], LONG_POLL),
         None => (Vec::new(), Duration::ZERO),

@@ -60,7 +60,8 @@ pub(crate) fn ensure_accepted(response: ProviderResponse, key: &str) -> Result<P
     if response.status.is_success() {
         return response.ensure_success();
     }
-    let (status, text) = (response.status, response.text());
+    let status = response.status;
+    let text = response.text();
     // Remote write and the tenant checks of Cortex and Mimir respond in plain text.
     let is_plain = status.is_client_error() && !text.is_empty() && !text.starts_with(['<', '{']);
     let message =

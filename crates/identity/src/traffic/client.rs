@@ -109,7 +109,8 @@ impl Verifier {
             let algorithms = PROVIDER.signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &authorities.roots, chain, now, algorithms).map_err(
                 |error| {
-                    let (issuer, until) = (&readable.issuer, crate::day(readable.not_after));
+                    let issuer = &readable.issuer;
+                    let until = crate::day(readable.not_after);
                     format!(
                         "its certificate (issued by `{issuer}`, valid until {until}) does not verify against {ca_file} \
                      ({error}); renew it, or correct `upstream.tls.caFile`"
@@ -125,7 +126,8 @@ impl Verifier {
         if names.iter().any(has_name) {
             return Ok(());
         }
-        let (found, wanted) = ([readable.hosts, readable.ids].concat().join(", "), names.join(", "));
+        let found = [readable.hosts, readable.ids].concat().join(", ");
+        let wanted = names.join(", ");
         Err(format!(
             "its certificate is for [{found}], not for [{wanted}]; correct `upstream.tls.hostname` or `subjectAltNames`"
         ))

@@ -77,7 +77,8 @@ impl Source for CaPath {
     }
 
     fn read(&self) -> Result<Self::Value, IdentityError> {
-        let (certificates, mut roots) = (certificates(&self.0)?, RootCertStore::empty());
+        let certificates = certificates(&self.0)?;
+        let mut roots = RootCertStore::empty();
         if roots.add_parsable_certificates(certificates.iter().cloned()).0 == 0 {
             return Err(IdentityError(format!("{} holds no usable CA certificate; replace the file", self.0)));
         }

@@ -87,7 +87,8 @@ impl Restore<'_> {
     /// Returns what the restore must wait for, if anything.
     pub(super) async fn select_nodes(&self, claims: &[Claim]) -> Result<Option<TaskReport>> {
         let context = self.context;
-        let (capacity, workload) = (context.capacity.load_full(), context.workload.load_full());
+        let capacity = context.capacity.load_full();
+        let workload = context.workload.load_full();
         let classes: Vec<_> = self.task.claims.iter().filter_map(|c| context.storage.class(&c.storage_class)).collect();
         let waits = |claim: &Claim| context.storage.class(&claim.class).is_some_and(|class| class.waits_for_consumer);
         // One claim for each pass, so that the next one sees its choice.

@@ -33,7 +33,8 @@ impl Seal {
         let metadata = &lease["metadata"];
         let number = |key: &str| {
             text(&metadata["annotations"][key]).parse().map_err(|_| {
-                let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
+                let namespace = text(&metadata["namespace"]);
+                let name = text(&metadata["name"]);
                 StepError::Failed(format!("Lease {namespace}/{name} has no valid annotation {key}: delete the Lease"))
             })
         };
@@ -49,7 +50,8 @@ impl Seal {
     /// The seal once `order` is obeyed; `None` if it must be ignored.
     pub(super) fn after(&self, order: &VolumeOrder) -> Option<Self> {
         let VolumeOrder { incarnation, revision, holder_epoch, .. } = *order;
-        let (epoch, holder) = (order.epoch.max(self.epoch), order.holder.clone());
+        let epoch = order.epoch.max(self.epoch);
+        let holder = order.holder.clone();
         let obeyed = revision > 0 && (incarnation, revision) >= (self.incarnation, self.revision);
         obeyed.then_some(Self { incarnation, revision, epoch, holder, holder_epoch })
     }
@@ -71,7 +73,8 @@ fn lease_name(workload: &str) -> String {
 
 /// Stores `order` by compare-and-set unless it must be ignored. Returns the seal that is then stored.
 pub(super) async fn store(client: &Client, namespace: &str, workload: &str, order: &VolumeOrder) -> Result<Seal> {
-    let (leases, name) = (Api::new(client, LEASES, Some(namespace)), lease_name(workload));
+    let leases = Api::new(client, LEASES, Some(namespace));
+    let name = lease_name(workload);
     let lease = leases.get(&name).await?;
     let stored = lease.as_ref().map(Seal::of).transpose()?.unwrap_or_default();
     let Some(next) = stored.after(order).filter(|next| *next != stored) else { return Ok(stored) };

@@ -16,7 +16,8 @@ const RESTORE_LABEL: &str = "tidegate/restore";
 
 /// The name of the snapshot's content, once it is ready to use.
 fn ready_content(snapshot: &Value) -> Result<Option<&str>> {
-    let (name, status) = (text(&snapshot["metadata"]["name"]), &snapshot["status"]);
+    let name = text(&snapshot["metadata"]["name"]);
+    let status = &snapshot["status"];
     if status["readyToUse"] == true {
         return Ok(status["boundVolumeSnapshotContentName"].as_str());
     }
@@ -114,7 +115,8 @@ impl Restore<'_> {
 
     /// Makes the source's snapshot known here. Deleting these objects leaves it in place.
     async fn import(&self, claim: &VolumeClaim) -> Result<Value> {
-        let (context, name) = (self.context, self.snapshot_name(claim));
+        let context = self.context;
+        let name = self.snapshot_name(claim);
         let mut content = json!({
             "deletionPolicy": "Retain",
             "driver": claim.driver,

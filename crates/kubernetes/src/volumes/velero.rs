@@ -60,10 +60,14 @@ fn location_problem(location: Option<&Value>, bucket: &str, write: bool) -> Opti
 
 /// Judges a Backup or Restore with its transfers. `None` means that the data of all `claims` has been copied.
 fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeClaim]) -> Result<Option<TaskReport>> {
-    let (name, status, state) = (text(&object["metadata"]["name"]), &object["status"], phase(object));
+    let name = text(&object["metadata"]["name"]);
+    let status = &object["status"];
+    let state = phase(object);
     let fix = format!("see `velero {} describe {name} --details`", kind.to_lowercase());
     if let Some(transfer) = transfers.iter().find(|transfer| matches!(phase(transfer), "Failed" | "Canceled")) {
-        let (claim, state, cause) = (claim_of(transfer), phase(transfer), text(&transfer["status"]["message"]));
+        let claim = claim_of(transfer);
+        let state = phase(transfer);
+        let cause = text(&transfer["status"]["message"]);
         return fail(format!("{kind} {name}: the copy of claim {claim} is {state} ({fix}): {cause}"));
     }
     // This includes the phases between a first error and `PartiallyFailed`, which can last as long as the copy.
@@ -100,7 +104,8 @@ impl Context {
     }
 
     pub(super) async fn check_location(&self, order: &VolumeOrder, write: bool) -> Result<()> {
-        let (namespace, name) = (&self.settings.velero_namespace, &order.backup_location);
+        let namespace = &self.settings.velero_namespace;
+        let name = &order.backup_location;
         let location = self.velero(LOCATIONS).get(name).await?;
         let problem = location_problem(location.as_ref(), &order.bucket, write);
         problem.map_or(Ok(()), |problem| fail(format!("BackupStorageLocation {namespace}/{name} {problem}")))
@@ -143,7 +148,8 @@ impl Context {
 
 impl Restore<'_> {
     pub(super) async fn with_velero(&self) -> Result<TaskReport> {
-        let (context, name) = (self.context, &self.task.name);
+        let context = self.context;
+        let name = &self.task.name;
         let Some(restore) = context.velero(RESTORES).get(name).await? else { return self.start_velero().await };
         let downloads = context.velero(DOWNLOADS).list(&format!("{RESTORE_LABEL}={name}")).await?;
         let (created, others) = self.claims(RESTORE_LABEL).await?;
@@ -165,7 +171,8 @@ impl Restore<'_> {
     }
 
     async fn start_velero(&self) -> Result<TaskReport> {
-        let (context, name) = (self.context, &self.task.backup);
+        let context = self.context;
+        let name = &self.task.backup;
         context.check_location(self.order, false).await?;
         // A Restore of a Backup that this cluster does not know yet fails validation, and is not retried.
         let backup = context.velero(BACKUPS).get(name).await?.unwrap_or_default();
@@ -193,9 +200,11 @@ impl Restore<'_> {
 
     /// A download finds its claim by name, so one from an abandoned restore could bind older data to the new claim.
     async fn cancel_abandoned(&self) -> Result<Option<TaskReport>> {
-        let (downloads, mut report) = (self.context.velero(DOWNLOADS), None);
+        let downloads = self.context.velero(DOWNLOADS);
+        let mut report = None;
         for download in downloads.list("").await? {
-            let (name, spec) = (text(&download["metadata"]["name"]), &download["spec"]);
+            let name = text(&download["metadata"]["name"]);
+            let spec = &download["spec"];
             let ours =
                 spec["targetVolume"]["namespace"] == *self.context.namespace && self.includes(claim_of(&download));
             if ours && !matches!(phase(&download), "Completed" | "Failed" | "Canceled") {

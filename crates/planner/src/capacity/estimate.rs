@@ -28,14 +28,16 @@ pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> Observations {
 /// The pods that `output` needs for displaced load and that `view` does not have. Standby does not count.
 pub(crate) fn pod_starts(fleet: &Fleet, view: &Observations, output: &CycleOutput) -> Vec<PodStart> {
     let missing = |(pool, _): (PoolIx, &PodPool)| {
-        let (report, ready) = (output.report.pools.get(pool.at())?, view.pods.pools.get(pool.at())?.ready);
+        let report = output.report.pools.get(pool.at())?;
+        let ready = view.pods.pools.get(pool.at())?.ready;
         let wanted = output.state.plan.as_ref()?.replicas_of(pool)?;
         let pods = (report.serving + report.incoming).min(wanted).saturating_sub(ready);
         (pods > 0).then_some(PodStart { pool, ready, pods, duration: Millis(0) })
     };
     let starts: Vec<PodStart> = fleet.pools().filter_map(missing).collect();
     let timed = |start: &PodStart| {
-        let (placement, cluster) = (fleet.placement_of(start.pool), fleet.cluster_of(start.pool));
+        let placement = fleet.placement_of(start.pool);
+        let cluster = fleet.cluster_of(start.pool);
         // All workloads are scaled at once, so they share the cluster's start rate.
         let queue: u64 = starts.iter().filter(|s| fleet.cluster_of(s.pool) == cluster).map(|s| u64::from(s.pods)).sum();
         let check = &fleet.services[fleet.classes[placement.classes[0].at()].service.at()].check;

@@ -19,7 +19,9 @@ pub(super) struct Needs {
 impl Needs {
     pub(super) fn of(cx: &PlanningContext, plan: &Plan, goal: &Plan) -> Self {
         let kubernetes = &cx.q.fleet.kubernetes;
-        let (now, later, (standby, standby_short)) = (cx.pod_loads(plan), cx.pod_loads(goal), standby::loads(cx, goal));
+        let now = cx.pod_loads(plan);
+        let later = cx.pod_loads(goal);
+        let (standby, standby_short) = standby::loads(cx, goal);
         let pools = vec![Need::default(); kubernetes.pools.len()];
         let mut needs = Self { pools, workloads: Vec::new(), standby_short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {
@@ -80,7 +82,8 @@ impl Needs {
 fn spread(total: u32, supplies: &[&Supply]) -> Vec<u32> {
     let mut order: Vec<usize> = (0..supplies.len()).collect();
     order.sort_by_key(|i| (supplies[*i].fixed.is_none(), supplies[*i].obtainable()));
-    let (mut counts, mut left) = (vec![0; supplies.len()], total);
+    let mut counts = vec![0; supplies.len()];
+    let mut left = total;
     for (done, i) in order.into_iter().enumerate() {
         let sharing = if supplies[i].fixed.is_some() { 1 } else { (supplies.len() - done) as u32 };
         counts[i] = left.div_ceil(sharing).min(supplies[i].obtainable());

@@ -21,11 +21,16 @@ pub(super) fn alarms(cx: &PlanningContext, needs: &Needs, sizer: &Sizer) -> Vec<
 }
 
 fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolProblem> {
-    let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
-    let (placement, cluster) = (fleet.placement_of(pool), fleet.cluster_of(pool));
-    let (deployment, observed) = (&placement.deployment, &supply.observed);
-    let (namespace, name) = (&deployment.namespace, &deployment.name);
-    let (kind, resource) = (placement.kind(), placement.kind().to_ascii_lowercase());
+    let fleet = cx.q.fleet;
+    let supply = &cx.pods.supply[pool.at()];
+    let placement = fleet.placement_of(pool);
+    let cluster = fleet.cluster_of(pool);
+    let deployment = &placement.deployment;
+    let observed = &supply.observed;
+    let namespace = &deployment.namespace;
+    let name = &deployment.name;
+    let kind = placement.kind();
+    let resource = placement.kind().to_ascii_lowercase();
     let mut found = Vec::new();
     let mut add = |kind, message| found.push(PoolProblem { kind, message });
     if supply.fixed == Some(PoolStatus::Forbidden) {
@@ -70,7 +75,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
             ),
         );
     }
-    let (need, workload) = (needs.pools[pool.at()], needs.workloads[index.at()]);
+    let need = needs.pools[pool.at()];
+    let workload = needs.workloads[index.at()];
     let wants_more = need.short || workload.out_of_capacity || placement.min_replicas > supply.max();
     let at_ceiling = need.planned.max(placement.min_replicas) >= supply.max();
     if supply.fixed.is_none() && wants_more && at_ceiling && !observed.has(ProblemKind::Quota) {
@@ -97,12 +103,14 @@ fn ceiling_fix(ceiling: Ceiling, cluster: &Cluster, namespace: &str) -> (Problem
 
 /// Replicas that should run and do not: those of a worker, and standby.
 fn unplaced(cx: &PlanningContext, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
-    let (fleet, supply, index) =
-        (cx.q.fleet, &cx.pods.supply[pool.at()], cx.q.fleet.kubernetes.pools[pool.at()].placement);
-    let (placement, workload) = (fleet.placement_of(pool), needs.workloads[index.at()]);
+    let fleet = cx.q.fleet;
+    let supply = &cx.pods.supply[pool.at()];
+    let index = cx.q.fleet.kubernetes.pools[pool.at()].placement;
+    let placement = fleet.placement_of(pool);
+    let workload = needs.workloads[index.at()];
     let changed = cx.q.state.pools.get(pool.at()).and_then(|state| state.changed);
-    let (deployment, overdue) =
-        (&placement.deployment, changed.is_some_and(|at| cx.q.now >= at + placement.ready_timeout));
+    let deployment = &placement.deployment;
+    let overdue = changed.is_some_and(|at| cx.q.now >= at + placement.ready_timeout);
     let kind = placement.kind();
     let message = match (&placement.role, supply.fixed) {
         _ if placement.volumes.is_some() => return None,

@@ -33,7 +33,8 @@ pub(super) struct Sizer<'a> {
 
 impl<'a> Sizer<'a> {
     pub(super) fn new(cx: &'a PlanningContext<'a>, needs: &'a Needs) -> Self {
-        let (fleet, supplies) = (cx.q.fleet, &cx.pods.supply);
+        let fleet = cx.q.fleet;
+        let supplies = &cx.pods.supply;
         let mut states = cx.q.state.pools.clone();
         states.resize(supplies.len(), PoolState::default());
         for (i, (state, supply)) in states.iter_mut().zip(supplies).enumerate() {
@@ -59,7 +60,8 @@ impl<'a> Sizer<'a> {
     }
 
     pub(super) fn run(&mut self) {
-        let (cx, fleet) = (self.cx, self.cx.q.fleet);
+        let cx = self.cx;
+        let fleet = self.cx.q.fleet;
         let mut scalable: Vec<PoolIx> = Vec::new();
         for (pool, _) in fleet.pools() {
             match self.supply(pool).fixed {
@@ -114,7 +116,8 @@ impl<'a> Sizer<'a> {
 
     /// Raises the pool to `count`, as far as its cluster has capacity left.
     fn raise(&mut self, pool: PoolIx, count: u32) {
-        let (supply, before) = (self.supply(pool), self.wanted[pool.at()].unwrap_or(0));
+        let supply = self.supply(pool);
+        let before = self.wanted[pool.at()].unwrap_or(0);
         let cluster = self.cx.q.fleet.kubernetes.pools[pool.at()].cluster.at();
         if self.reclaimed[pool.at()] {
             return;
@@ -129,12 +132,14 @@ impl<'a> Sizer<'a> {
 
     /// For an unserved workload, takes up to `missing` replicas that carry no load from less important ones.
     fn reclaim(&mut self, pool: PoolIx, missing: u32) -> u32 {
-        let (fleet, mut left) = (self.cx.q.fleet, missing);
+        let fleet = self.cx.q.fleet;
+        let mut left = missing;
         if missing == 0 || !self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved {
             return 0;
         }
         for other in self.cx.lower_priorities(pool) {
-            let (need, wanted) = (self.needs.pools[other.at()], self.wanted[other.at()].unwrap_or(0));
+            let need = self.needs.pools[other.at()];
+            let wanted = self.wanted[other.at()].unwrap_or(0);
             let taken = left.min(wanted.saturating_sub(need.serving.max(self.cx.reclaim_floor(other))));
             if taken > 0 && !need.short {
                 (self.wanted[other.at()], self.reclaimed[other.at()], left) =
@@ -146,8 +151,11 @@ impl<'a> Sizer<'a> {
 
     /// Abandons a scale-up whose pods do not become ready, so that the next plan looks elsewhere.
     fn watch_progress(&mut self, pool: PoolIx) {
-        let (fleet, now, supply) = (self.cx.q.fleet, self.cx.q.now, self.supply(pool));
-        let (wanted, ready) = (self.wanted[pool.at()].unwrap_or(0), supply.observed.ready);
+        let fleet = self.cx.q.fleet;
+        let now = self.cx.q.now;
+        let supply = self.supply(pool);
+        let wanted = self.wanted[pool.at()].unwrap_or(0);
+        let ready = supply.observed.ready;
         let state = &mut self.states[pool.at()];
         if ready >= wanted || state.stalled.is_some() {
             state.progress = None;
@@ -166,8 +174,11 @@ impl<'a> Sizer<'a> {
 
     /// Removes one step of the pool's surplus unless something blocks it.
     fn lower(&mut self, pool: PoolIx) -> PoolStatus {
-        let (fleet, now, supply) = (self.cx.q.fleet, self.cx.q.now, self.supply(pool));
-        let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
+        let fleet = self.cx.q.fleet;
+        let now = self.cx.q.now;
+        let supply = self.supply(pool);
+        let placement = fleet.placement_of(pool);
+        let need = self.needs.pools[pool.at()];
         let workload = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
         let floor = need.with_standby.max(placement.min_replicas).max(self.cover_for_siblings(pool));
         let wanted = self.wanted[pool.at()].unwrap_or(0);
@@ -194,7 +205,8 @@ impl<'a> Sizer<'a> {
         }
         self.states[pool.at()].surplus_since = Some(since);
         let due = since + placement.scale_down_after;
-        let (pods, emptied) = (&self.cx.q.view.pods, !self.carries(pool));
+        let pods = &self.cx.q.view.pods;
+        let emptied = !self.carries(pool);
         let open = emptied && self.is_used(pool, &pods.in_flight) && now < due + STREAM_GRACE;
         if placement.per_pod().is_some() && (open || !pods.plan_acknowledged) {
             return PoolStatus::AwaitingDrain;
@@ -218,7 +230,8 @@ impl<'a> Sizer<'a> {
     /// The pods that the pool's region needs, and that its other clusters do not have ready.
     fn cover_for_siblings(&self, pool: PoolIx) -> u32 {
         let fleet = self.cx.q.fleet;
-        let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
+        let placement = fleet.placement_of(pool);
+        let region = fleet.cluster_of(pool).region;
         let pools = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
         let pools = pools.filter(|other| placement.per_pod().is_some() && fleet.cluster_of(*other).region == region);
         let needed = pools.clone().map(|other| self.needs.pools[other.at()].with_standby).fold(0, u32::saturating_add);
@@ -251,7 +264,8 @@ impl<'a> Sizer<'a> {
 
     /// Whether every client group that may have demand for these classes reports its load.
     fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
-        let (q, pods) = (self.cx.q, &self.cx.q.view.pods);
+        let q = self.cx.q;
+        let pods = &self.cx.q.view.pods;
         let routed = |&(class, group): &(ClassIx, GroupIx)| {
             let split = q.state.plan.as_ref().and_then(|plan| plan.split(class, group));
             split.is_some_and(|s| matches!(s.serving, Serving::Routed { .. }))
@@ -267,7 +281,8 @@ impl<'a> Sizer<'a> {
     /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else
     /// starts there are left alone, and reported.
     fn evict(&mut self, pool: PoolIx) {
-        let (q, observed) = (self.cx.q, &self.supply(pool).observed);
+        let q = self.cx.q;
+        let observed = &self.supply(pool).observed;
         let since = self.states[pool.at()].surplus_since.unwrap_or(q.now);
         let used = self.is_used(pool, &q.view.pods.receiving) || self.is_used(pool, &q.view.pods.in_flight);
         let drained = q.view.pods.plan_acknowledged && !used && q.now >= since + q.fleet.rules.settle;
@@ -286,13 +301,15 @@ impl<'a> Sizer<'a> {
 
     fn carries(&self, pool: PoolIx) -> bool {
         let fleet = self.cx.q.fleet;
-        let (placement, region) = (fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region);
+        let placement = fleet.kubernetes.pools[pool.at()].placement;
+        let region = fleet.cluster_of(pool).region;
         self.cx.pods.carrying[self.cx.pod_cell(placement, region)]
     }
 
     /// Whether `reported` names the pool's region for one of its classes.
     fn is_used(&self, pool: PoolIx, reported: &[(ClassIx, RegionIx)]) -> bool {
-        let (placement, region) = (self.cx.q.fleet.placement_of(pool), self.cx.q.fleet.cluster_of(pool).region);
+        let placement = self.cx.q.fleet.placement_of(pool);
+        let region = self.cx.q.fleet.cluster_of(pool).region;
         placement.per_pod().is_some() && placement.classes.iter().any(|c| reported.binary_search(&(*c, region)).is_ok())
     }
 }

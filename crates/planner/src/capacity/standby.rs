@@ -25,7 +25,8 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>)
     let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
     for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
         let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);
-        let (mut after, mut received) = (base.clone(), vec![0; peak.len()]);
+        let mut after = base.clone();
+        let mut received = vec![0; peak.len()];
         for (split, placement, standby) in splits.iter().copied() {
             let mut left: u16 = regions().filter(|r| lost(*r)).map(|r| base.get(split, r)).sum();
             let order = cx.fill_order(split, MoveKind::Safety).iter().copied();

@@ -87,7 +87,8 @@ impl PlanningContext<'_> {
         let fleet = self.q.fleet;
         let mut loads = self.q.state.plan.as_ref().map(|plan| self.pod_loads(plan)).unwrap_or_default();
         let spare = fleet.pools().filter_map(|(index, pool)| {
-            let (region, observed) = (fleet.cluster_of(index).region, &self.pods.supply[index.at()].observed);
+            let region = fleet.cluster_of(index).region;
+            let observed = &self.pods.supply[index.at()].observed;
             let capacity = fleet.placement_of(index).per_pod()?.0.saturating_mul(u64::from(observed.running));
             let load = loads.get_mut(self.pod_cell(pool.placement, region))?;
             let used = (*load).min(Load::from(capacity) * LOAD_PER_MILLI_RPS);
@@ -124,8 +125,10 @@ impl PlanningContext<'_> {
     }
 
     fn supply_of(&self, index: PoolIx) -> Supply {
-        let (fleet, observations) = (self.q.fleet, &self.q.view.pods.pools);
-        let (pool, region) = (fleet.kubernetes.pools[index.at()], fleet.cluster_of(index).region);
+        let fleet = self.q.fleet;
+        let observations = &self.q.view.pods.pools;
+        let pool = fleet.kubernetes.pools[index.at()];
+        let region = fleet.cluster_of(index).region;
         let observed = observations.get(index.at()).cloned().unwrap_or_default();
         let health = pool.endpoint.map(|e| self.health_of(e));
         // Workers are not probed, so the agent's report takes precedence over a verdict on the region.
@@ -194,7 +197,8 @@ impl PlanningContext<'_> {
             (*claimed, *unplaced) = (claimed.saturating_add(supply.claimed), unplaced.saturating_add(pending(supply)));
         }
         for (pool, supply) in kubernetes.pools.iter().zip(&mut self.pods.supply) {
-            let (cluster, (claimed, unplaced)) = (&kubernetes.clusters[pool.cluster.at()], totals[pool.cluster.at()]);
+            let cluster = &kubernetes.clusters[pool.cluster.at()];
+            let (claimed, unplaced) = totals[pool.cluster.at()];
             let declared = supply.claimed.saturating_add(cluster.pods_max.saturating_sub(claimed));
             let headroom = supply.observed.node_headroom.filter(|_| !cluster.node_autoscaling);
             let on_nodes = headroom.map_or(u32::MAX, |headroom| {
@@ -221,8 +225,8 @@ impl PlanningContext<'_> {
             }
             for pool in fleet.pools_of(placement) {
                 let spare = self.lower_priorities(pool).into_iter().map(|other| {
-                    let (workload, region) =
-                        (fleet.kubernetes.pools[other.at()].placement, fleet.cluster_of(other).region);
+                    let workload = fleet.kubernetes.pools[other.at()].placement;
+                    let region = fleet.cluster_of(other).region;
                     let serving = pods_for(self, workload, region, loads[self.pod_cell(workload, region)]);
                     self.pods.supply[other.at()].claimed.saturating_sub(serving.max(self.reclaim_floor(other)))
                 });
@@ -233,8 +237,10 @@ impl PlanningContext<'_> {
 
     /// The replicas that a more important workload cannot take: the minimum, and every pod that may be getting requests.
     pub(super) fn reclaim_floor(&self, pool: PoolIx) -> u32 {
-        let (fleet, observed) = (self.q.fleet, &self.pods.supply[pool.at()].observed);
-        let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
+        let fleet = self.q.fleet;
+        let observed = &self.pods.supply[pool.at()].observed;
+        let placement = fleet.placement_of(pool);
+        let region = fleet.cluster_of(pool).region;
         let used = self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, region)]
             || placement.classes.iter().any(|class| self.q.view.pods.receiving.contains(&(*class, region)));
         let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |state| state.established);
@@ -293,7 +299,8 @@ impl PlanningContext<'_> {
     pub(crate) fn held_pools(&self) -> Vec<(usize, RegionIx)> {
         let fleet = self.q.fleet;
         let held = fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, pool)| {
-            let (supply, region) = (&self.pods.supply[index.at()], fleet.cluster_of(index).region);
+            let supply = &self.pods.supply[index.at()];
+            let region = fleet.cluster_of(index).region;
             let backend = self.backends.of_placement(pool.placement);
             let has_pods = supply.observed.replicas > 0 || supply.observed.ready > 0;
             let none_ready = has_pods && supply.observed.ready == 0 && self.carries_pods(backend, region);

@@ -68,8 +68,8 @@ pub(super) fn advise(cx: &PlanningContext, reports: &mut [PoolReport]) {
 
 fn is_drained(cx: &PlanningContext, pool: PoolIx) -> bool {
     let fleet = cx.q.fleet;
-    let (service, region) =
-        (fleet.classes[fleet.placement_of(pool).classes[0].at()].service, fleet.cluster_of(pool).region);
+    let service = fleet.classes[fleet.placement_of(pool).classes[0].at()].service;
+    let region = fleet.cluster_of(pool).region;
     cx.location_of(service.at(), region).drain.is_some()
 }
 
@@ -91,7 +91,8 @@ fn destination(cx: &PlanningContext, site: &VolumeSite, kind: MoveKind) -> Optio
         (_, None) => cx.all_regions().collect(),
     };
     let is_usable = |pool: &PoolIx| {
-        let (supply, region) = (&cx.pods.supply[pool.at()], fleet.cluster_of(*pool).region);
+        let supply = &cx.pods.supply[pool.at()];
+        let region = fleet.cluster_of(*pool).region;
         supply.fixed == Some(PoolStatus::NoVolumes)
             && !supply.observed.has(ProblemKind::Missing)
             && !is_drained(cx, *pool)

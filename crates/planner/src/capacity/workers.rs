@@ -47,7 +47,8 @@ pub(super) fn place(
         let cost = |layout: &[u32]| -> i128 {
             sites.iter().zip(layout).map(|(site, n)| site.price.map_or(0, |p| p.0) * i128::from(*n)).sum()
         };
-        let (saving, margin) = (cost(&layout) - cost(&cheapest), i128::from(cx.q.fleet.rules.economic_margin.get()));
+        let saving = cost(&layout) - cost(&cheapest);
+        let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
         if cheapest.iter().sum::<u32>() == placed && saving > 0 && saving * 10_000 >= cost(&layout) * margin {
             layout = cheapest;
         }
@@ -83,8 +84,10 @@ pub(super) fn place(
 }
 
 fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
-    let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
-    let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
+    let fleet = cx.q.fleet;
+    let supply = &cx.pods.supply[pool.at()];
+    let placement = fleet.placement_of(pool);
+    let region = fleet.cluster_of(pool).region;
     let current_replicas = current(placement, supply).unwrap_or(supply.observed.replicas);
     let class = placement.classes[0];
     let drained = cx.location_of(cx.backends.of_class(class), region).drain.is_some();
@@ -115,7 +118,8 @@ fn allows(cx: &PlanningContext, pool: PoolIx, kind: MoveKind) -> bool {
 fn fill(sites: &[Site], replicas: u32) -> Vec<u32> {
     let mut counts: Vec<u32> = sites.iter().map(|site| site.retained).collect();
     let total = counts.iter().fold(0_u32, |sum, count| sum.saturating_add(*count));
-    let (mut missing, mut excess) = (replicas.saturating_sub(total), total.saturating_sub(replicas));
+    let mut missing = replicas.saturating_sub(total);
+    let mut excess = total.saturating_sub(replicas);
     for (site, count) in sites.iter().zip(&mut counts) {
         let more = missing.min(site.limit.unwrap_or(0).saturating_sub(*count));
         (*count, missing) = (*count + more, missing - more);

@@ -42,7 +42,8 @@ impl PlanningContext<'_> {
             Assume::ReadyPods | Assume::MovesFinished => endpoints_without_volumes(fleet, &self.q.view.pods),
         };
         let members = |of_idle: bool| {
-            let (idle, absent) = (&idle, &absent);
+            let idle = &idle;
+            let absent = &absent;
             self.backends.members(fleet).filter(move |(i, ..)| idle.contains(i) == of_idle && !absent.contains(i))
         };
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
@@ -149,12 +150,14 @@ impl PlanningContext<'_> {
     }
 
     pub(super) fn apply_intents(&mut self) {
-        let (fleet, view) = (self.q.fleet, self.q.view);
+        let fleet = self.q.fleet;
+        let view = self.q.view;
         if view.intents.drains.is_empty() && view.intents.restores.is_empty() {
             return;
         }
         for (at, location) in self.locations.iter_mut().enumerate() {
-            let (service, r) = (self.backends.service(at / self.regions.max(1)), at % self.regions.max(1));
+            let service = self.backends.service(at / self.regions.max(1));
+            let r = at % self.regions.max(1);
             let applies = |scope: Scope, only: Option<ServiceIx>| {
                 only.is_none_or(|s| s == service) && scope.covers(fleet, r.into())
             };
@@ -202,7 +205,8 @@ impl PlanningContext<'_> {
             .collect();
         let mut removed = vec![0_u64; self.backends.count()];
         for (at, fails) in slow {
-            let (backend, part) = (at / n, capacity(at));
+            let backend = at / n;
+            let part = capacity(at);
             let is_healthy = |other: &Location| other.status == LocationStatus::Healthy && other.drain.is_none();
             let has_healthy_sibling = || self.locations[cells(backend)].iter().any(is_healthy);
             let within_half = (removed[backend] + part).saturating_mul(2) <= total[backend];
@@ -268,7 +272,8 @@ impl PlanningContext<'_> {
         let fleet = self.q.fleet;
         let all_down: BTreeSet<ClassIx> = self.q.health.all_down.iter().copied().collect();
         for split in 0..fleet.classes.len() * self.groups {
-            let (class, group) = (self.class_of(split), self.group_of(split));
+            let class = self.class_of(split);
+            let group = self.group_of(split);
             let candidates = || self.all_regions().filter(|r| self.is_candidate(split, *r));
             let width = candidates().count();
             // Verdicts ignore eviction notices. If the only other regions are Unknown, this is all-down too.

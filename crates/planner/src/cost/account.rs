@@ -89,7 +89,8 @@ pub(super) struct ObservedMove<'a> {
 pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed: ObservedMove) -> PicoDollars {
     let ObservedMove { to, began, decision, forced, ramping } = observed;
     let rebate = std::mem::take(&mut account.rebate);
-    let (old, new) = (&account.layouts[account.active].weights, &account.layouts[to].weights);
+    let old = &account.layouts[account.active].weights;
+    let new = &account.layouts[to].weights;
     let totals = &mut account.totals;
     let at_goal = decision.is_some_and(|r| r.goal == *new);
     if at_goal {

@@ -21,7 +21,9 @@ pub fn breakdowns(input: &CostInput, costs: &CostState, service: Option<ServiceI
 }
 
 fn breakdown(evaluator: &CostContext, costs: &CostState, subject: &CostSubject) -> CostBreakdown {
-    let (cx, model, first) = (evaluator.cx, &subject.model, subject.splits[0]);
+    let cx = evaluator.cx;
+    let model = &subject.model;
+    let first = subject.splits[0];
     let feasible = Feasible::of(evaluator, subject);
     let hourly = |r: RegionIx| model.hourly(r, evaluator.prices[r.at()].as_ref(), evaluator.rtt(subject, r));
     let current = mean(subject, hourly);
@@ -68,7 +70,8 @@ fn deciding_term(current: &CostTerms, other: &CostTerms) -> Option<CostTerm> {
 }
 
 fn bar_message(evaluator: &CostContext, subject: &CostSubject, region: RegionIx, bar: BarReason) -> String {
-    let (cx, first) = (evaluator.cx, subject.splits[0]);
+    let cx = evaluator.cx;
+    let first = subject.splits[0];
     let reason = match bar {
         BarReason::Closed(split) => explain::economic_block_reason(cx, split, region),
         BarReason::Evicted | BarReason::Full => explain::full(cx, first, region),

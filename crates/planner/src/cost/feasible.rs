@@ -87,8 +87,8 @@ impl CostSubject<'_> {
         let avoids_unknown = (0..ranks.len()).any(is_clean) || self.above_ceiling(evaluator, &self.current).is_some();
         let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].1).max().unwrap_or(0);
         for (region, (is_avoided, ring)) in ranks.iter_mut().enumerate() {
-            let (intensity, is_unused) =
-                (evaluator.intensity(region.into()), share(&self.current, region.into()) == Bps::ZERO);
+            let intensity = evaluator.intensity(region.into());
+            let is_unused = share(&self.current, region.into()) == Bps::ZERO;
             *is_avoided = intensity.map_or(is_unused && avoids_unknown, |mg| mg > ceiling);
             // Being nearer must not force a return to a region that hovers around the ceiling.
             if is_unused && intensity.is_none_or(|mg| mg > ceiling - ceiling / 10) {
@@ -112,7 +112,8 @@ pub(super) struct Feasible {
 
 impl Feasible {
     pub(super) fn of(evaluator: &CostContext, subject: &CostSubject) -> Self {
-        let (cx, workload) = (evaluator.cx, subject.model.workload);
+        let cx = evaluator.cx;
+        let workload = subject.model.workload;
         let regions = || cx.all_regions();
         let (max_share, bars): (Vec<Bps>, _) = regions().map(|r| share_limit(evaluator, subject, r)).unzip();
         let open = max_share.iter().filter(|r| **r > Bps::ZERO).count();
@@ -221,7 +222,8 @@ impl Feasible {
 /// The maximum share of a region, and any reason that it may not receive more. A barred region keeps its current share
 /// unless it is far too slow.
 fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx) -> (Bps, Option<BarReason>) {
-    let (cx, workload) = (evaluator.cx, subject.model.workload);
+    let cx = evaluator.cx;
+    let workload = subject.model.workload;
     let current = share(&subject.current, region);
     let pass = FillPass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
     let location = cx.location(subject.splits[0], region);

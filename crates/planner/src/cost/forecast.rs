@@ -77,7 +77,8 @@ fn sample(history: &mut SpotHistory, pooled: &mut [EventTally]) {
     let base_rate = baseline(history);
     for (interval, ahead) in AHEAD.into_iter().enumerate() {
         let Some(then) = history.recent.get(ahead).map(|k| usize::from(*k) % PRIOR.len()) else { break };
-        let (was_up, cell) = (then > AGES.len(), then * AHEAD.len() + interval);
+        let was_up = then > AGES.len();
+        let cell = then * AHEAD.len() + interval;
         for tally in [&mut history.changes[cell], &mut pooled[cell]] {
             tally.observed += u64::from(was_up != history.up) * ONE;
             tally.expected += (if was_up { ONE - base_rate } else { base_rate }).max(ONE / 50);
@@ -103,7 +104,8 @@ fn baseline(history: &SpotHistory) -> u64 {
 /// The forecast for each region.
 pub fn forecasts(costs: &CostState) -> Vec<SpotForecast> {
     let forecast = |history: &SpotHistory| {
-        let (row, base_rate) = (prior_row(history), baseline(history));
+        let row = prior_row(history);
+        let base_rate = baseline(history);
         std::array::from_fn(|interval| {
             let at = |all: &[EventTally]| all.get(row * AHEAD.len() + interval).copied().unwrap_or_default();
             let all = shrunk(at(&costs.pooled), PRIOR[row][interval] * ONE / 100, 2);

@@ -97,7 +97,8 @@ impl<'a> CostContext<'a> {
         let assessment = HealthAssessment::from_state(state);
         let assume = Assume::PodsStarted;
         let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
-        let (mut prices, mut spare) = (vec![None; cx.regions], vec![0; cx.regions]);
+        let mut prices = vec![None; cx.regions];
+        let mut spare = vec![0; cx.regions];
         for pool in &economics.pools {
             let at = pool.region.at();
             let price = InstancePrice::of(economics, pool, &quotes.get(at).copied().unwrap_or_default());
@@ -112,7 +113,8 @@ impl<'a> CostContext<'a> {
     }
 
     fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
-        let (cx, class) = (self.cx, workload.class);
+        let cx = self.cx;
+        let class = workload.class;
         let active_weights = |split: usize| cx.active_split(split).map(|s| &s.weights);
         let routed = |s: &usize| {
             matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
@@ -128,7 +130,8 @@ impl<'a> CostContext<'a> {
                     weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
                 }
             };
-            let (fleet, economics) = (cx.q.fleet, self.economics);
+            let fleet = cx.q.fleet;
+            let economics = self.economics;
             CostSubject {
                 key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
                 splits: splits.to_vec(),
@@ -215,7 +218,8 @@ fn round_trips(input: &CostInput, group: GroupIx) -> impl Iterator<Item = Option
         }
     }
     counts.into_iter().map(|counts| {
-        let (all, mut below) = (counts.iter().sum::<u32>(), 0);
+        let all = counts.iter().sum::<u32>();
+        let mut below = 0;
         let median = counts.iter().position(|count| {
             below += count;
             2 * below > all

@@ -120,7 +120,8 @@ impl CostModel<'_> {
     /// and the same region as another zone.
     fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
         let Some(tariff) = self.tariff(from) else { return Default::default() };
-        let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
+        let a = &self.fleet.regions[from.at()];
+        let b = &self.fleet.regions[to.at()];
         let per_gb = match tariff.to_regions.iter().find(|(region, _)| *region == to) {
             _ if from == to => Some(tariff.between_zones.unwrap_or_default()),
             Some((_, price)) => Some(*price),

@@ -73,7 +73,8 @@ impl InstancePrice {
     /// Uses the latest values regardless of their age, and the pool's configured values where there are none.
     #[must_use]
     pub fn of(economics: &Economics, pool: &InstancePool, quote: &Quote) -> Self {
-        let (never, missing) = (Wall(i64::MAX), Wall(i64::MIN));
+        let never = Wall(i64::MAX);
+        let missing = Wall(i64::MIN);
         let mut until = quote.on_demand.map_or(never, |f| f.fresh_until);
         let uses_spot = pool.spot_share > Bps::ZERO;
         if uses_spot {

@@ -58,7 +58,8 @@ pub(super) fn run(
     proposals: &[LayoutProposal],
     tick: Millis,
 ) -> CostOutput {
-    let (cx, wall) = (evaluator.cx, evaluator.cx.q.view.wall);
+    let cx = evaluator.cx;
+    let wall = evaluator.cx.q.view.wall;
     let span = evaluator.economics.to_price_time(tick);
     if std::mem::replace(&mut costs.month, month(wall)) < month(wall) {
         costs.spent.clear();
@@ -109,7 +110,8 @@ pub(super) fn run(
 
 /// Charges for pods that run without load: standby, and both sides of a move.
 fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Millis) {
-    let (fleet, economics) = (evaluator.cx.q.fleet, evaluator.economics);
+    let fleet = evaluator.cx.q.fleet;
+    let economics = evaluator.economics;
     for (placement, region, spare) in evaluator.cx.spare_pod_loads() {
         let classes = &fleet.kubernetes.placements[placement.at()].classes;
         let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
@@ -161,7 +163,8 @@ impl CostTick<'_> {
 
     /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
     fn resumes(&self, evaluator: &CostContext, subject: &CostSubject, account: &CostAccount, to: usize) -> bool {
-        let (from, to) = (&subject.current, &account.layouts[to].weights);
+        let from = &subject.current;
+        let to = &account.layouts[to].weights;
         has_economic_ramp(evaluator, subject)
             && to.iter().all(|w| share(from, w.region) > Bps::ZERO)
             && flap_time_left(&account.history, from, to, self.now).is_none()
@@ -172,10 +175,12 @@ impl CostTick<'_> {
         if let Some(decision) = self.running_decision(evaluator, subject) {
             reserve(evaluator, subject, &decision.goal);
         }
-        let (cx, first) = (evaluator.cx, subject.splits[0]);
+        let cx = evaluator.cx;
+        let first = subject.splits[0];
         let to = account::track_layout(account, &subject.model, &subject.current, self.now, 100);
         let lost = |w: Weight| is_displaced(cx, first, w.region) || pinned(cx.location(first, w.region));
-        let (decided, ramping) = (last_move_decision(evaluator, subject), has_economic_ramp(evaluator, subject));
+        let decided = last_move_decision(evaluator, subject);
+        let ramping = has_economic_ramp(evaluator, subject);
         let forced = decided.is_none() && gains(&subject.current, &account.layouts[account.active].weights).any(lost);
         let began = Millis(self.now.0.saturating_sub(self.span.0));
         let observed = ObservedMove { to, began, decision: decided, forced, ramping };
@@ -200,7 +205,8 @@ impl CostTick<'_> {
         for w in &subject.current {
             spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
         }
-        let (class, group) = (subject.key.0, cx.group_of(subject.splits[0]));
+        let class = subject.key.0;
+        let group = cx.group_of(subject.splits[0]);
         let stay = Some(StayReason::Best);
         let mut decision = CostDecision { class, group, goal: Vec::new(), evidence: None, stay, until: self.until };
         if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
@@ -302,11 +308,13 @@ impl CostTick<'_> {
     }
 
     fn task(&self, weights: &[Weight], rates: &[HourlyRate]) -> LayoutTick {
-        let (mut task, mut hourly, mut unavailable) =
-            (LayoutTick { feasible: true, ..LayoutTick::default() }, PicoDollars::ZERO, 0);
+        let mut task = LayoutTick { feasible: true, ..LayoutTick::default() };
+        let mut hourly = PicoDollars::ZERO;
+        let mut unavailable = 0;
         for w in weights {
             let rate = &rates[w.region.at()];
-            let (now, swing) = (rate.now.share(w.share), rate.swing.share(w.share));
+            let now = rate.now.share(w.share);
+            let swing = rate.swing.share(w.share);
             let up = if rate.unavailable { now - swing } else { now };
             for (expected, without) in task.expected.iter_mut().zip(self.forecasts[w.region.at()]) {
                 expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
@@ -347,7 +355,8 @@ fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) ->
         if barred && share(&subject.current, region) == Bps::ZERO {
             return HourlyRate::default();
         }
-        let (model, price) = (&subject.model, evaluator.prices[region.at()].as_ref());
+        let model = &subject.model;
+        let price = evaluator.prices[region.at()].as_ref();
         let terms = model.hourly(region, price, evaluator.rtt(subject, region));
         HourlyRate {
             now: terms.total().min(HOURLY_MAX),
@@ -375,7 +384,8 @@ fn stay_reason(
     cost: PicoDollars,
     resumed: bool,
 ) -> Option<StayReason> {
-    let (cx, first) = (evaluator.cx, subject.splits[0]);
+    let cx = evaluator.cx;
+    let first = subject.splits[0];
     let dwell = cx.q.state.moved.get(subject.key.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
     if let Some(dwell) = dwell.filter(|dwell| *dwell < cx.q.fleet.rules.min_dwell && !resumed) {
         return Some(StayReason::DwellTime(dwell));

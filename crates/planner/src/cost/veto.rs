@@ -44,15 +44,18 @@ pub(super) fn veto(
     goal: &[Weight],
     evidence: MoveEvidence,
 ) -> Option<StayReason> {
-    let (policy, model) = (evaluator.policy?, &subject.model);
+    let policy = evaluator.policy?;
+    let model = &subject.model;
     let facts = |&Weight { region, share }: &Weight| {
         let price = evaluator.prices[region.at()];
         let hourly = model.hourly(region, price.as_ref(), evaluator.rtt(subject, region)).total().share(share);
         let instance_price = price.map(|price| price.now());
         RegionFacts { region, share, instance_price, hourly, intensity: evaluator.intensity(region) }
     };
-    let ((class, group), wall) = (subject.key, evaluator.cx.q.view.wall);
-    let (from, to) = (subject.current.iter().map(facts).collect(), goal.iter().map(facts).collect());
+    let (class, group) = subject.key;
+    let wall = evaluator.cx.q.view.wall;
+    let from = subject.current.iter().map(facts).collect();
+    let to = goal.iter().map(facts).collect();
     let proposed = ProposedMove { class, group, wall, volume: model.workload.volume, evidence, from, to };
     policy.veto(model.fleet, &proposed).map(StayReason::Vetoed)
 }

@@ -97,7 +97,8 @@ impl AccountTick<'_> {
     /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
     /// above the floor exceeds 1.5 times that algorithm's.
     fn update_regret_limit(&self, account: &mut CostAccount) {
-        let (previous, totals) = (account.shadow, &mut account.totals);
+        let previous = account.shadow;
+        let totals = &mut account.totals;
         let cost_via = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, previous);
         let next = self.others(previous).min_by_key(cost_via).filter(|k| cost_via(k) <= account.layouts[previous].best);
         account.shadow = next.unwrap_or(previous);
@@ -133,7 +134,8 @@ impl AccountTick<'_> {
 
     /// Returns `None` if there is no other feasible layout.
     pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
-        let (at, layouts) = (account.active, &account.layouts);
+        let at = account.active;
+        let layouts = &account.layouts;
         let ahead = self.potential();
         // The optimum passes through some layout now, so it has at least as many flaps as the one with the fewest.
         let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
@@ -167,7 +169,8 @@ impl AccountTick<'_> {
 
     /// Evaluates and ranks one move, ignoring the flap budget. `advised` is its forecast advantage.
     fn evaluate_move(&self, account: &CostAccount, to: usize, advised: PicoDollars) -> (BestMove, PicoDollars) {
-        let (here, there) = (&self.tasks[account.active], &self.tasks[to]);
+        let here = &self.tasks[account.active];
+        let there = &self.tasks[to];
         let cost = self.moves.cost(account.active, to);
         let unit = padded(cost);
         let regret = account.layouts[account.active].work - account.layouts[to].work;
@@ -237,7 +240,8 @@ impl AccountTick<'_> {
         if let Some(window) = self.payback_window {
             return (self.saving_within(from, to, window), window);
         }
-        let (mut saving, mut stay) = (PicoDollars::ZERO, 0);
+        let mut saving = PicoDollars::ZERO;
+        let mut stay = 0;
         for (interval, quarters) in QUARTERS.into_iter().enumerate() {
             let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];
             if stay >= HORIZON.1 || (stay >= HORIZON.0 && hourly <= PicoDollars::ZERO) {

@@ -13,7 +13,8 @@ const PARTIAL_STEP_MIN: u16 = 100;
 
 /// Whether an active break-glass drain covers the location.
 pub(crate) fn has_break_glass(cx: &PlanningContext, class: ClassIx, region: RegionIx) -> bool {
-    let (view, service) = (cx.q.view, cx.q.fleet.classes[class.at()].service);
+    let view = cx.q.view;
+    let service = cx.q.fleet.classes[class.at()].service;
     let applies = |d: &Drain| d.break_glass && d.is_active(view.wall) && d.covers(cx.q.fleet, service, region);
     view.intents.drains.iter().any(applies)
 }

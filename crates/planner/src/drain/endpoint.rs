@@ -23,8 +23,10 @@ pub(super) fn check(
     drain: &Drain,
     endpoint: EndpointIx,
 ) -> Result<DrainPreview, DrainError> {
-    let (fleet, endpoint) = (with.fleet, &with.fleet.endpoints[endpoint.at()]);
-    let (before, after) = (PlanningContext::build(without), PlanningContext::build(with));
+    let fleet = with.fleet;
+    let endpoint = &with.fleet.endpoints[endpoint.at()];
+    let before = PlanningContext::build(without);
+    let after = PlanningContext::build(with);
     let status = |cx: &PlanningContext, split: usize| {
         let location = cx.location_of(cx.backend_of(split), endpoint.region);
         let is_used = cx.service_of(split) == endpoint.service
@@ -38,12 +40,14 @@ pub(super) fn check(
         (_, after) => matches!(after, LocationStatus::Down | LocationStatus::Unknown),
     };
     if before.sequence.iter().any(gets_worse) {
-        let (service, region) =
-            (&fleet.services[endpoint.service.at()].name, &fleet.regions[endpoint.region.at()].name);
+        let service = &fleet.services[endpoint.service.at()].name;
+        let region = &fleet.regions[endpoint.region.at()].name;
         return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });
     }
-    let (anyway, output) = (plan_weights(without), plan_weights(with));
-    let (old, plan) = (anyway.state.plan.unwrap_or_default(), output.state.plan.unwrap_or_default());
+    let anyway = plan_weights(without);
+    let output = plan_weights(with);
+    let old = anyway.state.plan.unwrap_or_default();
+    let plan = output.state.plan.unwrap_or_default();
     let forced = |m: &&Move| m.kind == MoveKind::Safety && !anyway.report.moves.contains(m);
     let moves: Vec<Move> = output.report.moves.iter().filter(forced).cloned().collect();
     for m in &moves {
@@ -52,7 +56,8 @@ pub(super) fn check(
             Some(Serving::WrongJurisdiction | Serving::NoRegion) | None => 0,
         };
         if shed(&plan) > shed(&old) {
-            let (class, group) = (fleet.class_name(m.class), fleet.groups[m.group.at()].name.to_string());
+            let class = fleet.class_name(m.class);
+            let group = fleet.groups[m.group.at()].name.to_string();
             return Err(DrainError::DoesNotFit { class, group, left_bps: shed(&plan) - shed(&old) });
         }
     }
@@ -61,7 +66,9 @@ pub(super) fn check(
             return Err(DrainError::Held { reason: reason_message(&reason, fleet) });
         }
         if largest.share > fleet.rules.share_cap {
-            let (class, share, cap) = (fleet.class_name(largest.class), largest.share, fleet.rules.share_cap);
+            let class = fleet.class_name(largest.class);
+            let share = largest.share;
+            let cap = fleet.rules.share_cap;
             return Err(DrainError::OverShareCap { class, share, cap });
         }
     }

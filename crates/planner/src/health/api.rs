@@ -51,7 +51,8 @@ pub(super) fn evaluate(
     before: &PlannerState,
     now: Mono,
 ) -> (Vec<ApiImpairment>, Option<Mono>) {
-    let (mut found, mut wake) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut wake = None;
     for provider in (0..fleet.providers.len()).map(ProviderIx::from) {
         let previous = before.apis.iter().find(|t| t.provider == provider);
         let since = previous.map_or(now, |t| t.since);

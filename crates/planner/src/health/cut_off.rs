@@ -39,7 +39,8 @@ pub(super) fn exclude(
             Some(targets) if !targets.iter().fold(false, |any, t| any | (*t == TargetState::Failing)) => None,
             Some(targets) => contradicted(fleet, voters, voter, targets, sizes[voter.region.at()]),
         };
-        let (vantage, since) = (voter.vantage, since(voter));
+        let vantage = voter.vantage;
+        let since = since(voter);
         found.extend(cause.map(|cause| CutOffProber { vantage, since, cause, healthy_since: None }));
     }
     let mut wake = None;
@@ -70,7 +71,8 @@ fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
     let (CutOffCause::Contradicted { failing, .. }, Some(voter)) = (old.cause, voters.get(old.vantage.at())) else {
         return false;
     };
-    let (mut same, mut contradicting) = (0_u32, 0_u32);
+    let mut same = 0_u32;
+    let mut contradicting = 0_u32;
     for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != voter.region).map(EndpointIx::from) {
         if voter.sees(e) == TargetState::Failing {
             same += 1;
@@ -102,7 +104,8 @@ fn contradicted(
         return None;
     }
     let mut all = 0_u32;
-    let (mut contradicting, mut others) = (0_u32, u16::MAX);
+    let mut contradicting = 0_u32;
+    let mut others = u16::MAX;
     let mut providers: BTreeSet<ProviderIx> = BTreeSet::new();
     for (i, state) in targets.iter().enumerate().filter(|t| !is_own(t)) {
         all += u32::from(*state != TargetState::Unseen);
@@ -135,7 +138,8 @@ fn sizes(fleet: &Fleet) -> Vec<usize> {
 /// providers.
 fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], voter: &Voter<'_>, target: EndpointIx) -> Option<u16> {
     let region = fleet.endpoints[target.at()].region;
-    let (mut probed, mut healthy) = (0_u16, 0_u16);
+    let mut probed = 0_u16;
+    let mut healthy = 0_u16;
     let mut first: Option<ProviderIx> = None;
     let mut spans_two_providers = false;
     for other in voters.iter().filter(|o| o.vantage != voter.vantage && o.region != region) {

@@ -117,7 +117,8 @@ fn control_plane_survives(fleet: &Fleet, loss: Subject) -> Result<(), String> {
         // What runs in a region without a cell may belong to any cell.
         let is_own = |r: &RegionIx| fleet.owner_of(*r).is_none_or(|owner| owner.name == cell.name);
         let own = |regions: &[RegionIx]| regions.iter().copied().filter(is_own).collect::<Vec<_>>();
-        let (servers, store) = (own(&control_plane.servers), own(&control_plane.store));
+        let servers = own(&control_plane.servers);
+        let store = own(&control_plane.store);
         if !servers.is_empty() {
             servers_survive(fleet, loss, &servers, &store).map_err(|why| format!("in cell {}, {why}", cell.name))?;
         }
@@ -127,7 +128,8 @@ fn control_plane_survives(fleet: &Fleet, loss: Subject) -> Result<(), String> {
 
 fn servers_survive(fleet: &Fleet, loss: Subject, servers: &[RegionIx], store: &[RegionIx]) -> Result<(), String> {
     let left = |regions: &[RegionIx]| regions.iter().filter(|r| !contains(fleet, loss, **r)).count();
-    let (members, remaining) = (store.len(), left(store));
+    let members = store.len();
+    let remaining = left(store);
     if left(servers) == 0 {
         Err("no server would be left to move its traffic; run a server elsewhere".to_owned())
     } else if members > 0 && remaining * 2 <= members {

@@ -56,7 +56,8 @@ impl DirtyEndpoints {
     }
 
     fn all_except(fleet: &Fleet, counts: &[EndpointVotes], is_stable: impl Fn(usize) -> bool) -> Self {
-        let (mut endpoints, mut stable) = (Vec::new(), vec![RegionCounts::default(); fleet.regions.len()]);
+        let mut endpoints = Vec::new();
+        let mut stable = vec![RegionCounts::default(); fleet.regions.len()];
         for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             if is_stable(i) {
                 stable[e.region.at()].add(e.service, Health::Healthy);

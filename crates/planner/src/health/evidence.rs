@@ -63,7 +63,8 @@ impl RegionViews {
         let mut views: Vec<Vec<RegionView>> =
             panels.iter().map(|b| vec![RegionView::default(); b.members.len()]).collect();
         let mut has_endpoints = vec![false; panels.len()];
-        let (mut suspect, mut uses_inside) = (has_endpoints.clone(), has_endpoints.clone());
+        let mut suspect = has_endpoints.clone();
+        let mut uses_inside = has_endpoints.clone();
         let mut healthy = vec![0_u32; panels.len()];
         for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             let r = e.region.at();
@@ -182,8 +183,11 @@ fn endpoint_verdict(
     count: &EndpointVotes,
     current: EndpointHealth,
 ) -> Verdict {
-    let (tally, EndpointHealth { health, since, .. }) = (&count.tally, current);
-    let (voters, eligible, (agreeing, agreeing_providers)) = (tally.voters, tally.eligible, tally.agreeing(health));
+    let tally = &count.tally;
+    let EndpointHealth { health, since, .. } = current;
+    let voters = tally.voters;
+    let eligible = tally.eligible;
+    let (agreeing, agreeing_providers) = tally.agreeing(health);
     let votes = if health == Health::Healthy { Vec::new() } else { panel.votes(endpoint, count.uses_inside) };
     Verdict {
         subject: Subject::Endpoint(endpoint),

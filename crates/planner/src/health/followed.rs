@@ -33,7 +33,9 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
         if is_healthy(f.service, f.from, f.slow) {
             continue;
         }
-        let (service, region, rate) = (f.service, f.from, u64::from(f.origin_rate.get()));
+        let service = f.service;
+        let region = f.from;
+        let rate = u64::from(f.origin_rate.get());
         let origin = Origin { service, region, since: None, rate, slow: f.slow };
         match origin.worst(sums, &before.diversions, now) {
             Some((to, sum)) => {
@@ -49,7 +51,10 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
             continue;
         }
         let Some((to, sum)) = origin.worst(sums, &before.diversions, now) else { continue };
-        let (service, from, origin_rate, slow) = (failure.service, failure.region, failure.rate, origin.slow);
+        let service = failure.service;
+        let from = failure.region;
+        let origin_rate = failure.rate;
+        let slow = origin.slow;
         let until = now + hold(failure);
         found.push(FollowedFailure { service, from, to, since: now, until, origin_rate, rate: sum.rate(), slow });
     }
@@ -75,7 +80,9 @@ impl Origin {
     fn of(failure: &PassiveFailure, sums: &RegionStats) -> Self {
         let measured = sums.get(&(failure.service, failure.region)).map(EdgeStats::rate);
         let now = measured.filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
-        let (service, region, rate) = (failure.service, failure.region, u64::from(now.unwrap_or(failure.rate).get()));
+        let service = failure.service;
+        let region = failure.region;
+        let rate = u64::from(now.unwrap_or(failure.rate).get());
         Self { service, region, since: Some(failure.since), rate, slow: failure.slowness.is_some() }
     }
 
@@ -106,8 +113,8 @@ impl Origin {
             return if sum.is_slow() { ReceiverStatus::Affected } else { ReceiverStatus::Healthy };
         }
         let baseline = u64::from(diversion.baseline.get());
-        let (excess, origin) =
-            (u64::from(sum.rate().get()).saturating_sub(baseline), self.rate.saturating_sub(baseline));
+        let excess = u64::from(sum.rate().get()).saturating_sub(baseline);
+        let origin = self.rate.saturating_sub(baseline);
         if origin > 0 && sum.errors >= ERRORS_MIN && excess * 2 >= origin {
             ReceiverStatus::Affected
         } else if excess * HEALTHY_DIVISOR < origin {

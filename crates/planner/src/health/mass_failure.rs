@@ -65,7 +65,8 @@ pub(super) fn measure(pass: &HealthPass<'_>, proposed: &LocationHealth) -> MassF
     let mut onsets = vec![Onset::default(); fleet.services.len()];
     for (i, part) in serving_capacity(pass, &losing) {
         let service = fleet.endpoints[i].service.at();
-        let (was_down, proposed) = (pass.was_down(i), pass.proposed_down(i, proposed));
+        let was_down = pass.was_down(i);
+        let proposed = pass.proposed_down(i, proposed);
         let recent = was_down && in_window(pass, i);
         let onset = &mut onsets[service];
         onset.any_passes |= !proposed;
@@ -99,7 +100,8 @@ pub(super) fn measure(pass: &HealthPass<'_>, proposed: &LocationHealth) -> MassF
 /// zero if it is drained. The share is zero where configuration or policy allows no class of the service. If the
 /// regions declare no capacity, all endpoints count equally.
 fn serving_capacity(pass: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
-    let (fleet, view) = (pass.fleet, pass.view);
+    let fleet = pass.fleet;
+    let view = pass.view;
     let width = fleet.regions.len();
     let mut siblings = vec![0_u64; fleet.services.len() * width];
     let counted = |(i, e): &(usize, &Endpoint)| services[e.service.at()] && !pass.counts[*i].idle;

@@ -236,7 +236,9 @@ pub fn evaluate_with_rule(
         outliers::evaluate(fleet, (&sums, &single), (&counts, &passive_failures), before, now);
     let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
     let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
-    let (counts, edges, visibility) = (counts.as_slice(), edge_signals.as_slice(), &visibility);
+    let counts = counts.as_slice();
+    let edges = edge_signals.as_slice();
+    let visibility = &visibility;
     let first_pass = HealthPass { fleet, mask, view, before, now, visibility, counts, edges, dirty, softened: false };
     let mut assessment = repeat_until_stable(&first_pass);
     (assessment.cut_off, assessment.idle, assessment.slowdowns) = (cut_off, idle, slowdowns);
@@ -440,7 +442,8 @@ impl HealthPass<'_> {
     /// it could cause a mass failure, only with a strong vote.
     fn confirmed_contribution(&self, i: usize, hold: &mass_failure::MassFailure) -> (Health, Health) {
         let (own, for_provider) = self.contribution(i);
-        let (r, endpoint) = (self.region_of(i), self.evidence(i));
+        let r = self.region_of(i);
+        let endpoint = self.evidence(i);
         let p = self.fleet.provider_of(r);
         let admitted = hold.admits(self, i);
         let keep = |health, at_stake, was_already_down: bool, (outcome, reported): (VoteOutcome, bool)| match health {
@@ -453,8 +456,8 @@ impl HealthPass<'_> {
             other => other,
         };
         let reported = self.visibility.reported_since(self.fleet, r, mass_failure::proposed_at(self, i));
-        let (region, provider) =
-            ((endpoint.count.outside_region, reported.0), (endpoint.count.outside_provider, reported.1));
+        let region = (endpoint.count.outside_region, reported.0);
+        let provider = (endpoint.count.outside_provider, reported.1);
         (
             keep(own, hold.regions[r.at()], self.region_was_down(r), region),
             keep(for_provider, hold.providers[p.at()], self.provider_was_down(p), provider),
@@ -465,9 +468,11 @@ impl HealthPass<'_> {
     /// provider).
     fn location_health(&self, counts: impl Fn(usize) -> (Health, Health)) -> LocationHealth {
         let fleet = self.fleet;
-        let (mut own, mut for_provider) = (self.dirty.stable.clone(), self.dirty.stable.clone());
+        let mut own = self.dirty.stable.clone();
+        let mut for_provider = self.dirty.stable.clone();
         for i in self.dirty() {
-            let (e, (to_region, to_provider)) = (&fleet.endpoints[i], counts(i));
+            let e = &fleet.endpoints[i];
+            let (to_region, to_provider) = counts(i);
             // The loss of an instance with an eviction notice says nothing about its region.
             if (to_region, to_provider) != (Health::Healthy, Health::Healthy) && self.view.cost.is_evicted(i.into()) {
                 continue;
@@ -503,7 +508,8 @@ impl HealthPass<'_> {
 
     /// The new verdict for endpoint `i`.
     fn settle(&self, i: usize, confirmed: &LocationHealth, hold: &mass_failure::MassFailure) -> EndpointHealth {
-        let (was, evidence) = (self.was(i), self.evidence(i));
+        let was = self.was(i);
+        let evidence = self.evidence(i);
         let mut step = evidence.step;
         if step.health == Health::Down && hold.withholds(self, i) {
             step = transition::step(&was, VoteOutcome::NoQuorum, self.now, self.fleet.rules.up_after);
@@ -550,10 +556,12 @@ pub(crate) fn unservable_classes(fleet: &Fleet, assessment: &HealthAssessment) -
     }
     // By backend and region: the number of endpoints in total, Down, Unknown, and ever voted on.
     let width = fleet.regions.len();
-    let (backends, idle) = (Backends::of(fleet), assessment.idle_endpoints(fleet));
+    let backends = Backends::of(fleet);
+    let idle = assessment.idle_endpoints(fleet);
     let mut counts = vec![[0_u32; 4]; backends.count() * width];
     for (i, e, backend) in backends.members(fleet).filter(|(i, ..)| !idle.contains(i)) {
-        let (c, h) = (&mut counts[backend * width + e.region.at()], &endpoints[i]);
+        let c = &mut counts[backend * width + e.region.at()];
+        let h = &endpoints[i];
         c[0] += 1;
         c[1] += u32::from(h.health == Health::Down);
         c[2] += u32::from(h.health == Health::Unknown);
@@ -561,7 +569,8 @@ pub(crate) fn unservable_classes(fleet: &Fleet, assessment: &HealthAssessment) -
     }
     'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
         let backend = backends.of_class(class);
-        let (mut any_down, mut any_known) = (false, false);
+        let mut any_down = false;
+        let mut any_known = false;
         for r in (0..width).filter(|r| fleet.permits(class, RegionIx::from(*r))) {
             let [all, down, unknown, known] = counts[backend * width + r];
             let is_down = regions[r].0 == Health::Down || (all > 0 && down == all);

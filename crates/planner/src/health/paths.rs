@@ -48,7 +48,9 @@ pub(super) fn evaluate(
         |r: &usize| views.suspect[*r] || before.paths.iter().any(|p| p.to.at() == *r && p.service.is_none());
     let regions: Vec<(usize, bool)> =
         (0..panels.len()).filter(is_candidate).map(|r| (r, regions[r].0 == Health::Down)).collect();
-    let (mut found, mut suspected, mut wake) = (Vec::new(), Vec::new(), None);
+    let mut found = Vec::new();
+    let mut suspected = Vec::new();
+    let mut wake = None;
     if regions.is_empty() {
         return (found, suspected, wake);
     }
@@ -164,7 +166,8 @@ impl PathVotes {
     /// Reports that arrived at or after `from` count as confirmation.
     fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
         let mut votes = Self::default();
-        let (mut last, mut last_fresh): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
+        let mut last: Option<ProviderIx> = None;
+        let mut last_fresh: Option<ProviderIx> = None;
         for (at, member) in panel.counted(false).iter().enumerate() {
             let vote = Voter::vote(member, views.vote(region, at)).kind;
             let eligible = member.targets.is_some();

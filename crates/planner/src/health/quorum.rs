@@ -323,7 +323,8 @@ impl EndpointVotes {
     ) -> Self {
         let mut tally = VoteTally::default();
         tally.add(&members[..foreign], &sees);
-        let (outside_provider, mut everyone) = (tally.outcome(rule), tally);
+        let outside_provider = tally.outcome(rule);
+        let mut everyone = tally;
         tally.add(&members[foreign..outside], &sees);
         let outside_region = tally.outcome(rule);
         let votes = Self {
@@ -380,7 +381,8 @@ impl VoteTally {
     /// `members` must be sorted by provider, and no provider may appear in two calls.
     pub(super) fn add<'a>(&mut self, members: &[Voter<'a>], sees: &impl Fn(&Voter<'a>) -> TargetState) {
         self.voters += u16::try_from(members.len()).unwrap_or(u16::MAX);
-        let (mut provider, mut counted) = (None, 0_u8);
+        let mut provider = None;
+        let mut counted = 0_u8;
         for m in members.iter().filter(|m| m.targets.is_some()) {
             if m.isolated && !matches!(sees(m), TargetState::Ok) {
                 self.isolated_down += u16::from(sees(m) == TargetState::Failing);

@@ -28,9 +28,11 @@ pub(super) fn add_findings(
     if sites.is_empty() {
         return None;
     }
-    let (mut found, mut wake) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut wake = None;
     for group in (0..fleet.groups.len()).map(GroupIx::from) {
-        let (from, near) = (PathFrom::Group(group), probers_near(fleet, group));
+        let from = PathFrom::Group(group);
+        let near = probers_near(fleet, group);
         let by_region = RegionSignals::of(&view.signals, group, fleet.regions.len());
         for (&(to, service), views) in &sites {
             if PathFailure::find(&assessment.paths, from, to, None).is_some() {
@@ -46,7 +48,10 @@ pub(super) fn add_findings(
                 Some(old) => (old.since, None),
             };
             let Tally { failing, probed: near } = witnesses.strongest();
-            let (service, recoveries, healthy, elsewhere) = (Some(service), 0, 0, 0);
+            let service = Some(service);
+            let recoveries = 0;
+            let healthy = 0;
+            let elsewhere = 0;
             let path =
                 PathFailure { from, to, service, since, healthy_since, recoveries, failing, near, healthy, elsewhere };
             found.extend(unless_recovered(fleet, before, path, now, &mut wake));

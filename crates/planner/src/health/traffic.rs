@@ -87,7 +87,11 @@ impl EdgeProblem {
             Some(old) => (now, (old.relapses + 1).min(RELAPSES_MAX), self.health),
             None => (now, 0, self.health),
         };
-        let (last_seen, edges, rate, affected, slowness) = (now, sum.edges, sum.rate(), self.affected, self.slowness);
+        let last_seen = now;
+        let edges = sum.edges;
+        let rate = sum.rate();
+        let affected = self.affected;
+        let slowness = self.slowness;
         Some(PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges, rate, slowness })
     }
 }
@@ -96,7 +100,8 @@ impl EdgeProblem {
 /// to the time of the next change.
 pub(super) fn aged(failure: PassiveFailure, now: Mono, wake: &mut Option<Mono>) -> Option<PassiveFailure> {
     let hold = hold(&failure);
-    let (over, forgotten) = (failure.last_seen + hold, failure.last_seen + Millis(2 * hold.0));
+    let over = failure.last_seen + hold;
+    let forgotten = failure.last_seen + Millis(2 * hold.0);
     if now >= forgotten {
         return None;
     }
@@ -174,7 +179,8 @@ impl EdgeStats {
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
-        let (mean, baseline) = (Millis(self.slow_duration / requests), Millis(self.slow_baseline.div_ceil(requests)));
+        let mean = Millis(self.slow_duration / requests);
+        let baseline = Millis(self.slow_baseline.div_ceil(requests));
         Slowness { mean, baseline }
     }
 }
@@ -310,7 +316,9 @@ pub(super) fn evaluate(
     before: &PlannerState,
     (followed, now): (&[FollowedFailure], Mono),
 ) -> (Vec<PassiveFailure>, Option<Mono>) {
-    let (endpoints, received, before) = (&before.endpoints, &before.diversions, &before.passive_failures);
+    let endpoints = &before.endpoints;
+    let received = &before.diversions;
+    let before = &before.passive_failures;
     let mut found: BTreeMap<(ServiceIx, RegionIx), PassiveFailure> =
         before.iter().map(|f| ((f.service, f.region), *f)).collect();
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
@@ -463,7 +471,8 @@ pub(super) fn by_endpoint(
     let statuses: BTreeMap<(ServiceIx, RegionIx), Health> =
         failures.iter().map(|b| ((b.service, b.region), b.health)).collect();
     let signal = |e: &tidegate_domain::Endpoint| {
-        let (site, sum) = ((e.service, e.region), sums.get(&(e.service, e.region)));
+        let site = (e.service, e.region);
+        let sum = sums.get(&(e.service, e.region));
         PassiveSignal {
             status: statuses.get(&site).copied(),
             is_outlier: false,

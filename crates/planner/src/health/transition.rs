@@ -180,7 +180,10 @@ pub(super) const PROVIDER_FAILURE_SPREAD: Millis = Millis(2_000);
 /// The health of a provider, from its regions that have endpoints. It is Down if two of them are, or all. Once the
 /// failure is older than [`PROVIDER_FAILURE_SPREAD`] (`is_old`), a region that still responds keeps the provider up.
 pub(super) fn provider_health(regions: impl Iterator<Item = Health>, is_old: bool) -> Health {
-    let (mut all, mut down, mut unknown, mut degraded) = (0_u32, 0_u32, 0_u32, 0_u32);
+    let mut all = 0_u32;
+    let mut down = 0_u32;
+    let mut unknown = 0_u32;
+    let mut degraded = 0_u32;
     for h in regions {
         all += 1;
         match h {

@@ -39,7 +39,8 @@ impl FleetVisibility {
         before: &PlannerState,
         now: Mono,
     ) -> Self {
-        let (is_large, is_cell) = (fleet.vantages.len() > PROBE_FROM_ALL, fleet.own_cell().is_some());
+        let is_large = fleet.vantages.len() > PROBE_FROM_ALL;
+        let is_cell = fleet.own_cell().is_some();
         if !is_large && !is_cell {
             return Self::default();
         }

@@ -18,7 +18,8 @@ pub(super) fn check(lint: &mut Lint) {
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let is_exempt = lint.is_held(s.class) || lint.is_all_down(s.class);
         for w in &s.weights {
-            let (site, part) = (lint.site(s.class, w.region), u128::from(10_000 - shed(s)) * u128::from(w.share.get()));
+            let site = lint.site(s.class, w.region);
+            let part = u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             let here = demand[i] * part;
             load[w.region.at()] += site.usage(demand[i], part);
             by_backend[lint.backends.of_class(s.class) * n + w.region.at()] += here;

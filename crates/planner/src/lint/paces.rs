@@ -34,7 +34,8 @@ pub(super) fn check(lint: &mut Lint) {
 /// pacing. The checks of residency, policy and limits have no exemption.
 fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
-    let (mut covered, mut other) = (0, 0);
+    let mut covered = 0;
+    let mut other = 0;
     for region in old.weights.iter().map(|w| w.region) {
         let lost = demand_share(Some(old), region).saturating_sub(demand_share(Some(s), region));
         *if lint.break_glass.contains(&(lint.service(s.class), region)) { &mut covered } else { &mut other } += lost;
@@ -43,8 +44,11 @@ fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
 }
 
 fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
-    let (input, rules) = (lint.input, &lint.fleet.rules);
-    let (now, wall, intents) = (input.now, input.view.wall, &input.view.intents);
+    let input = lint.input;
+    let rules = &lint.fleet.rules;
+    let now = input.now;
+    let wall = input.view.wall;
+    let intents = &input.view.intents;
     let regions = || (0..lint.fleet.regions.len()).map(RegionIx::from);
     let shifted: u32 = regions().map(|r| demand_share(Some(s), r).saturating_sub(demand_share(Some(old), r))).sum();
     // The shed share may be rounded. Without shedding, the cap is exact.
@@ -190,7 +194,8 @@ fn over_before(lint: &Lint) -> Vec<bool> {
         }
     }
     let is_over = |at: usize| {
-        let (site, limit) = (lint.sites[at], lint.input.view.limit(lint.fleet, (at % n).into()) * 10_000);
+        let site = lint.sites[at];
+        let limit = lint.input.view.limit(lint.fleet, (at % n).into()) * 10_000;
         let alive = u128::from(site.total - site.down);
         load[at % n] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
     };

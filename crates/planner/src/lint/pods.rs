@@ -7,7 +7,8 @@ use tidegate_domain::{CycleInput, Health, PlacementIx, PoolIx, RegionIx};
 /// The load that the pods and listed endpoints of `backend` can take in `region`, or `None` if pods do not limit it.
 /// With `proven`, counts only those that probes find healthy and that the plan keeps.
 pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bool) -> Option<u128> {
-    let (fleet, placement) = (lint.fleet, lint.backends.placement(backend)?);
+    let fleet = lint.fleet;
+    let placement = lint.backends.placement(backend)?;
     let per_pod = fleet.kubernetes.placements[placement.at()].per_pod()?;
     let volumes = fleet.kubernetes.placements[placement.at()].volumes.as_ref();
     if let Some((site, volumes)) = lint.input.view.pods.volume_site(placement).zip(volumes) {
@@ -55,17 +56,20 @@ fn listed<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl
 
 /// Checks every change of the desired replicas. `loads` is indexed by backend × region.
 pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
-    let (fleet, plan, input) = (lint.fleet, lint.plan, lint.input);
+    let fleet = lint.fleet;
+    let plan = lint.plan;
+    let input = lint.input;
     let sorted = plan.replicas.windows(2).all(|pair| pair[0].pool < pair[1].pool);
     if !sorted || plan.replicas.iter().any(|r| r.pool.at() >= fleet.kubernetes.pools.len()) {
         return lint.report(LintRule::Shape, None, None, "the replicas are unsorted or name an unknown pool");
     }
     let observed = |pool: PoolIx| input.view.pods.pools.get(pool.at()).cloned().unwrap_or_default();
     for wanted in &plan.replicas {
-        let (placement, region) = (fleet.placement_of(wanted.pool), fleet.cluster_of(wanted.pool).region);
+        let placement = fleet.placement_of(wanted.pool);
+        let region = fleet.cluster_of(wanted.pool).region;
         let index = fleet.kubernetes.pools[wanted.pool.at()].placement;
-        let (now, planned) =
-            (observed(wanted.pool), input.state.plan.as_ref().and_then(|p| p.replicas_of(wanted.pool)));
+        let now = observed(wanted.pool);
+        let planned = input.state.plan.as_ref().and_then(|p| p.replicas_of(wanted.pool));
         let before = planned.unwrap_or(now.replicas.min(now.autoscaler_min.unwrap_or(u32::MAX)));
         let permitted = placement.classes.iter().all(|c| fleet.permits(*c, region) && lint.allowed_at_all(*c, region));
         let left = pools_in(lint, index, region).map(|p| match p == wanted.pool {

@@ -15,7 +15,8 @@ pub fn shares_message(weights: &[Weight], fleet: &Fleet) -> String {
 /// Describes a cost decision, without a full stop.
 #[must_use]
 pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
-    let (to, evidence) = (shares_message(&decision.goal, fleet), decision.evidence.as_ref());
+    let to = shares_message(&decision.goal, fleet);
+    let evidence = decision.evidence.as_ref();
     let margin = fleet.rules.economic_margin;
     let minutes = |span: Millis| span.0.div_ceil(60_000);
     let (why, evidence) = match (&decision.stay, evidence) {
@@ -43,7 +44,8 @@ pub fn decision_message(decision: &CostDecision, fleet: &Fleet) -> String {
         }
         (Some(StayReason::DwellTime(dwell)), Some(e)) => {
             let priced = |span| fleet.economics.as_ref().map_or(span, |economics| economics.to_price_time(span));
-            let (ago, required) = (priced(*dwell).0 / 60_000, minutes(priced(fleet.rules.min_dwell)));
+            let ago = priced(*dwell).0 / 60_000;
+            let required = minutes(priced(fleet.rules.min_dwell));
             (format!("the last move was {ago} min ago, and the dwell time is {required} min"), e)
         }
         (Some(StayReason::Budget(left)), Some(e)) => (format!("the month's budget for moves has {left} left"), e),
@@ -64,7 +66,8 @@ fn cause(evidence: &MoveEvidence, margin: Bps) -> String {
 }
 
 fn outlook(&MoveEvidence { cost, saving, horizon, .. }: &MoveEvidence) -> String {
-    let (hourly, within) = (saving.mul_div(Millis::HOUR.0, horizon.0.max(1)), duration(horizon));
+    let hourly = saving.mul_div(Millis::HOUR.0, horizon.0.max(1));
+    let within = duration(horizon);
     if saving < PicoDollars::ZERO {
         return format!("the move costs {cost} and is forecast to add {} an hour", PicoDollars::ZERO - hourly);
     }

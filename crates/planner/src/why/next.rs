@@ -36,7 +36,8 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
             conditions.push(format!("it is down when {quorum} see it failing{}", current_count(votes(VoteKind::Down))))
         }
         Health::Unknown => {
-            let (down, up) = (votes(VoteKind::Down), votes(VoteKind::Up));
+            let down = votes(VoteKind::Down);
+            let up = votes(VoteKind::Up);
             let tally = format!("{down} see it failing now, {up} see it healthy");
             conditions.push(format!("it gets a verdict when {quorum} agree: {tally}"));
         }
@@ -116,7 +117,8 @@ fn passive_failures<'a>(
 }
 
 fn failure_expiry_message(failure: &PassiveFailure, fleet: &Fleet, now: Mono) -> String {
-    let (service, region) = (&fleet.services[failure.service.at()].name, &fleet.regions[failure.region.at()].name);
+    let service = &fleet.services[failure.service.at()].name;
+    let region = &fleet.regions[failure.region.at()].name;
     let left = Millis(passive_failure_ends(failure).0.saturating_sub(now.0) / 1_000_000);
     format!("the passive health check failure of {service} in {region} ends in {left} unless edges see it again")
 }

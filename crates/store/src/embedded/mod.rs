@@ -197,14 +197,16 @@ impl Store for Embedded {
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         check_blob(bytes)?;
-        let (hash, bytes) = (BlobHash::of(bytes), bytes.to_vec());
+        let hash = BlobHash::of(bytes);
+        let bytes = bytes.to_vec();
         self.call(move |owner| owner.put_blob(hash, &bytes, urgency)).map(|()| hash)
     }
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         self.call(move |owner| owner.get_blob(hash))
     }
     fn remove_blobs(&self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError> {
-        let (hashes, when) = (hashes.to_vec(), when.to_vec());
+        let hashes = hashes.to_vec();
+        let when = when.to_vec();
         self.call(move |owner| owner.remove_blobs(&hashes, &when))
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {

@@ -100,7 +100,8 @@ impl DatabaseOwner {
 
     /// Rejects a restored old copy, which would serve edges older state than they already have.
     fn check_not_rolled_back(&mut self) -> Result<(), StoreError> {
-        let (found, known) = (self.revision()?, self.medium.recorded_revision()?);
+        let found = self.revision()?;
+        let known = self.medium.recorded_revision()?;
         (self.latest_revision, self.recorded_revision) = (found, known);
         if found < known {
             return Err(StoreError::Older { file: self.medium.name(), found, known });

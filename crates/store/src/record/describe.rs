@@ -6,17 +6,21 @@ use tidegate_domain::{Health, Name, Revision, RolloutStage, Wall};
 
 /// Formats a time as `2026-03-01 08:00:00 UTC`.
 fn format_utc(at: Wall) -> String {
-    let (days, second_of_day) = (at.0.div_euclid(86_400_000), at.0.rem_euclid(86_400_000) / 1000);
+    let days = at.0.div_euclid(86_400_000);
+    let second_of_day = at.0.rem_euclid(86_400_000) / 1000;
     // Days since 0000-03-01, so that the leap day ends the year.
     let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let era = shifted.div_euclid(146_097);
+    let day_of_era = shifted.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
     let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     let year = era * 400 + year_of_era + i64::from(month <= 2);
-    let (hour, minute, second) = (second_of_day / 3600, second_of_day / 60 % 60, second_of_day % 60);
+    let hour = second_of_day / 3600;
+    let minute = second_of_day / 60 % 60;
+    let second = second_of_day % 60;
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
@@ -72,7 +76,8 @@ impl Decision {
                     1 => " and 1 more move".to_owned(),
                     n => format!(" and {n} more moves"),
                 };
-                let (MoveSummary { class, group, share, why, .. }, kind) = (first, first.kind.as_str());
+                let MoveSummary { class, group, share, why, .. } = first;
+                let kind = first.kind.as_str();
                 format!(
                     "Decision {id} committed generation {generation}: {share} of {class} at {group} moved ({kind}: \
                      {why}){more}."

@@ -47,8 +47,10 @@ pub struct ChunkedInput {
 /// Splits an input into blobs, with separate ones for the fleet and the mask.
 pub fn chunk_input(input: &CycleInput) -> Result<ChunkedInput, BlobError> {
     let CycleInput { fleet, mask, state, view, now } = input;
-    let (fleet, mask) = (chunk(&encode_fleet(fleet))?, chunk(&encode_mask(mask))?);
-    let (state, view) = (state.clone(), view.clone());
+    let fleet = chunk(&encode_fleet(fleet))?;
+    let mask = chunk(&encode_mask(mask))?;
+    let state = state.clone();
+    let view = view.clone();
     let parts = InputParts { fleet: fleet.root, mask: mask.root, state, view, now: *now };
     let rest = chunk(&encode_input_parts(&parts))?;
     let blobs = fleet.blobs.into_iter().chain(mask.blobs).chain(rest.blobs).collect();

@@ -469,11 +469,13 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
     use w::event::Kind;
     match kind {
         EventKind::DrainRequested { id, location, service, until, break_glass } => {
-            let (location, until) = (Some(location_to_wire(location, service.as_ref())), until.map(|t| t.0));
+            let location = Some(location_to_wire(location, service.as_ref()));
+            let until = until.map(|t| t.0);
             Kind::DrainRequested(w::DrainRequested { id: *id, location, until, break_glass: *break_glass })
         }
         EventKind::Restored { location, service, lifted } => {
-            let (location, service) = (location.to_string(), service.as_ref().map(ToString::to_string));
+            let location = location.to_string();
+            let service = service.as_ref().map(ToString::to_string);
             Kind::Restored(w::Restored { location, service, lifted: lifted.clone() })
         }
         EventKind::DrainExpired { id, location, service } => {
@@ -484,7 +486,10 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         }
         EventKind::AutomationResumed { kind } => Kind::AutomationResumed(kind.to_wire()),
         EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-            let (from, to, yes_remove, accept_gap) = (from.0.to_vec(), to.0.to_vec(), *yes_remove, *accept_gap);
+            let from = from.0.to_vec();
+            let to = to.0.to_vec();
+            let yes_remove = *yes_remove;
+            let accept_gap = *accept_gap;
             Kind::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
         }
         EventKind::Refused { request, why } => Kind::Refused(w::Refused { request: request.clone(), why: why.clone() }),
@@ -495,17 +500,21 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
             generation: *generation,
         }),
         EventKind::Nacked { node, resource_type, version, message } => {
-            let (node, resource_type) = (node.clone(), resource_type.clone());
+            let node = node.clone();
+            let resource_type = resource_type.clone();
             Kind::Nacked(w::Nacked { node, resource_type, version: version.clone(), message: message.clone() })
         }
         EventKind::AlarmRaised { alarm } => Kind::AlarmRaised(alarm.clone()),
         EventKind::AlarmCleared { alarm } => Kind::AlarmCleared(alarm.clone()),
         EventKind::FindingChanged { about, finding, active, evidence } => {
-            let (about, finding, evidence) = (about.clone(), finding.clone(), evidence.clone());
+            let about = about.clone();
+            let finding = finding.clone();
+            let evidence = evidence.clone();
             Kind::FindingChanged(w::FindingChanged { about, finding, active: *active, evidence })
         }
         EventKind::VerdictChanged { subject, from, to, evidence } => {
-            let (from, to) = (from.to_wire(), to.to_wire());
+            let from = from.to_wire();
+            let to = to.to_wire();
             Kind::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })
         }
         EventKind::ProberInvited { vantage, until } => {
@@ -523,12 +532,16 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         EventKind::RampsResumed => Kind::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => Kind::RampsAborted(w::Nothing {}),
         EventKind::ApiOverrideSet { provider, impaired, until } => {
-            let (provider, impaired, until) = (provider.to_string(), *impaired, until.0);
+            let provider = provider.to_string();
+            let impaired = *impaired;
+            let until = until.0;
             Kind::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until })
         }
         EventKind::ApiOverrideEnded { provider } => Kind::ApiOverrideEnded(provider.to_string()),
         EventKind::RolloutMoved { id, to, edge, stage, message } => {
-            let (to, edge, message) = (to.0.to_vec(), edge.clone(), message.clone());
+            let to = to.0.to_vec();
+            let edge = edge.clone();
+            let message = message.clone();
             Kind::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage.to_wire(), message })
         }
         EventKind::TermTaken { term } => Kind::TermTaken(*term),
@@ -556,7 +569,8 @@ fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
         }
         Kind::AutomationResumed(kind) => EventKind::AutomationResumed { kind: parse("Event.kind", kind)? },
         Kind::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }) => {
-            let (from, to) = (parse("Event.from", from)?, parse("Event.to", to)?);
+            let from = parse("Event.from", from)?;
+            let to = parse("Event.to", to)?;
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
         Kind::Refused(w::Refused { request, why }) => EventKind::Refused { request, why },
@@ -596,7 +610,8 @@ fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             EventKind::ApiOverrideEnded { provider: parse("Event.provider", provider)? }
         }
         Kind::RolloutMoved(w::RolloutMoved { id, to, edge, stage, message }) => {
-            let (to, stage) = (parse("Event.to", to)?, parse("Event.stage", stage)?);
+            let to = parse("Event.to", to)?;
+            let stage = parse("Event.stage", stage)?;
             EventKind::RolloutMoved { id, to, edge, stage, message }
         }
         Kind::TermTaken(term) => EventKind::TermTaken { term },

@@ -102,7 +102,8 @@ impl NamedIntents {
         let Intents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = intents;
         let api_override = |ApiOverride { provider, impaired, reason, by, until }: &ApiOverride| {
             let provider = fleet.providers.get(provider.at())?.name.clone();
-            let (reason, by) = (reason.clone(), by.clone());
+            let reason = reason.clone();
+            let by = by.clone();
             Some(NamedApiOverride { provider, impaired: *impaired, reason, by, until: *until })
         };
         let location = |scope: &Scope| match scope {
@@ -172,7 +173,9 @@ impl NamedIntents {
             Some(Restore { scope: scope(location)?, service: service_index(service)?, at: *at })
         };
         let api_override = |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| {
-            let (provider, reason, by) = (fleet.provider(provider)?, reason.clone(), by.clone());
+            let provider = fleet.provider(provider)?;
+            let reason = reason.clone();
+            let by = by.clone();
             Some(ApiOverride { provider, impaired: *impaired, reason, by, until: *until })
         };
         let mut api_overrides: Vec<ApiOverride> = api_overrides.iter().filter_map(api_override).collect();

@@ -81,7 +81,8 @@ impl Wire<w::cut_off::Cause> for CutOffCause {
         match self {
             Self::References { reached } => Cause::ReferencesReached(reached.to_wire()),
             Self::Contradicted { failing, targets, providers, others } => {
-                let (providers, others) = (providers.to_wire(), others.to_wire());
+                let providers = providers.to_wire();
+                let others = others.to_wire();
                 Cause::Contradicted(w::Contradicted { failing: *failing, targets: *targets, providers, others })
             }
         }
@@ -91,7 +92,8 @@ impl Wire<w::cut_off::Cause> for CutOffCause {
         Ok(match msg {
             Cause::ReferencesReached(reached) => Self::References { reached: parse(field, reached)? },
             Cause::Contradicted(w::Contradicted { failing, targets, providers, others }) => {
-                let (providers, others) = (parse(field, providers)?, parse(field, others)?);
+                let providers = parse(field, providers)?;
+                let others = parse(field, others)?;
                 Self::Contradicted { failing, targets, providers, others }
             }
         })

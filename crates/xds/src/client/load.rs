@@ -156,8 +156,10 @@ impl LoadReportState {
             seconds: i64::try_from(period.as_secs()).unwrap_or(i64::MAX),
             nanos: i32::try_from(period.subsec_nanos()).unwrap_or(0),
         };
-        let (mut remaining, mut endpoints_left) = (ROWS_MAX, if self.by_endpoint { ENDPOINTS_MAX } else { 0 });
-        let (mut rows, dropped) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.dropped));
+        let mut remaining = ROWS_MAX;
+        let mut endpoints_left = if self.by_endpoint { ENDPOINTS_MAX } else { 0 };
+        let mut rows = std::mem::take(&mut self.rows);
+        let dropped = std::mem::take(&mut self.dropped);
         let mut cluster_stats = Vec::new();
         for cluster in clusters {
             if self.wanted.as_ref().is_some_and(|w| !w.contains(&cluster.cluster)) || remaining == 0 {
@@ -217,7 +219,8 @@ fn by_endpoint(
     mut before: BTreeMap<SocketAddr, ReportedTotals>,
     remaining: &mut usize,
 ) -> (Vec<UpstreamEndpointStats>, BTreeMap<SocketAddr, ReportedTotals>) {
-    let (mut rows, mut reported) = (Vec::new(), BTreeMap::new());
+    let mut rows = Vec::new();
+    let mut reported = BTreeMap::new();
     for endpoint in current {
         // A lower count means the counters were reset, so none of it has been reported.
         let previous = before.remove(&endpoint.address).filter(|old| old.issued <= endpoint.issued).unwrap_or_default();
@@ -237,7 +240,9 @@ fn by_endpoint(
             *remaining -= 1;
             rows.push(UpstreamEndpointStats { address: Some(address(endpoint.address)), ..row });
         }
-        let (issued, successful, errors) = (endpoint.issued, endpoint.successful, endpoint.errors);
+        let issued = endpoint.issued;
+        let successful = endpoint.successful;
+        let errors = endpoint.errors;
         let totals = ReportedTotals { issued, successful, errors, metrics, ..ReportedTotals::default() };
         reported.insert(endpoint.address, totals);
     }
@@ -253,7 +258,8 @@ fn address(endpoint: SocketAddr) -> Address {
 /// Returns each metric's delta and the totals now reported. A sum that grew before its request count did is held until
 /// the count follows.
 fn metric_deltas(new: Vec<MetricTotals>, old: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
-    let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(new.len()));
+    let mut stats = Vec::new();
+    let mut reported = Vec::with_capacity(new.len());
     for metric in new {
         let previous = old.iter().find(|b| b.name == metric.name).copied().unwrap_or_default();
         let finished = since(metric.finished, previous.finished);

@@ -172,7 +172,8 @@ impl AdsClientState {
                 removed.push(name.clone());
             }
         }
-        let (wildcard, wanted) = (subscription.wildcard, &subscription.names);
+        let wildcard = subscription.wildcard;
+        let wanted = &subscription.names;
         subscription.known.retain(|name, _| wildcard || wanted.contains(name));
         if !self.connected || !subscription.started || removed.is_empty() {
             return None;

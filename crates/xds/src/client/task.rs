@@ -287,7 +287,8 @@ impl ClientTask {
     pub async fn run(mut self) {
         let backoff = self.config.backoff();
         let mut delays = backoff.build();
-        let (mut server, mut failed) = (0, 0);
+        let mut server = 0;
+        let mut failed = 0;
         loop {
             let Ok(served) = self.connection(server).await else { return };
             server = (server + 1) % self.endpoints.len();
@@ -349,7 +350,8 @@ impl ClientTask {
     ) -> Result<(bool, String), CallerGone> {
         let connection = self.state.connection();
         self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
-        let (events, mut served) = (self.events.clone(), false);
+        let events = self.events.clone();
+        let mut served = false;
         let left = |leaving: Option<(String, Instant)>| Ok((false, leaving.map(|(why, _)| why).unwrap_or_default()));
         loop {
             let leaving = self.leaving.clone();

@@ -97,7 +97,8 @@ impl ClientStatusDiscoveryService for ClientStatusService {
 fn report(shared: &Shared, caller: &PeerInfo, request: &ClientStatusRequest) -> Result<ClientStatusResponse, Status> {
     let ids = node_ids(&request.node_matchers)?;
     let max = shared.config.limits.response_bytes_max;
-    let (mut config, mut bytes) = (Vec::new(), 0);
+    let mut config = Vec::new();
+    let mut bytes = 0;
     for record in shared.statuses.live() {
         let as_caller = || NodeInfo { peer: caller.clone(), ..NodeInfo::clone(&record.node) };
         let selected = ids.is_empty() || ids.is_match(&record.node.id);

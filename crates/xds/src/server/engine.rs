@@ -108,7 +108,8 @@ impl EngineConfig {
     /// A configuration with the default limits, tokio's clock and no observer.
     #[must_use]
     pub fn new(identifier: &str, admission: Arc<dyn Admission>) -> Self {
-        let (clock, observer) = (Arc::new(TokioClock::default()), Arc::new(NoObserver));
+        let clock = Arc::new(TokioClock::default());
+        let observer = Arc::new(NoObserver);
         Self { identifier: identifier.to_owned(), limits: Limits::default(), clock, admission, observer }
     }
 }
@@ -369,7 +370,8 @@ impl Engine {
     /// clients are served, briefly. Call repeatedly while the condition holds.
     pub fn set_peer_generation(&self, served: PeerGeneration) {
         let newer = served.lag_persists && served.tag > self.tag().unwrap_or(0);
-        let (opened, now_ms) = (self.shared.streams.load(Ordering::Relaxed), self.shared.now_ms());
+        let opened = self.shared.streams.load(Ordering::Relaxed);
+        let now_ms = self.shared.now_ms();
         self.shared.signal.send_if_modified(|s| {
             let (redirect_up_to, at) = if !newer {
                 (0, 0)

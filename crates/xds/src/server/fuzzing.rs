@@ -41,7 +41,8 @@ impl http_body::Body for Chunks {
 fn requests(data: &[u8], protocol: Protocol, size: usize) -> (Vec<Request>, Option<Status>) {
     let chunks = data.chunks(size.max(1)).map(Bytes::copy_from_slice).collect();
     let mut inbound = Inbound::new(Body::new(Chunks(chunks)), protocol, REQUEST_MAX);
-    let (mut read, mut cx) = (Vec::new(), Context::from_waker(Waker::noop()));
+    let mut read = Vec::new();
+    let mut cx = Context::from_waker(Waker::noop());
     loop {
         match inbound.poll_next(&mut cx) {
             Poll::Ready(Some(Ok(request))) => read.push(request),

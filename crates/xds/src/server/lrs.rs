@@ -212,7 +212,8 @@ impl Reporter {
 }
 
 pub(super) fn read(stats: Vec<ClusterStats>, limits: &LoadLimits) -> Result<Vec<ClusterLoad>, Status> {
-    let (count, max) = (stats.len(), limits.clusters_max);
+    let count = stats.len();
+    let max = limits.clusters_max;
     if count > max {
         return Err(Status::invalid_argument(format!("{count} clusters in a report; the limit is {max}")));
     }
@@ -221,7 +222,8 @@ pub(super) fn read(stats: Vec<ClusterStats>, limits: &LoadLimits) -> Result<Vec<
 }
 
 fn cluster(stats: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) -> Result<ClusterLoad, Status> {
-    let (count, max) = (stats.upstream_locality_stats.len(), limits.localities_max);
+    let count = stats.upstream_locality_stats.len();
+    let max = limits.localities_max;
     if count > max || stats.cluster_name.len() > NAME_BYTES_MAX {
         let text =
             format!("cluster exceeds the limits: {count} localities, name of {} bytes", stats.cluster_name.len());
@@ -252,7 +254,8 @@ fn cluster(stats: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize)
 
 /// Returns `None` if the endpoint had no traffic, or its address is not an IP address and port.
 fn endpoint(stats: UpstreamEndpointStats) -> Option<EndpointLoad> {
-    let (issued, errors) = (stats.total_issued_requests, stats.total_error_requests);
+    let issued = stats.total_issued_requests;
+    let errors = stats.total_error_requests;
     if issued == 0 && errors == 0 && stats.load_metric_stats.is_empty() {
         return None;
     }
@@ -274,7 +277,8 @@ fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) 
             sum.finished = sum.finished.saturating_add(metric.num_requests_finished_with_metric);
             sum.total = (sum.total + metric.total_metric_value).min(f64::MAX);
         } else if sums.len() < METRICS_MAX && metric.metric_name.len() <= NAME_BYTES_MAX {
-            let (finished, total) = (metric.num_requests_finished_with_metric, metric.total_metric_value);
+            let finished = metric.num_requests_finished_with_metric;
+            let total = metric.total_metric_value;
             sums.push(MetricLoad { name: metric.metric_name, finished, total });
         }
     }
@@ -282,7 +286,8 @@ fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) 
 
 /// Converts a protobuf duration. Invalid fields count as zero.
 fn period(duration: WireDuration) -> Duration {
-    let (seconds, nanos) = (u64::try_from(duration.seconds).unwrap_or(0), u32::try_from(duration.nanos).unwrap_or(0));
+    let seconds = u64::try_from(duration.seconds).unwrap_or(0);
+    let nanos = u32::try_from(duration.nanos).unwrap_or(0);
     Duration::from_secs(seconds).saturating_add(Duration::from_nanos(u64::from(nanos)))
 }
 

@@ -63,7 +63,8 @@ impl Session {
     pub(crate) fn new(shared: Arc<Shared>, peer: PeerInfo) -> Result<Self, StreamError> {
         let slot = Arc::clone(&shared.slots).try_acquire_owned();
         let _slot = slot.map_err(|_| StreamError::ResourceExhausted("too many streams".into()))?;
-        let (stream, opened_ms) = (shared.next_stream(), shared.now_ms());
+        let stream = shared.next_stream();
+        let opened_ms = shared.now_ms();
         Ok(Self { shared, peer, stream, opened_ms, admitted: None, freshness: FreshnessCheck::EmptyClient, _slot })
     }
 
@@ -107,7 +108,8 @@ impl Session {
         if let Some(peer_generation) =
             self.shared.newer().filter(|e| e.lag_persists && self.freshness != FreshnessCheck::EmptyClient)
         {
-            let (tag, own) = (peer_generation.tag, self.shared.current.load().as_ref().map_or(0, |p| p.tag));
+            let tag = peer_generation.tag;
+            let own = self.shared.current.load().as_ref().map_or(0, |p| p.tag);
             let reason = format!("this server has generation {own} and another has {tag}; connect to that one");
             return Err(StreamError::Unavailable(reason));
         }
@@ -166,7 +168,8 @@ impl Session {
         let response = state.next_response(now_ms);
         let max = self.shared.config.limits.response_bytes_max;
         if let Some(large) = response.as_ref().filter(|response| response.entries_len() > max) {
-            let (type_url, bytes) = (large.type_url, large.entries_len());
+            let type_url = large.type_url;
+            let bytes = large.entries_len();
             let reason =
                 format!("the full {type_url} state is {bytes} bytes and the limit is {max}; use api_type DELTA_GRPC");
             tracing::warn!(node = %admitted.record.node.id, reason, "closed a state-of-the-world stream");

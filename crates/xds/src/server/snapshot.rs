@@ -146,7 +146,8 @@ impl Snapshot {
     /// Shares everything unchanged with `old`. Returns the number of new or changed resources and of removed ones,
     /// counting shared tables once.
     pub(crate) fn reconcile(&mut self, old: &Snapshot) -> (usize, usize) {
-        let (mut changed, mut removed) = (0, 0);
+        let mut changed = 0;
+        let mut removed = 0;
         let empty = empty_tables();
         // Variants that shared a table before and after share the reconciled one too.
         let mut done: Vec<(Arc<Table>, Arc<Table>, Arc<Table>)> = Vec::new();

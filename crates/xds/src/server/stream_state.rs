@@ -283,7 +283,9 @@ impl StreamState {
     fn send(&mut self, type_url: TypeUrl, difference: Difference) -> Option<Response> {
         let subscription = self.subscriptions[type_url.index()].as_mut()?;
         self.last_nonce += 1;
-        let (tag, seq, nonce) = (self.published.tag, self.published.seq, self.last_nonce);
+        let tag = self.published.tag;
+        let seq = self.published.seq;
+        let nonce = self.last_nonce;
         let (entries, removed) = subscription.mark_sent(&difference);
         let mut outstanding = Outstanding { nonce, tag, seq, entries, removed, complete: difference.complete };
         let (version_info, entries) = match &mut self.adapters[type_url.index()] {

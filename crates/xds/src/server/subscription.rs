@@ -341,13 +341,15 @@ impl Subscription {
                 self.named.set(at, named.get(old_at));
                 self.resend.set(at, resend.get(old_at));
             } else if named.get(old_at) || held[old_at] != 0 {
-                let (named, held) = (named.get(old_at), held[old_at] != 0);
+                let named = named.get(old_at);
+                let held = held[old_at] != 0;
                 self.missing
                     .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: None });
             }
         }
         let table = &self.table;
-        let (all_held, all_named) = (&mut self.held, &mut self.named);
+        let all_held = &mut self.held;
+        let all_named = &mut self.named;
         self.missing.retain(|name, entry| match table.position(name) {
             None => true,
             Some(at) => {
@@ -515,7 +517,8 @@ impl Subscription {
         rejection: &Arc<Rejection>,
         resend_others: bool,
     ) {
-        let (entries, removed) = (&outstanding.entries, &outstanding.removed);
+        let entries = &outstanding.entries;
+        let removed = &outstanding.removed;
         let names = entries.iter().map(|e| &e.name).chain(removed);
         let by_name = names.into_iter().any(|name| mentions(message, name));
         self.rejected_by_name = by_name;

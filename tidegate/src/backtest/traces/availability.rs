@@ -53,9 +53,11 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Option<Avai
     let mut rows: Vec<(u64, &Row)> = rows.collect::<Result<_, BacktestError>>()?;
     rows.sort_by_key(|(time, _)| *time);
     let tick = tick(table, &rows, elapsed, notes)?;
-    let (mut sites, mut blank) = (Vec::<(String, Vec<u32>)>::new(), 0);
+    let mut sites = Vec::<(String, Vec<u32>)>::new();
+    let mut blank = 0;
     for column in &columns {
-        let (name, mut counts) = (table.header[*column].to_lowercase(), Vec::new());
+        let name = table.header[*column].to_lowercase();
+        let mut counts = Vec::new();
         if sites.iter().any(|(other, _)| *other == name) {
             return Err(table.error(format!("two columns are named `{name}`"), "rename or delete one of them"));
         }

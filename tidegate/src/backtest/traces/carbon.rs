@@ -73,7 +73,8 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Vec<Grid>, 
     }
     let time = table.column("datetime").map_or_else(|| table.required("datetime_utc"), Ok)?;
     let zone_column = table.column("Zone id").or_else(|| table.column("zone")).filter(is_filled);
-    let (file_zone, mut zones) = (zone_of_file(&table.stem()), BTreeMap::<String, Vec<(Wall, &Row)>>::new());
+    let file_zone = zone_of_file(&table.stem());
+    let mut zones = BTreeMap::<String, Vec<(Wall, &Row)>>::new();
     for row in table.rows.iter().filter(|row| values.iter().all(|column| !row.text(*column).is_empty())) {
         let zone = match zone_column {
             Some(column) if row.text(column).is_empty() => {

@@ -53,7 +53,8 @@ pub(super) fn infer_header(row: &Row) -> Option<Vec<String>> {
 
 /// Adds a table's prices. Files may overlap, as long as they agree.
 pub(super) fn read(table: &Table, all: &mut SpotPrices, notes: &mut Vec<String>) -> Result<(), BacktestError> {
-    let (zone, price) = (table.required("AvailabilityZone")?, table.required("SpotPrice")?);
+    let zone = table.required("AvailabilityZone")?;
+    let price = table.required("SpotPrice")?;
     let time = table.required("Timestamp")?;
     let optional = [table.column("InstanceType"), table.column("ProductDescription")];
     for row in &table.rows {
@@ -63,7 +64,8 @@ pub(super) fn read(table: &Table, all: &mut SpotPrices, notes: &mut Vec<String>)
         if let Some(column) = optional.into_iter().flatten().find(|column| row.text(*column).is_empty()) {
             return Err(table.cell_error(row, column, "a name in every row"));
         }
-        let (at, dollars) = (table.time(row, time)?, from_dollars(table.number(row, price)?));
+        let at = table.time(row, time)?;
+        let dollars = from_dollars(table.number(row, price)?);
         if dollars == PicoDollars::ZERO {
             return Err(table.cell_error(row, price, "a price above 0"));
         }

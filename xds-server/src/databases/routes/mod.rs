@@ -140,12 +140,15 @@ impl Routes {
         let target = local_target(&deps.store, database.name.as_str(), deps.is_global_separate)
             .with_context(|| format!("the routes of database {}", database.name))?;
         let mut all = self.all();
-        let (routes, at, inputs) = (Arc::clone(self), all.len(), deps.inputs.clone());
+        let routes = Arc::clone(self);
+        let at = all.len();
+        let inputs = deps.inputs.clone();
         all.push(Routed::new(Arc::clone(database), target, boot_time()));
         let save = deps.is_global_separate.then(|| Arc::clone(self).save(at, records.clone(), deps.clone()));
         let follow = async move {
             loop {
-                let (started, mut failing_over) = (boot_time(), false);
+                let started = boot_time();
+                let mut failing_over = false;
                 if let Ok(persisted) = records.with(DatabaseRecordStore::read).await {
                     let target = Target::of(&persisted.record, persisted.store);
                     failing_over = matches!(persisted.record.phase, Fencing | Promoting(_) | Routing);
@@ -187,7 +190,9 @@ impl Routes {
     /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
     pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies, is_leader: impl Fn() -> bool) {
         while !self.all().is_empty() {
-            let (elsewhere, mut own, mut failing_over) = (deps.peers.routes_elsewhere(), Vec::new(), false);
+            let elsewhere = deps.peers.routes_elsewhere();
+            let mut own = Vec::new();
+            let mut failing_over = false;
             for routed in self.all().iter_mut() {
                 let name = routed.database.name.clone();
                 let others = elsewhere.iter().filter(|(_, report)| report.database == name.as_str());
@@ -263,7 +268,8 @@ impl Routed {
         let (target, seq) = self.published?;
         let progress = engine.holders(TypeUrl::Lds, &listener_name(&self.database.name, "writer"), seq);
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        let (proxies, acked) = (count(progress.acked + progress.outstanding.len()), count(progress.acked));
+        let proxies = count(progress.acked + progress.outstanding.len());
+        let acked = count(progress.acked);
         let late = progress.outstanding.into_iter().take(LATE_NAMES_MAX).collect();
         Some(PeerRoute { proxies, acked, late, ..target.to_report(&self.database) })
     }

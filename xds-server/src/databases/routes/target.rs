@@ -75,6 +75,7 @@ impl Target {
 
 fn upstream(member: &DatabaseMember, address: &str) -> Option<Upstream> {
     let (host, port) = address.rsplit_once(':')?;
-    let (host, port) = (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?);
+    let host = host.trim_matches(['[', ']']).to_owned();
+    let port = port.parse().ok()?;
     Some(Upstream { member: member.name.clone(), region: member.region.clone()?, host, port })
 }

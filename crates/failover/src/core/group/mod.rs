@@ -66,7 +66,8 @@ impl GroupQuery<'_> {
     /// The change to the record that the reports call for, if any.
     #[must_use]
     pub fn step(&self) -> Option<Transition> {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         let seen = || view.reports.values().map(|report| report.seen);
         // An agent's stamp is newer than the record if another coordinator has written since it was read. The
         // compare-and-set then fails.
@@ -86,7 +87,8 @@ impl GroupQuery<'_> {
     /// The commands that the record calls for. They are idempotent.
     #[must_use]
     pub fn actions(&self) -> Vec<(MemberId, GroupAction)> {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         if record.stamp.incarnation != self.store {
             return Vec::new();
         }
@@ -116,7 +118,8 @@ impl GroupQuery<'_> {
 
     /// Returns the change that fulfils `request`.
     pub fn grant(&self, request: OperatorRequest) -> Result<Transition, RequestDeclinedError> {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         let is_down = record.primary.is_none_or(|id| view.health(id) == Health::Down) || self.held().is_some();
         match (request, &record.phase, self.held()) {
             (OperatorRequest::AttestDestroyed(destroyed), ..) if is_down || !record.is_serving() => {
@@ -161,7 +164,8 @@ impl GroupQuery<'_> {
     }
 
     fn serving(&self) -> Option<Transition> {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         let primary = record.primary.and_then(|id| view.info(id));
         if primary.is_none_or(|info| view.is_lost(info.id)) {
             let message = "the primary has lost its role: the epoch rises, and the writer route closes";
@@ -191,7 +195,8 @@ impl GroupQuery<'_> {
     }
 
     fn electing(&self) -> Option<Transition> {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         let evaluated: Vec<_> = view.input.members.iter().map(|info| (info.id, view.rejections(info))).collect();
         let eligible: Vec<_> = evaluated.iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| *id).collect();
         let elected = view.elected().and_then(|uuid| view.member(uuid));
@@ -202,7 +207,8 @@ impl GroupQuery<'_> {
         if let Some(winner) = winner {
             return Some((self.chosen(winner, evaluated), "a majority names this primary, and it is permitted"));
         }
-        let (own, is_due) = (elected.and_then(|id| view.status(id)), self.age() >= REPORT_TIMEOUT);
+        let own = elected.and_then(|id| view.status(id));
+        let is_due = self.age() >= REPORT_TIMEOUT;
         let is_joining = view.ids().any(|id| view.state(id) == Some(GroupState::Joining));
         let blocker = match (view.elected(), restart::founder(view)) {
             // It has died or stepped down, and the others have yet to notice.
@@ -247,7 +253,9 @@ impl GroupQuery<'_> {
         let record = self.view.record;
         passed_over.retain(|(id, _)| *id != to);
         let loss = if record.accepted_loss.is_some() { DataLoss::Unknown } else { DataLoss::Nothing };
-        let (epoch, from, planned) = (record.stamp.epoch, record.primary, record.switchover_target == Some(to));
+        let epoch = record.stamp.epoch;
+        let from = record.primary;
+        let planned = record.switchover_target == Some(to);
         let promotion =
             PromotionDecision { epoch, from, to, planned, proof: FenceProof::GroupMajority, loss, passed_over };
         // Nobody is replaced when the first primary is opened, or the same member again.
@@ -285,7 +293,9 @@ impl GroupQuery<'_> {
     /// A group refuses a server until it has expelled that server's previous process. While automation is paused, an
     /// operator may have taken it out.
     fn may_join(&self, id: MemberId) -> bool {
-        let (view, record, uuid) = (&self.view, self.view.record, self.view.uuid(id).unwrap_or_default());
+        let view = &self.view;
+        let record = self.view.record;
+        let uuid = self.view.uuid(id).unwrap_or_default();
         let is_wanted = if record.is_serving() { !view.input.paused } else { record.switchover_target.is_none() };
         is_wanted
             && view.working().next().is_some()
@@ -296,7 +306,8 @@ impl GroupQuery<'_> {
 
     /// A forbidden member stays while its vote is needed to replace the primary, unless it accepts writes and that fails.
     fn must_leave(&self, own: &GroupStatus, is_permitted: bool) -> bool {
-        let (view, record) = (&self.view, self.view.record);
+        let view = &self.view;
+        let record = self.view.record;
         let is_blocked = matches!(record.phase, FailoverPhase::Blocked(_));
         match own.state {
             GroupState::Stopped | GroupState::Offline => false,

@@ -17,7 +17,8 @@ pub(super) fn fingerprint(own: &GroupStatus) -> PrimarySample {
 
 /// The last primary's status, if its data directory is still the one that was opened.
 fn last_primary<'a>(view: &GroupView<'a>) -> Option<&'a GroupStatus> {
-    let (own, then) = (view.status(view.record.primary?)?, view.record.sample?);
+    let own = view.status(view.record.primary?)?;
+    let then = view.record.sample?;
     let now = fingerprint(own);
     (now.system_id == then.system_id && now.position >= then.position).then_some(own)
 }
@@ -52,7 +53,8 @@ pub(super) fn founder(view: &GroupView) -> Option<Result<MemberId, FailoverBlock
     }
     let (_, largest) = clean().max_by_key(|(_, set)| set.len())?;
     let rejections = |(id, own): (MemberId, &GtidSet)| {
-        let (info, errant) = (view.info(id)?, own.difference(largest).len());
+        let info = view.info(id)?;
+        let errant = own.difference(largest).len();
         let found = [
             (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),
             (errant > 0).then_some(CandidateRejection::Errant(errant)),

@@ -150,7 +150,8 @@ impl<'a> GroupView<'a> {
         if let Some(own) = self.status(id) {
             return Some(self.works(own));
         }
-        let (uuid, peer) = (self.uuid(id)?, self.working().next()?);
+        let uuid = self.uuid(id)?;
+        let peer = self.working().next()?;
         Some(peer.view.get(uuid) == Some(&true))
     }
 
@@ -234,7 +235,8 @@ impl<'a> GroupView<'a> {
     #[must_use]
     pub fn outlook(&self) -> Vec<(MemberId, Vec<CandidateRejection>)> {
         let evaluate = |info: &MemberInfo| {
-            let (mut reasons, limit) = (self.rejections(info), self.lag_max);
+            let mut reasons = self.rejections(info);
+            let limit = self.lag_max;
             reasons.extend(match self.lag(info.id) {
                 _ if !reasons.is_empty() => None,
                 None => Some(CandidateRejection::LagUnknown),
