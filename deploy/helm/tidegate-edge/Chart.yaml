@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tidegate-edge
 description: Tidegate's edge proxies for one client group
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.30.0-0"
