@@ -1,6 +1,6 @@
 //! Recognises the two trace files used to design the rule. The reference rows apply only to them.
 
-use tidegate::backtest::traces::Availability;
+use tidegate_backtest::traces::Availability;
 
 /// Fingerprints: sites, rows and the sum of all counts. Names are unreliable, because files get renamed and truncated.
 pub(crate) const FILES: [(usize, usize, u64); 2] = [(6, 13_292, 42_934), (8, 3_895, 16_349)];

@@ -1,6 +1,6 @@
 //! Pass/fail gates: each measured value beside its limit.
 
-use tidegate::backtest::tables::Table;
+use tidegate_backtest::tables::Table;
 
 #[derive(Debug, Default)]
 pub(crate) struct Gates {

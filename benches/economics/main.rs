@@ -14,7 +14,7 @@ use clap::{Parser, ValueEnum};
 use gates::Gates;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tidegate::backtest::{BacktestError, Options, Policy, Report, Traces};
+use tidegate_backtest::{BacktestError, Options, Policy, Report, Traces};
 
 /// The same allocator as the CLI.
 #[global_allocator]

@@ -1,12 +1,12 @@
 //! Measures what a payback window costs or saves, by replaying the same cases with and without one.
 
 use std::sync::Arc;
-use tidegate::backtest::fleets::MIGRATIONS;
-use tidegate::backtest::recipe::{self, Recipe};
-use tidegate::backtest::study::{Cell, PRODUCT, Study};
-use tidegate::backtest::summary::Spread;
-use tidegate::backtest::tables::Table;
-use tidegate::backtest::{BacktestError, Options, Policy, Traces};
+use tidegate_backtest::fleets::MIGRATIONS;
+use tidegate_backtest::recipe::{self, Recipe};
+use tidegate_backtest::study::{Cell, PRODUCT, Study};
+use tidegate_backtest::summary::Spread;
+use tidegate_backtest::tables::Table;
+use tidegate_backtest::{BacktestError, Options, Policy, Traces};
 use tidegate_domain::Millis;
 
 const WINDOW_HOURS: [Option<u64>; 3] = [None, Some(4), Some(24)];

@@ -2,13 +2,13 @@
 
 use crate::BenchSection;
 use crate::gates::Gates;
-use tidegate::backtest::fleets::MIGRATIONS;
-use tidegate::backtest::replay::replay;
-use tidegate::backtest::study::{Cell, PRODUCT, Study};
-use tidegate::backtest::summary::Spread;
-use tidegate::backtest::tables::Table;
-use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, recipe};
+use tidegate_backtest::fleets::MIGRATIONS;
+use tidegate_backtest::replay::replay;
+use tidegate_backtest::study::{Cell, PRODUCT, Study};
+use tidegate_backtest::summary::Spread;
+use tidegate_backtest::tables::Table;
+use tidegate_backtest::traces::Availability;
+use tidegate_backtest::{Against, BacktestError, Options, Policy, Traces, recipe};
 
 /// Mean, p95 and worst ratio in the model used to design the rule, on the two files named in `docs/how-to/backtest.md`.
 const REFERENCE: [(&str, [f64; 3]); 3] = [
@@ -98,7 +98,7 @@ pub(crate) fn check_invariants(
     policy: &Policy,
     gates: &mut Gates,
 ) -> Result<(), BacktestError> {
-    let (title, recipes) = recipe::series(traces, options)?.pop().unwrap_or_default();
+    let recipe::Series { title, recipes } = recipe::series(traces, options)?.pop().unwrap_or_default();
     let study = Study::run(title, &recipes, policy, &[])?;
     let what = format!("forbidden placements, where they would save ${:.0}", study.price_of_compliance);
     gates.at_most(&what, study.rows[0].total.forbidden.into(), 0.0);

@@ -8,7 +8,7 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
-use tidegate::backtest::{Against, Options, Policy, Traces, backtest, seeded};
+use tidegate_backtest::{Against, Options, Policy, Traces, backtest, seeded};
 use tidegate_process::timestamp::format_millis;
 
 const REGIONS: usize = 30;

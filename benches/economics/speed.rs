@@ -2,10 +2,10 @@
 
 use crate::gates::Gates;
 use std::time::Instant;
-use tidegate::backtest::study::Study;
-use tidegate::backtest::summary::quantile;
-use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, fleets, recipe};
+use tidegate_backtest::study::Study;
+use tidegate_backtest::summary::quantile;
+use tidegate_backtest::traces::Availability;
+use tidegate_backtest::{Against, BacktestError, Options, Policy, Traces, fleets, recipe};
 use tidegate_controller::policy::{Bundle, EconomicsRule};
 use tidegate_domain::{Bps, Millis, MoveBasis, MoveEvidence, Permitted, PicoDollars, Wall};
 use tidegate_planner::cost::{MovePolicy, ProposedMove, RegionFacts};

@@ -2,9 +2,9 @@
 //! against it; the reported results come from the real controller on their traces.
 
 use crate::adversary::TICK;
-use tidegate::backtest::baseline::{Baseline, MoveTracker, Player};
-use tidegate::backtest::oracle::Game;
-use tidegate::backtest::{dollars, from_dollars};
+use tidegate_backtest::baseline::{Baseline, MoveTracker, Player};
+use tidegate_backtest::oracle::Game;
+use tidegate_backtest::{dollars, from_dollars};
 use tidegate_domain::{CostState, PicoDollars, SpotHistory};
 use tidegate_planner::cost::{InstancePrice, forecast};
 

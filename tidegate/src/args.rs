@@ -200,7 +200,7 @@ pub(crate) enum Verb {
     #[command(subcommand)]
     Config(ConfigVerb),
     /// Replay recorded traces under a policy, and compare it with baseline policies and the best result in hindsight.
-    Backtest(crate::backtest::command::Backtest),
+    Backtest(crate::backtest::Backtest),
     /// Check, test and compare policies.
     #[command(subcommand)]
     Policy(PolicyVerb),
@@ -562,7 +562,7 @@ pub(crate) enum PolicyVerb {
         run: Option<String>,
     },
     /// Compare two policies: what the new one additionally allows, and which decisions differ in a backtest.
-    Diff(crate::backtest::command::PolicyDiff),
+    Diff(crate::backtest::PolicyDiff),
 }
 
 #[derive(Debug, Subcommand)]

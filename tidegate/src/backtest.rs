@@ -1,15 +1,27 @@
 //! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
 
 use crate::args::Output;
-use crate::backtest::study::backtest_with_progress;
-use crate::backtest::traces::PriceFilter;
-use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
 use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
-use crate::ui::progress::Progress;
+use crate::ui::progress::{Progress, StatusLine};
 use crate::ui::{out, print_page, show, state};
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use tidegate_backtest::recipe::series;
+use tidegate_backtest::study::{Observer, backtest_series};
+use tidegate_backtest::traces::PriceFilter;
+use tidegate_backtest::{Against, BacktestError, Options, Policy, Traces};
+
+/// Selects from a price history that has several instance types or products.
+#[derive(Debug, Args)]
+struct PriceArgs {
+    /// Use only this instance type of an AWS spot price history. By default, each type is a separate case.
+    #[arg(long, value_name = "TYPE", requires = "traces")]
+    instance_type: Option<String>,
+    /// Use only this product of an AWS spot price history, such as `Windows`. Defaults to Linux/UNIX if there are several.
+    #[arg(long, value_name = "NAME", requires = "traces")]
+    product: Option<String>,
+}
 
 #[derive(Debug, Args)]
 struct ReplayArgs {
@@ -18,7 +30,7 @@ struct ReplayArgs {
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
     #[command(flatten)]
-    prices: PriceFilter,
+    prices: PriceArgs,
     /// Use this configuration directory instead of synthetic fleets.
     #[arg(long, value_name = "DIR")]
     fleet: Option<PathBuf>,
@@ -68,10 +80,26 @@ impl From<BacktestError> for Failure {
     }
 }
 
+impl Observer for StatusLine {
+    fn study_started(&self, title: &str) {
+        self.set_message(&format!("cases: {title}"));
+    }
+
+    fn case_finished(&self) {
+        self.advance();
+    }
+}
+
+impl PriceArgs {
+    fn filter(&self) -> PriceFilter {
+        PriceFilter { instance_type: self.instance_type.clone(), product: self.product.clone() }
+    }
+}
+
 impl ReplayArgs {
     fn load(&self) -> Result<(Traces, Options), Failure> {
         let traces = match &self.traces {
-            Some(path) => Traces::read_filtered(path, &self.prices)?,
+            Some(path) => Traces::read_filtered(path, &self.prices.filter())?,
             None => Traces::generated(self.seed),
         };
         let fleet = self.fleet.as_deref().map(crate::config::load).transpose()?.map(|loaded| loaded.fleet);
@@ -87,7 +115,11 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
     let named: Vec<Against> = args.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
     let against = if named.is_empty() { Against::baselines() } else { named };
     let options = Options { sweep: args.sweep, ..options };
-    let report = backtest_with_progress(&traces, &options, &policy, &against, progress)?;
+    let all_series = series(&traces, &options)?;
+    let status = progress.bar(all_series.iter().map(|series| series.recipes.len()).sum(), "cases");
+    let report = backtest_series(&traces, &all_series, &policy, &against, &status)?;
+    // Clears the status line before the report is printed.
+    drop(status);
     // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
     // the results are not lost.
     let written = args.html.iter().try_for_each(|file| {
@@ -104,7 +136,7 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
 
 pub(crate) fn diff(out: Output, args: &PolicyDiff) -> Result<u8, Failure> {
     let (traces, options) = args.replayed.load()?;
-    let diff = crate::backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
+    let diff = tidegate_backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
     show(out, &diff, |diff| print_page(&diff.to_string()))?;
     Ok(if diff.is_empty() { 0 } else { PENDING })
 }

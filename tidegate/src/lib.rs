@@ -8,7 +8,7 @@ mod output;
 
 mod actions;
 mod args;
-pub mod backtest;
+mod backtest;
 mod bootstrap;
 mod cells;
 mod client;
@@ -203,7 +203,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Store(StoreVerb::Backup { file }) => store::backup(&client()?, out, file).await,
         Verb::Store(StoreVerb::Verify { file }) => store::verify(out, file),
         Verb::Config(verb) => config::config(client, out, verb).await,
-        Verb::Backtest(args) => backtest::command::backtest(out, args),
+        Verb::Backtest(args) => backtest::backtest(out, args),
         Verb::Policy(verb) => policy::policy(out, verb),
         Verb::Bundle(verb) => opa::bundle(&client()?, out, verb).await,
         Verb::DecisionLog(args) => opa::decision_log(&client()?, args).await,

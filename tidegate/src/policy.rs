@@ -32,9 +32,9 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let dir = match verb {
         PolicyVerb::Check { dir } => dir,
         PolicyVerb::Test { path, run } => {
-            return crate::backtest::command::test(out, path, run.as_deref().unwrap_or_default());
+            return crate::backtest::test(out, path, run.as_deref().unwrap_or_default());
         }
-        PolicyVerb::Diff(args) => return crate::backtest::command::diff(out, args),
+        PolicyVerb::Diff(args) => return crate::backtest::diff(out, args),
     };
     let loaded = load(dir)?;
     let bundle = Bundle::compile(loaded.policy.clone()).map_err(Failure::invalid_policy)?;

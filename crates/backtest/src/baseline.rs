@@ -1,6 +1,6 @@
 //! Baseline policies to compare the controller with. All except static-best see one tick at a time.
 
-use crate::backtest::oracle::{Game, Hindsight, Hop, Oracle, Route, UNREACHABLE_COST};
+use crate::oracle::{Game, Hindsight, Hop, Oracle, Route, UNREACHABLE_COST};
 use tidegate_domain::Millis;
 
 /// A baseline policy.

@@ -1,6 +1,6 @@
 //! A replayable period: a fleet, and all feed readings during it.
 
-use crate::backtest::seeded;
+use crate::seeded;
 use rand::seq::SliceRandom;
 use serde::Serialize;
 use std::sync::{Arc, LazyLock};

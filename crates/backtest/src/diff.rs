@@ -1,12 +1,12 @@
 //! Compares two policies on the same traces: which permissions widen or narrow, and which decisions differ.
 
-use crate::backtest::case::{Case, Origin};
-use crate::backtest::market::{Market, MoveUnit};
-use crate::backtest::recipe::{Options, series};
-use crate::backtest::replay::replay;
-use crate::backtest::score::PathScorer;
-use crate::backtest::tables::Table;
-use crate::backtest::{BacktestError, FORMAT, Policy, Traces, dollars, fleets};
+use crate::case::{Case, Origin};
+use crate::market::{Market, MoveUnit};
+use crate::recipe::{Options, series};
+use crate::replay::replay;
+use crate::score::PathScorer;
+use crate::tables::Table;
+use crate::{BacktestError, FORMAT, Policy, Traces, dollars, fleets};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +102,7 @@ struct Side {
     outcomes: PolicyOutcomes,
     /// Destination and reason, by class and time.
     steps: BTreeMap<(String, u64), (String, String)>,
-    score: crate::backtest::score::Score,
+    score: crate::score::Score,
 }
 
 /// Replays the traces under both policies. Each uses the fleet from `options`, else its own, else the other's.
@@ -117,8 +117,9 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     let mut diff = PolicyDiff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..PolicyDiff::default() };
     diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
-    for ((title, old_cases), (_, new_cases)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
-        let pairs = old_cases.par_iter().zip(new_cases);
+    for (old_series, new_series) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
+        let title = old_series.title;
+        let pairs = old_series.recipes.par_iter().zip(&new_series.recipes);
         let pairs = pairs.map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
         for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
             let Origin { trace, source, prices, .. } = &sides[0].origin;

@@ -1,6 +1,6 @@
 //! Synthetic fleets for traces that come without one: one instance per service, ample capacity, and single-step moves.
 
-use crate::backtest::from_dollars;
+use crate::from_dollars;
 use tidegate_domain::{
     Area, Bps, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB, HealthCheck,
     InstancePool, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, PriceTier, Provider, Region,

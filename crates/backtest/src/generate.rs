@@ -1,7 +1,7 @@
 //! Generates synthetic traces for users who have none. They resemble real ones but prove nothing about any cloud.
 
-use crate::backtest::seeded;
-use crate::backtest::traces::{Availability, Grid, Traces};
+use crate::seeded;
+use crate::traces::{Availability, Grid, Traces};
 use rand::RngExt;
 use tidegate_domain::{Millis, Wall};
 

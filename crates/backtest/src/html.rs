@@ -1,9 +1,9 @@
 //! Renders a report as a self-contained HTML page, without scripts, fonts or external requests.
 
-use crate::backtest::plots;
-use crate::backtest::study::{PRODUCT, Report, Study};
-use crate::backtest::summary::Row;
-use crate::backtest::tables::Table;
+use crate::plots;
+use crate::study::{PRODUCT, Report, Study};
+use crate::summary::Row;
+use crate::tables::Table;
 
 /// Longer tables are folded.
 const OPEN_MAX: usize = 30;

@@ -2,9 +2,9 @@
 //! mix at each moment if limits require one. Each unit gets the fleet's whole capacity here, which favours baselines
 //! and oracles.
 
-use crate::backtest::market::{Changes, MoveUnit, Rate, index};
-use crate::backtest::oracle::{Game, Route};
-use crate::backtest::replay::Step;
+use crate::market::{Changes, MoveUnit, Rate, index};
+use crate::oracle::{Game, Route};
+use crate::replay::Step;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, CostTerm, CostTerms, MoveKind, PolicyMask, Weight};
 

@@ -9,7 +9,6 @@
 
 pub mod baseline;
 pub mod case;
-pub(crate) mod command;
 mod diff;
 pub mod fleets;
 mod generate;

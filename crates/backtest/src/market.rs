@@ -1,8 +1,8 @@
 //! Costs in every tick, using the planner's own cost terms, either as known at the time or as they turned out.
 
-use crate::backtest::case::Case;
-use crate::backtest::dollars;
-use crate::backtest::replay::{Replay, Step, class_of};
+use crate::case::Case;
+use crate::dollars;
+use crate::replay::{Replay, Step, class_of};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Bps, ClassIx, CostTerm, FeedFact, FeedReading, GroupIx, MilliRps, Millis, PicoDollars, Quote, RegionIx, Wall,

@@ -3,7 +3,7 @@
 //! In each tick, all costs are revealed, then a move may be made, then the tick is paid for. On a tie it stays put;
 //! among equal moves the first wins.
 
-use crate::backtest::layouts::gains;
+use crate::layouts::gains;
 use std::ops::Range;
 use tidegate_domain::{Bps, Millis, Weight};
 use tidegate_planner::cost::FLAP_WINDOW;

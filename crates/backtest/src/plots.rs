@@ -1,9 +1,9 @@
 //! SVG plots for the backtest's HTML report.
 
-use crate::backtest::DAY;
-use crate::backtest::oracle::Oracle;
-use crate::backtest::study::TimelineData;
-use crate::backtest::summary::{Role, Row};
+use crate::DAY;
+use crate::oracle::Oracle;
+use crate::study::TimelineData;
+use crate::summary::{Role, Row};
 use plotters::coord::{Shift, types::RangedCoordf64};
 use plotters::prelude::*;
 use std::ops::Range;

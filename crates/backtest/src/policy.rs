@@ -1,6 +1,6 @@
 //! A policy as the command line names it: a Rego file, a folder of them, or a configuration.
 
-use crate::backtest::{BacktestError, input_error};
+use crate::{BacktestError, input_error};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Builds cases from AWS spot price history, together with the carbon and availability traces that match its zones.
 
-use crate::backtest::case::Case;
-use crate::backtest::recipe::{Options, Recipe, Series, recorded};
-use crate::backtest::traces::{Grid, Traces, ZonePrices};
-use crate::backtest::{BacktestError, DAY, fleets, input_error, listed};
+use crate::case::Case;
+use crate::recipe::{Options, Recipe, Series, recorded};
+use crate::traces::{Grid, Traces, ZonePrices};
+use crate::{BacktestError, DAY, fleets, input_error, listed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tidegate_domain::{
@@ -44,7 +44,7 @@ pub(crate) fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Ser
         Some(_) => "Your fleet on AWS spot prices",
         None => "A synthetic fleet on AWS spot prices",
     };
-    Ok((title, recipes))
+    Ok(Series { title, recipes })
 }
 
 fn case(traces: &Traces, options: &Options, name: &str, zones: &ZonePrices) -> Result<Case, BacktestError> {

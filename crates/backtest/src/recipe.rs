@@ -1,11 +1,12 @@
 //! Builds cases from traces: which sites and days to combine, and synthetic prices where the traces have none.
 
-use crate::backtest::case::{Case, Origin};
-use crate::backtest::fleets::{self, MIGRATIONS, SPOT};
-use crate::backtest::traces::{Availability, Grid, Traces};
-use crate::backtest::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
+use crate::case::{Case, Origin};
+use crate::fleets::{self, MIGRATIONS, SPOT};
+use crate::traces::{Availability, Grid, Traces};
+use crate::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::ops::Range;
 use tidegate_domain::{
     Bps, CarbonMethod, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload,
@@ -63,7 +64,17 @@ const PRICES: [Prices; 7] = [
 pub type Recipe<'a> = Box<dyn Fn() -> Case + Sync + 'a>;
 
 /// Cases that are summed up together, and their title.
-pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
+#[derive(Default)]
+pub struct Series<'a> {
+    pub title: &'static str,
+    pub recipes: Vec<Recipe<'a>>,
+}
+
+impl fmt::Debug for Series<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Series").field("title", &self.title).field("cases", &self.recipes.len()).finish()
+    }
+}
 
 /// All series that these traces support.
 pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, BacktestError> {
@@ -78,7 +89,7 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
             Some(_) => "Your fleet on its recorded history",
             None => "A synthetic fleet on recorded history",
         };
-        all.push((title, vec![Box::new(move || case.clone())]));
+        all.push(Series { title, recipes: vec![Box::new(move || case.clone())] });
     }
     let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
     if let Some(fleet) = &options.fleet {
@@ -86,13 +97,14 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
             Some(_) => "Your fleet on availability traces",
             None => "Your fleet with synthetic instances",
         };
-        all.push((title, wholes.map(|slice| Box::new(move || slice.own(fleet)) as Recipe).collect()));
+        let recipes = wholes.map(|slice| Box::new(move || slice.own(fleet)) as Recipe).collect();
+        all.push(Series { title, recipes });
     } else {
-        all.push(("Spot instances", spot(traces, options, &MIGRATIONS)));
+        all.push(Series { title: "Spot instances", recipes: spot(traces, options, &MIGRATIONS) });
         let worlds = wholes.map(|slice| Box::new(move || slice.world()) as Recipe);
-        all.push(("Full cost of a synthetic fleet", worlds.collect()));
+        all.push(Series { title: "Full cost of a synthetic fleet", recipes: worlds.collect() });
     }
-    all.retain(|(_, recipes)| !recipes.is_empty());
+    all.retain(|series| !series.recipes.is_empty());
     Ok(all)
 }
 

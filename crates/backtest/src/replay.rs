@@ -4,8 +4,8 @@
 //! The controller accepts only an [`AvailableReading`], which a reading becomes only once it is available, so it cannot look
 //! ahead.
 
-use crate::backtest::case::Case;
-use crate::backtest::{BacktestError, Policy};
+use crate::case::Case;
+use crate::{BacktestError, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, LoadedState, Now, WriteResult, keys};

@@ -1,9 +1,9 @@
 //! Scores every player the same way: what a path of weights cost, and which rules it broke.
 
-use crate::backtest::layouts::{gains, moving};
-use crate::backtest::market::{Changes, MoveUnit, Rate, index};
-use crate::backtest::replay::Step;
-use crate::backtest::{DAY, dollars};
+use crate::layouts::{gains, moving};
+use crate::market::{Changes, MoveUnit, Rate, index};
+use crate::replay::Step;
+use crate::{DAY, dollars};
 use serde::{Serialize, Serializer};
 use tidegate_domain::{Bps, CostTerm, Millis, MoveKind, PicoDollars, PolicyMask, Weight};
 use tidegate_planner::cost::FLAP_WINDOW;

@@ -1,15 +1,14 @@
 //! Runs every player on every case.
 
-use crate::backtest::baseline::Baseline;
-use crate::backtest::case::{Case, Origin};
-use crate::backtest::market::{Market, MoveUnit};
-use crate::backtest::oracle::Oracle;
-use crate::backtest::recipe::{Options, Recipe, series};
-use crate::backtest::replay::{Replay, Step, replay};
-use crate::backtest::score::{PathScorer, Score};
-use crate::backtest::summary::{Role, Row, summarise};
-use crate::backtest::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, layouts};
-use crate::ui::progress::Progress;
+use crate::baseline::Baseline;
+use crate::case::{Case, Origin};
+use crate::market::{Market, MoveUnit};
+use crate::oracle::Oracle;
+use crate::recipe::{Options, Recipe, Series, series};
+use crate::replay::{Replay, Step, replay};
+use crate::score::{PathScorer, Score};
+use crate::summary::{Role, Row, summarise};
+use crate::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, layouts};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,6 +147,19 @@ impl Report {
     }
 }
 
+/// Receives notice of a backtest's progress, from any of its threads.
+pub trait Observer: Sync {
+    fn study_started(&self, title: &str);
+    fn case_finished(&self);
+}
+
+struct Unobserved;
+
+impl Observer for Unobserved {
+    fn study_started(&self, _title: &str) {}
+    fn case_finished(&self) {}
+}
+
 /// Replays every case that the traces support, on all cores. The same input gives the same report.
 pub fn backtest(
     traces: &Traces,
@@ -155,24 +167,22 @@ pub fn backtest(
     policy: &Policy,
     against: &[Against],
 ) -> Result<Report, BacktestError> {
-    backtest_with_progress(traces, options, policy, against, Progress::default())
+    backtest_series(traces, &series(traces, options)?, policy, against, &Unobserved)
 }
 
-/// Like [`backtest`], and counts the finished cases on a status line.
-pub(crate) fn backtest_with_progress(
+/// Like [`backtest`], for a caller that shows progress. It builds the series itself, and so knows the number of cases.
+pub fn backtest_series(
     traces: &Traces,
-    options: &Options,
+    all_series: &[Series],
     policy: &Policy,
     against: &[Against],
-    progress: Progress,
+    observer: &dyn Observer,
 ) -> Result<Report, BacktestError> {
-    let series = series(traces, options)?;
-    let status = progress.bar(series.iter().map(|(_, recipes)| recipes.len()).sum(), "cases");
-    let studies = series.into_iter().map(|(title, recipes)| {
-        status.set_message(&format!("cases: {title}"));
-        Study::run_counted(title, &recipes, policy, against, || status.advance())
-    });
-    let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
+    let mut studies = Vec::new();
+    for Series { title, recipes } in all_series {
+        observer.study_started(title);
+        studies.push(Study::run_observed(title, recipes, policy, against, observer)?);
+    }
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
         let what = "no class has both a workload and demand";
         return Err(input_error("--fleet", what, "declare them (docs/concepts/cost.md)"));
@@ -182,18 +192,18 @@ pub(crate) fn backtest_with_progress(
 
 impl Study {
     pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, BacktestError> {
-        Self::run_counted(title, recipes, policy, against, || {})
+        Self::run_observed(title, recipes, policy, against, &Unobserved)
     }
 
-    fn run_counted(
+    fn run_observed(
         title: &str,
         recipes: &[Recipe],
         policy: &Policy,
         against: &[Against],
-        case_finished: impl Fn() + Sync,
+        observer: &dyn Observer,
     ) -> Result<Self, BacktestError> {
         let played = recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against));
-        let parts: Vec<Self> = played.inspect(|_| case_finished()).collect::<Result<_, _>>()?;
+        let parts: Vec<Self> = played.inspect(|_| observer.case_finished()).collect::<Result<_, _>>()?;
         let mut all = Self { title: title.to_owned(), cases: parts.len(), ..Self::default() };
         for part in parts {
             all.policy_evaluations += part.policy_evaluations;

@@ -1,8 +1,8 @@
 //! Summarises cells into one row per player: cost ratios, confidence intervals and Pareto dominance.
 
-use crate::backtest::score::Score;
-use crate::backtest::seeded;
-use crate::backtest::study::{Cell, PRODUCT};
+use crate::score::Score;
+use crate::seeded;
+use crate::study::{Cell, PRODUCT};
 use rand::RngExt;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -151,7 +151,7 @@ fn resampled(cells: &[Cell], draws: &BTreeMap<&str, Vec<Vec<f64>>>, player: &str
             let [own, best] = scores
                 .map(|s| s.daily.iter().zip(&counts[cell.origin.first_day..]).map(|(cost, n)| cost * n).sum::<f64>());
             // A short run is weighted by how much of it was drawn.
-            let whole = crate::backtest::dollars(scores[1].cost).max(1e-12);
+            let whole = crate::dollars(scores[1].cost).max(1e-12);
             *sum = (sum.0 + own / whole, sum.1 + best / whole);
         }
     }

@@ -1,8 +1,8 @@
 //! Formats a report as tables and notes, for both the terminal and the HTML page.
 
-use crate::backtest::dollars;
-use crate::backtest::study::{Cell, PRODUCT, Report, Study};
-use crate::backtest::summary::{Role, Row, Spread};
+use crate::dollars;
+use crate::study::{Cell, PRODUCT, Report, Study};
+use crate::summary::{Role, Row, Spread};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::CostTerm;

@@ -7,13 +7,13 @@ mod parse;
 mod readings;
 mod spot_prices;
 mod table;
-mod values;
+pub mod values;
 
 pub use availability::Availability;
 pub use carbon::Grid;
 pub use spot_prices::{PriceFilter, SpotPrices, ZonePrices};
 
-use crate::backtest::{BacktestError, input_error, listed, median};
+use crate::{BacktestError, input_error, listed, median};
 use parse::Format;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -28,6 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("translate", &["domain", "proto", "xds"]),
     ("failover", &["domain", "global", "identity", "proto", "store"]),
     ("controller", &["cells", "domain", "global", "planner", "store", "volumes"]),
+    ("backtest", &["config", "controller", "domain", "planner", "process"]),
     ("cluster-agent", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
     ("csi-gate", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
     ("edge-proxy", &["identity", "process", "proto", "xds"]),

@@ -1,7 +1,7 @@
 //! Traces of how many spot instances were available.
 
 use super::table::{Row, Table};
-use crate::backtest::{BacktestError, DAY, median};
+use crate::{BacktestError, DAY, median};
 use std::ops::Range;
 use tidegate_domain::Millis;
 

@@ -1,7 +1,7 @@
 //! Hourly carbon intensity, in Tidegate's columns or as Electricity Maps exports it.
 
 use super::table::{Row, Table, key};
-use crate::backtest::BacktestError;
+use crate::BacktestError;
 use std::collections::BTreeMap;
 use tidegate_domain::{Millis, Wall};
 use time::OffsetDateTime;

@@ -2,7 +2,7 @@
 
 use super::table::{Row, Table, key};
 use super::{carbon, spot_prices};
-use crate::backtest::{BacktestError, input_error};
+use crate::{BacktestError, input_error};
 use csv::StringRecord;
 use serde_json::{Map, Value};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! A server's exported `readings.csv`.
 
 use super::table::{Row, Table};
-use crate::backtest::{BacktestError, from_dollars};
+use crate::{BacktestError, from_dollars};
 use tidegate_domain::{CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Name, RegionName, Wall};
 
 const COLUMNS: [&str; 6] = ["at_ms", "available_at_ms", "fresh_until_ms", "subject", "signal", "value"];

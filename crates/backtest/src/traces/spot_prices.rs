@@ -2,7 +2,7 @@
 
 use super::table::{Row, Table};
 use super::values::{self, ValueError};
-use crate::backtest::{BacktestError, from_dollars, input_error, listed};
+use crate::{BacktestError, from_dollars, input_error, listed};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{PicoDollars, Wall};
 
@@ -16,13 +16,11 @@ pub type ZonePrices = BTreeMap<String, BTreeMap<Wall, PicoDollars>>;
 pub type SpotPrices = BTreeMap<(String, String), ZonePrices>;
 
 /// Selects from a price history that has several instance types or products.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default)]
 pub struct PriceFilter {
-    /// Use only this instance type of an AWS spot price history. By default, each type is a separate case.
-    #[arg(long, value_name = "TYPE", requires = "traces")]
+    /// The only instance type to keep. `None` keeps all.
     pub instance_type: Option<String>,
-    /// Use only this product of an AWS spot price history, such as `Windows`. Defaults to Linux/UNIX if there are several.
-    #[arg(long, value_name = "NAME", requires = "traces")]
+    /// The only product to keep, such as `Windows`. `None` keeps Linux/UNIX if it is among several, and otherwise all.
     pub product: Option<String>,
 }
 

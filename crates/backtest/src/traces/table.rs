@@ -1,7 +1,7 @@
 //! The header and rows of a trace file, with typed access to cells. Errors name the file, line and column.
 
 use super::values::{self, ValueError};
-use crate::backtest::{BacktestError, input_error};
+use crate::{BacktestError, input_error};
 use csv::StringRecord;
 use std::cell::OnceCell;
 use std::path::Path;

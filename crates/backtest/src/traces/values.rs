@@ -6,7 +6,7 @@ use tidegate_process::timestamp::parse_millis;
 
 /// Why a cell has no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ValueError {
+pub enum ValueError {
     Invalid,
     /// `1,234` or `01/02/2025`, with nothing in the file to decide it.
     Ambiguous,
@@ -30,7 +30,7 @@ pub(super) fn decimal_mark(text: &str) -> Option<char> {
 }
 
 /// Parses a number. `file_mark` gives the file's decimal mark, and is called only if the number does not show it.
-pub(super) fn number(text: &str, file_mark: impl FnOnce() -> Option<char>) -> Result<f64, ValueError> {
+pub fn number(text: &str, file_mark: impl FnOnce() -> Option<char>) -> Result<f64, ValueError> {
     let is_decoration = |c: char| c.is_whitespace() || ['$', '\'', '’'].contains(&c);
     let text = text.replace(is_decoration, "").to_ascii_lowercase();
     let (digits, exponent) = text.split_at(text.find('e').unwrap_or(text.len()));
@@ -59,7 +59,7 @@ fn date_and_clock(text: &str) -> Option<([u32; 3], &str)> {
 }
 
 /// Whether the day comes before the month, if this date shows it.
-pub(super) fn is_day_first(text: &str) -> Option<bool> {
+pub fn is_day_first(text: &str) -> Option<bool> {
     match date_and_clock(text)?.0 {
         [13..=31, ..] => Some(true),
         [0..=12, 13..=31, _] => Some(false),
@@ -69,7 +69,7 @@ pub(super) fn is_day_first(text: &str) -> Option<bool> {
 }
 
 /// Parses a date or a time, in UTC unless it has a zone. `day_first` gives the order of day and month in its column.
-pub(super) fn time(text: &str, day_first: impl FnOnce() -> Option<bool>) -> Result<Wall, ValueError> {
+pub fn time(text: &str, day_first: impl FnOnce() -> Option<bool>) -> Result<Wall, ValueError> {
     if let Some(ms) = parse_millis(text) {
         return Ok(Wall(ms));
     }
@@ -94,44 +94,4 @@ pub(super) fn time(text: &str, day_first: impl FnOnce() -> Option<bool>) -> Resu
     };
     let iso = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{}", rest.trim());
     parse_millis(&iso).or_else(|| parse_millis(&format!("{iso}Z"))).map(Wall).ok_or(ValueError::Invalid)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_read_in_any_locale_and_never_guessed() {
-        for text in ["1234.5", "1234,5", "1,234.5", "1.234,5", "1\u{202f}234,5", "1'234.50", "$1234.5", "1,2345E+03"] {
-            assert_eq!(number(text, || None), Ok(1234.5), "{text}");
-        }
-        assert_eq!(["0,033", "1.234.567"].map(|text| number(text, || None)), [Ok(0.033), Ok(1_234_567.0)]);
-        let by_file = [Some(','), Some('.'), None].map(|mark| number("3,600", || mark));
-        assert_eq!(by_file, [Ok(3.6), Ok(3600.0), Err(ValueError::Ambiguous)]);
-        for text in ["", "1.2.3", "12,34.5", "01.03.2025", "1,5 g", "€1.5"] {
-            assert_eq!(number(text, || Some('.')), Err(ValueError::Invalid), "{text}");
-        }
-    }
-
-    #[test]
-    fn times_are_read_in_any_locale_and_never_guessed() {
-        let expected = Ok(Wall(parse_millis("2025-03-14T13:00:00Z").unwrap()));
-        for text in [
-            "2025-03-14 13:00:00",
-            "2025-03-14T14:00:00+01:00",
-            "2025/3/14 13:00",
-            "14.03.2025 13:00",
-            "14/03/25 13:00",
-            "3/14/2025 1:00:00 PM",
-        ] {
-            assert_eq!(time(text, || is_day_first(text)), expected, "{text}");
-        }
-        assert_eq!(time("3/4/2025 12:00 AM", || Some(false)), time("2025-03-04", || None));
-        for text in ["3/4/2025 0:00", "25-03-01"] {
-            assert_eq!(time(text, || None), Err(ValueError::Ambiguous), "{text}");
-        }
-        for text in ["", "45717.5", "2025-02-30 00:00", "2025-03-01 00:00 CET", "14/03/2025 0:00"] {
-            assert_eq!(time(text, || Some(false)), Err(ValueError::Invalid), "{text}");
-        }
-    }
 }

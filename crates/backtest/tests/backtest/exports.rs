@@ -2,9 +2,9 @@
 
 use crate::files::{folder, read, report_text};
 use crate::shipped;
-use tidegate::backtest::recipe::series;
-use tidegate::backtest::traces::PriceFilter;
-use tidegate::backtest::{Against, Options, Traces, backtest, dollars, fleets};
+use tidegate_backtest::recipe::series;
+use tidegate_backtest::traces::PriceFilter;
+use tidegate_backtest::{Against, Options, Traces, backtest, dollars, fleets};
 use tidegate_domain::{FeedFact, FeedValue, Millis};
 
 const SPOT: &str = "elapsed_s,us-east-1a,eu-central-1a\n0,1,1\n3600,1,0\n7200,0,1\n";
@@ -212,7 +212,7 @@ fn a_pool_pays_the_mean_of_its_zones_without_local_zones() {
     let traces = read(&[("prices.csv", &(price_csv() + local_zone))]);
     let options = |regions| Options { fleet: Some(fleet_in(regions)), ..Options::default() };
     let (own, elsewhere) = (options(&["us-east-1", "us-west-2"]), options(&["us-west-2"]));
-    let case = series(&traces, &own).unwrap()[0].1[0]();
+    let case = series(&traces, &own).unwrap()[0].recipes[0]();
     let prices = case.readings.iter().map(|reading| match reading.fact {
         FeedFact::Region(_, FeedValue::Spot(price)) => dollars(price),
         _ => f64::NAN,

@@ -1,8 +1,8 @@
 //! Reading trace files, and their error messages.
 
 use crate::{TICK, designed, shipped};
-use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, Options, Policy, Traces, backtest, from_dollars};
+use tidegate_backtest::traces::Availability;
+use tidegate_backtest::{Against, Options, Policy, Traces, backtest, from_dollars};
 use tidegate_domain::Millis;
 
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
@@ -93,9 +93,8 @@ fn a_history_is_replayed_at_its_own_prices() {
 
 #[test]
 fn server_export_is_readable() {
-    let readings = include_str!("../../../crates/feeds/golden/readings.csv");
-    let traces =
-        read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../crates/feeds/golden/focus.csv"))]);
+    let readings = include_str!("../../../feeds/golden/readings.csv");
+    let traces = read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../feeds/golden/focus.csv"))]);
     assert_eq!(traces.readings.len(), readings.lines().count() - 1);
 }
 
@@ -140,7 +139,7 @@ fn one_year_of_each_grid_is_used_and_named() {
 #[test]
 fn a_site_has_a_country_or_a_note() {
     let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
-        .map(|zone| tidegate::backtest::fleets::site("", zone).1.to_string());
+        .map(|zone| tidegate_backtest::fleets::site("", zone).1.to_string());
     assert_eq!(countries, ["FR", "DE", "BE"]);
     let text = report_text(&read(&[SPOT]));
     assert!(text.contains("cloud/moon-1a is unknown") && text.matches("ZZ").count() == 1, "{text}");

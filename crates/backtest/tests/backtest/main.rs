@@ -1,18 +1,19 @@
 //! Checks the backtest against hand calculations, brute force, and changes that must not affect its results.
 
-#[path = "../../../benches/economics/designed.rs"]
+#[path = "../../../../benches/economics/designed.rs"]
 mod designed;
 mod exports;
 mod files;
 mod oracles;
 mod replays;
+mod values;
 
 use std::sync::Arc;
-use tidegate::backtest::case::Case;
-use tidegate::backtest::recipe::{Recipe, series};
-use tidegate::backtest::study::Study;
-use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, Options, Policy, Traces};
+use tidegate_backtest::case::Case;
+use tidegate_backtest::recipe::{Recipe, series};
+use tidegate_backtest::study::Study;
+use tidegate_backtest::traces::Availability;
+use tidegate_backtest::{Against, Options, Policy, Traces};
 use tidegate_domain::{Fleet, Millis};
 
 const TICK: Millis = Millis(900_000);
@@ -24,7 +25,7 @@ fn traces(seed: u64, days: u64) -> Traces {
 /// Three days with spot instances only, and three in the synthetic world: Germany, the Netherlands, Belgium,
 /// California.
 fn cases(seed: u64) -> [Case; 2] {
-    [0, 1].map(|which| series(&traces(seed, 3), &Options::default()).unwrap()[which].1[0]())
+    [0, 1].map(|which| series(&traces(seed, 3), &Options::default()).unwrap()[which].recipes[0]())
 }
 
 fn shipped() -> Policy {

@@ -2,10 +2,10 @@
 
 use crate::TICK;
 use rand::RngExt;
-use tidegate::backtest::baseline::Baseline;
-use tidegate::backtest::oracle::{Game, Oracle, Route};
-use tidegate::backtest::seeded;
-use tidegate::backtest::summary::Spread;
+use tidegate_backtest::baseline::Baseline;
+use tidegate_backtest::oracle::{Game, Oracle, Route};
+use tidegate_backtest::seeded;
+use tidegate_backtest::summary::Spread;
 use tidegate_domain::Millis;
 
 #[test]

@@ -2,10 +2,10 @@
 
 use crate::{TICK, allowing, cases, edited, shipped, study, study_baselines, traces};
 use proptest::prelude::*;
-use tidegate::backtest::case::Case;
-use tidegate::backtest::replay::replay;
-use tidegate::backtest::study::PRODUCT;
-use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, from_dollars, recipe};
+use tidegate_backtest::case::Case;
+use tidegate_backtest::replay::replay;
+use tidegate_backtest::study::PRODUCT;
+use tidegate_backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, from_dollars, recipe};
 use tidegate_domain::{
     Bps, CostTerm, Endpoint, FeedFact, FeedReading, FeedValue, FreezeWindow, MilliRps, Millis, Name,
 };
@@ -216,7 +216,7 @@ fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
     let mut fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
     fleet.classes.iter_mut().for_each(|class| class.migration_cost = from_dollars(1.0));
     let options = Options { fleet: Some(fleet), ..Options::default() };
-    let case = recipe::series(&traces(4, 2), &options).unwrap()[0].1[0]();
+    let case = recipe::series(&traces(4, 2), &options).unwrap()[0].recipes[0]();
     let single = edited(&case, |fleet| {
         fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.single_site = true)
     });
