@@ -4,6 +4,10 @@
 //! the shipped examples. Unknown keys and values that would need rounding are rejected. Policy files are passed on
 //! without being evaluated.
 
+// The fuzz target includes `tests/corpus/invariants.rs` too, so that file names this crate as an outsider would.
+#[cfg(test)]
+extern crate self as tidegate_config;
+
 mod bundle;
 mod canon;
 mod compare;

@@ -2,6 +2,7 @@
 
 mod aliases;
 mod cells;
+mod corpus;
 mod defaults;
 mod economics;
 mod files;

@@ -1,11 +1,10 @@
 //! Replays the fuzz corpus for the configuration loader.
 
-#[path = "corpus/mod.rs"]
-mod check;
-#[path = "../../fuzz/replay.rs"]
+mod invariants;
+#[path = "../../../fuzz/replay.rs"]
 mod replay;
 
 #[test]
 fn fuzz_corpus_matches_expected_outcomes() {
-    replay::replay("config", check::check);
+    replay::replay("config", invariants::check);
 }
