@@ -1,6 +1,12 @@
-//! The canonical encoding of a fleet, and its hash. Every struct is destructured exhaustively so that no new field is
-//! missed. Strings and lists are length-prefixed so that the encoding is unambiguous.
+//! The canonical encoding of a fleet, and its hash. Strings and lists are length-prefixed so that the encoding is
+//! unambiguous.
+//!
+//! It has two parts. The binary part is frozen, because any addition would change every revision. All other keys are
+//! hashed as the text that `facts` gives them, so a new key needs no edit here. Structs that `facts` only summarises
+//! within one value, such as a route, stay exhaustively destructured: a new field of theirs needs a text key of its
+//! own, since the summary is not hashed.
 
+use crate::facts::{Object, objects};
 use tidegate_domain::{
     Area, Budget, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, FreezeWindow,
     HealthCheck, InstancePool, Listener, Permitted, PriceTier, Provider, ProviderApi, ReferenceHost, Region, Revision,
@@ -15,12 +21,10 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     let mut out = CanonicalEncoder(Vec::with_capacity(4096));
     out.number(VERSION);
     fleet_into(fleet, &mut out);
-    // These add nothing for a fleet that does not use them, so its revision is unchanged.
-    facts_into(crate::facts::kubernetes::facts(fleet), &mut out);
-    facts_into(crate::facts::proxies::facts(fleet), &mut out);
-    facts_into(crate::facts::control_plane(fleet), &mut out);
-    facts_into(crate::facts::cells(fleet), &mut out);
-    facts_into(crate::facts::economics::optional_facts(fleet), &mut out);
+    // An object without text keys adds nothing, so a new key leaves the revisions of fleets that do not set it unchanged.
+    for object in objects(fleet).iter().filter(|object| !object.text_keys.is_empty()) {
+        text_keys_into(object, &mut out);
+    }
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -55,7 +59,6 @@ impl CanonicalEncoder {
 
 fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
     let Fleet {
-        revision: _,
         providers,
         areas,
         regions,
@@ -68,38 +71,34 @@ fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
         rules,
         apis,
         economics,
-        kubernetes: _,
-        sidecars: _,
-        control_plane: _,
-        cells: _,
-        local_cell: _,
+        ..
     } = fleet;
-    out.list(providers, |out, Provider { name }| out.text(name.as_str()));
-    out.list(areas, |out, Area { name, rings }| {
+    out.list(providers, |out, Provider { name, .. }| out.text(name.as_str()));
+    out.list(areas, |out, Area { name, rings, .. }| {
         out.text(name.as_str());
         out.list(rings, |out, ring| out.list(ring, |out, a| out.number(a.0)));
     });
     out.list(regions, region);
     out.list(services, service);
     out.list(classes, class);
-    out.list(endpoints, |out, Endpoint { name, service, region, host, port }| {
+    out.list(endpoints, |out, Endpoint { name, service, region, host, port, .. }| {
         out.text(name.as_str());
         out.number(service.0);
         out.number(region.0);
         out.text(host);
         out.number(*port);
     });
-    out.list(vantages, |out, Vantage { name, region, gossip }| {
+    out.list(vantages, |out, Vantage { name, region, gossip, .. }| {
         out.text(name.as_str());
         out.number(region.0);
         out.text(gossip);
     });
-    out.list(references, |out, ReferenceHost { name, address, network }| {
+    out.list(references, |out, ReferenceHost { name, address, network, .. }| {
         out.text(name.as_str());
         out.text(address);
         out.text(network.as_str());
     });
-    out.list(groups, |out, ClientGroup { name, area, jurisdiction }| {
+    out.list(groups, |out, ClientGroup { name, area, jurisdiction, .. }| {
         out.text(name.as_str());
         out.number(area.0);
         out.text(jurisdiction.as_str());
@@ -137,24 +136,21 @@ fn optional_parts_into(
     }
 }
 
-fn facts_into(facts: impl IntoIterator<Item = (String, crate::facts::Keys)>, out: &mut CanonicalEncoder) {
-    for (object, keys) in facts {
-        out.text(&object);
-        out.list(&Vec::from_iter(keys), |out, (key, value)| {
-            out.text(key);
-            out.text(value);
-        });
-    }
+fn text_keys_into(object: &Object, out: &mut CanonicalEncoder) {
+    out.text(&object.name);
+    out.list(&Vec::from_iter(&object.text_keys), |out, (key, value)| {
+        out.text(key);
+        out.text(value);
+    });
 }
 
 fn economics_into(economics: &Economics, out: &mut CanonicalEncoder) {
-    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets, payback_window: _ } =
-        economics;
+    let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets, .. } = economics;
     out.number(tick.0);
     out.number(hour.0);
     out.wide_number(carbon_price.0);
     out.text(carbon_method.as_str());
-    out.list(pools, |out, InstancePool { region, list_price, spot_share, spare, watts, carbon }| {
+    out.list(pools, |out, InstancePool { region, list_price, spot_share, spare, watts, carbon, .. }| {
         out.number(region.0);
         out.wide_number(list_price.0);
         out.number(spot_share.get());
@@ -164,7 +160,7 @@ fn economics_into(economics: &Economics, out: &mut CanonicalEncoder) {
     });
     out.list(tariffs, tariff);
     out.list(workloads, workload);
-    out.list(budgets, |out, Budget { service, moves, total }| {
+    out.list(budgets, |out, Budget { service, moves, total, .. }| {
         out.number(service.0);
         for limit in [moves, total] {
             out.optional(limit.as_ref(), |out, limit| out.wide_number(limit.0));
@@ -184,9 +180,7 @@ fn tariff(out: &mut CanonicalEncoder, tariff: &Tariff) {
         dns_per_million,
         address_hourly,
         snapshot_per_gb,
-        region: _,
-        to_regions: _,
-        between_zones: _,
+        ..
     } = tariff;
     out.number(provider.0);
     out.list(internet, |out, PriceTier { from_gb, per_gb }| {
@@ -217,8 +211,7 @@ fn workload(out: &mut CanonicalEncoder, workload: &Workload) {
         latency_price,
         rtt_max,
         rtt_mean_max,
-        zone_bytes: _,
-        carbon_ceiling: _,
+        ..
     } = workload;
     out.number(class.0);
     for number in [per_instance.0, *response_bytes, *nat_bytes, *volume, *replication_bytes, overlap.0] {
@@ -260,7 +253,7 @@ fn region(out: &mut CanonicalEncoder, region: &Region) {
         safe_utilisation,
         cost_per_million,
         vantage_only,
-        address_ranges: _,
+        ..
     } = region;
     out.text(&name.to_string());
     out.number(provider.0);
@@ -274,7 +267,7 @@ fn region(out: &mut CanonicalEncoder, region: &Region) {
 }
 
 fn service(out: &mut CanonicalEncoder, service: &Service) {
-    let Service { name, listener, domains, routes, classes, unmatched, check, upstream: _, jwt: _ } = service;
+    let Service { name, listener, domains, routes, classes, unmatched, check, .. } = service;
     let Listener { name: listener, address, port, settings: _ } = listener;
     out.text(name.as_str());
     out.text(listener.as_str());
@@ -327,6 +320,7 @@ fn class(out: &mut CanonicalEncoder, class: &Class) {
         demand,
         provider_share_max,
         migration_cost,
+        ..
     } = class;
     out.text(name.as_str());
     out.number(service.0);
@@ -385,6 +379,7 @@ fn rules_into(rules: &SafetyRules, out: &mut CanonicalEncoder) {
         up_after,
         economic_margin,
         freeze,
+        ..
     } = rules;
     out.number(*min_serving_regions);
     out.number(share_cap.get());

@@ -1,14 +1,18 @@
-//! Flattens a fleet into named objects with key-value pairs, spelled as in the files, for comparison. Every struct is
-//! destructured exhaustively so that no new field is missed.
+//! Describes a fleet as named objects with keys and values, spelled as in the files. Both the comparison of two fleets
+//! and the revision are derived from this description.
+//!
+//! Every struct is destructured exhaustively, so a new field does not compile until it is described here. Add it to its
+//! object's [`Object::text_keys`], and only if it is set: it then shows in diffs and changes the revision, while a fleet
+//! that does not use it keeps its revision.
 
-pub(crate) mod economics;
-pub(crate) mod kubernetes;
-pub(crate) mod proxies;
+mod economics;
+mod kubernetes;
+mod proxies;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Area, AreaIx, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Endpoint, Fleet, FreezeWindow,
-    HealthCheck, Jurisdiction, Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region,
+    Area, AreaIx, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
+    HealthCheck, Jurisdiction, Listener, Millis, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region,
     RegionIx, Route, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_process::timestamp::format_millis;
@@ -16,89 +20,156 @@ use tidegate_process::timestamp::format_millis;
 /// One object's keys and values, in sorted order.
 pub(crate) type Keys = BTreeMap<String, String>;
 
-/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `Rules`. Endpoints are keyed
-/// by address, so that a changed derived name is not a new endpoint.
+/// One part of a fleet, such as a region or a class.
+pub(crate) struct Object {
+    /// For example `Region aws/us-east-1`, `class payroll/eu` or `Rules`.
+    pub(crate) name: String,
+    /// Keys whose values `canon` encodes in binary. That encoding is frozen, so a key added here would be missing from
+    /// the revision. Their wording only affects diffs.
+    pub(crate) binary_keys: Keys,
+    /// Keys that the revision hashes as text, together with `name`. Rewording one would change revisions.
+    pub(crate) text_keys: Keys,
+}
+
+impl Object {
+    fn binary(name: String, binary_keys: Keys) -> Self {
+        Self { name, binary_keys, text_keys: Keys::new() }
+    }
+
+    fn text(name: String, text_keys: Keys) -> Self {
+        Self { name, binary_keys: Keys::new(), text_keys }
+    }
+}
+
+/// Collects the keys that have a value.
+#[derive(Default)]
+struct SetKeys {
+    keys: Keys,
+    /// Put before each key.
+    prefix: String,
+}
+
+impl SetKeys {
+    /// Puts all later keys under `prefix`, until the next call.
+    fn under(&mut self, prefix: &str) -> &mut Self {
+        self.prefix = format!("{prefix}.");
+        self
+    }
+    fn value(&mut self, key: &str, value: Option<impl ToString>) -> &mut Self {
+        if let Some(value) = value {
+            self.keys.insert(format!("{}{key}", self.prefix), value.to_string());
+        }
+        self
+    }
+    fn flag(&mut self, key: &str, is_set: bool) -> &mut Self {
+        self.value(key, is_set.then_some(true))
+    }
+    fn time(&mut self, key: &str, span: Option<Millis>) -> &mut Self {
+        self.value(key, span.map(time))
+    }
+    /// For items that contain no comma.
+    fn list(&mut self, key: &str, items: &[impl ToString]) -> &mut Self {
+        self.value(key, items.iter().map(ToString::to_string).reduce(|all, next| all + ", " + &next))
+    }
+    fn numbered(&mut self, key: &str, items: impl Iterator<Item = String>) -> &mut Self {
+        for (i, item) in items.enumerate() {
+            self.value(&format!("{key}[{i}]"), Some(item));
+        }
+        self
+    }
+}
+
+/// All keys of a fleet, by the name of their object.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
+    let mut all = BTreeMap::new();
+    for Object { name, binary_keys: mut keys, text_keys } in objects(fleet) {
+        keys.extend(text_keys);
+        all.insert(name, keys);
+    }
+    all
+}
+
+/// All objects of a fleet. The revision hashes their text keys in this order, so add new kinds without reordering these.
+pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
     let Fleet {
-        economics,
-        kubernetes: _,
-        sidecars: _,
-        control_plane: _,
-        cells: _,
-        local_cell: _,
         revision: _,
-        providers,
-        areas,
+        local_cell: _, // not part of the configuration
+        kubernetes,
         regions,
         services,
+        sidecars,
+        control_plane: own_control_plane,
+        cells,
+        economics,
+        providers,
+        apis,
+        areas,
         classes,
         endpoints,
         vantages,
         references,
         groups,
-        rules: values,
-        apis,
+        rules: own_rules,
     } = fleet;
-    let mut all = BTreeMap::new();
+    let mut all = kubernetes::objects(kubernetes, fleet);
+    all.extend(regions.iter().map(|own| region(own, fleet)));
+    all.extend(services.iter().map(|own| service(own, fleet)));
+    all.extend(sidecars.iter().map(|own| proxies::sidecar(own, fleet)));
+    all.extend(own_control_plane.iter().map(|own| control_plane(own, fleet)));
+    all.extend(cells.iter().map(|own| cell(own, fleet)));
+    all.extend(economics.iter().flat_map(|own| economics::objects(own, fleet)));
     for (i, Provider { name }) in providers.iter().enumerate() {
         let api = apis.iter().find(|a| a.provider.at() == i);
-        let values = api.map_or_else(|| "none".to_owned(), api_status);
-        all.insert(format!("Provider {name}"), keys([("apiStatus", values)]));
+        let status = api.map_or_else(|| "none".to_owned(), api_status);
+        all.push(Object::binary(format!("Provider {name}"), keys([("apiStatus", status)])));
     }
     for Area { name, rings } in areas {
         let ring = |ring: &Vec<AreaIx>| format!("[{}]", listed(ring.iter().map(|a| &fleet.areas[a.at()].name)));
         let rings = format!("[{}]", listed(rings.iter().map(ring)));
-        all.insert(format!("Area {name}"), keys([("rings", rings)]));
+        all.push(Object::binary(format!("Area {name}"), keys([("rings", rings)])));
     }
-    all.extend(regions.iter().map(|r| (format!("Region {}", r.name), region(r, fleet))));
-    all.extend(services.iter().map(|s| (format!("Service {}", s.name), service(s, fleet))));
-    for (object, keys) in proxies::facts(fleet) {
-        all.entry(object).or_default().extend(keys);
+    for (i, own) in classes.iter().enumerate() {
+        all.push(Object::binary(format!("class {}", fleet.class_name(i.into())), class(own, fleet)));
     }
-    let class_object = |i: usize| format!("class {}", fleet.class_name(i.into()));
-    all.extend(classes.iter().enumerate().map(|(i, c)| (class_object(i), class(c, fleet))));
-    for e in endpoints {
-        all.insert(endpoint_fact(e, fleet), keys([("name", e.name.to_string())]));
+    for endpoint in endpoints {
+        all.push(Object::binary(endpoint_fact(endpoint, fleet), keys([("name", endpoint.name.to_string())])));
     }
     for Vantage { name, region, gossip } in vantages {
-        let region = fleet.regions[region.at()].name.to_string();
-        all.insert(format!("Vantage {name}"), keys([("region", region), ("gossip", gossip.clone())]));
+        let values = keys([("region", fleet.regions[region.at()].name.to_string()), ("gossip", gossip.clone())]);
+        all.push(Object::binary(format!("Vantage {name}"), values));
     }
     for ReferenceHost { name, address, network } in references {
         let values = keys([("address", address.clone()), ("network", network.to_string())]);
-        all.insert(format!("Reference {name}"), values);
+        all.push(Object::binary(format!("Reference {name}"), values));
     }
     for ClientGroup { name, area, jurisdiction } in groups {
         let area = fleet.areas[area.at()].name.to_string();
         let values = keys([("area", area), ("jurisdiction", jurisdiction.to_string())]);
-        all.insert(format!("ClientGroup {name}"), values);
+        all.push(Object::binary(format!("ClientGroup {name}"), values));
     }
-    all.insert("Rules".to_owned(), rules(values));
-    all.extend(control_plane(fleet));
-    all.extend(cells(fleet));
-    all.extend(kubernetes::facts(fleet));
-    all.extend(economics.iter().flat_map(|values| economics::facts(values, fleet)));
+    all.push(Object::binary("Rules".to_owned(), rules(own_rules)));
     all
 }
 
-/// The revision hashes these texts, so they must not change.
-pub(crate) fn control_plane(fleet: &Fleet) -> Option<(String, Keys)> {
-    let ControlPlane { servers, store } = fleet.control_plane.as_ref()?;
-    let names = |regions: &[RegionIx]| format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
-    Some(("ControlPlane".to_owned(), keys([("servers", names(servers)), ("store", names(store))])))
+fn control_plane(ControlPlane { servers, store }: &ControlPlane, fleet: &Fleet) -> Object {
+    let values = keys([
+        ("servers", format!("[{}]", region_names(servers, fleet))),
+        ("store", format!("[{}]", region_names(store, fleet))),
+    ]);
+    Object::text("ControlPlane".to_owned(), values)
 }
 
-/// The revision hashes these texts, so they must not change.
-pub(crate) fn cells(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
-    fleet.cells.iter().map(|Cell { name, groups, regions, servers }| {
-        let regions = format!("[{}]", listed(regions.iter().map(|r| &fleet.regions[r.at()].name)));
-        let groups = format!("[{}]", listed(groups.iter()));
-        let servers = format!("[{}]", listed(servers.iter()));
-        (format!("Cell {name}"), keys([("clientGroups", groups), ("regions", regions), ("servers", servers)]))
-    })
+fn cell(Cell { name, groups, regions, servers }: &Cell, fleet: &Fleet) -> Object {
+    let values = keys([
+        ("clientGroups", format!("[{}]", listed(groups.iter()))),
+        ("regions", format!("[{}]", region_names(regions, fleet))),
+        ("servers", format!("[{}]", listed(servers.iter()))),
+    ]);
+    Object::text(format!("Cell {name}"), values)
 }
 
-/// The object name of an endpoint: its address, service and region.
+/// The object name of an endpoint: its address, service and region. Its own name may be derived from its position in
+/// a list, and a change of that must not look like a new endpoint.
 pub(crate) fn endpoint_fact(endpoint: &Endpoint, fleet: &Fleet) -> String {
     let Endpoint { name, service, region, host, port } = endpoint;
     let service = &fleet.services[service.at()].name;
@@ -135,6 +206,14 @@ fn listed<T: ToString>(items: impl Iterator<Item = T>) -> String {
     items.map(|i| i.to_string()).collect::<Vec<_>>().join(", ")
 }
 
+fn region_names(regions: &[RegionIx], fleet: &Fleet) -> String {
+    listed(regions.iter().map(|region| &fleet.regions[region.at()].name))
+}
+
+fn time(span: Millis) -> String {
+    format!("{} ms", span.0)
+}
+
 /// Formats a non-negative amount without rounding, as in the files: `$0.087`.
 #[must_use]
 pub fn money(PicoDollars(pico): PicoDollars) -> String {
@@ -161,9 +240,9 @@ fn api_status(api: &ProviderApi) -> String {
     )
 }
 
-fn region(region: &Region, fleet: &Fleet) -> Keys {
+fn region(region: &Region, fleet: &Fleet) -> Object {
     let Region {
-        name: _,
+        name,
         provider: _, // part of the name
         jurisdiction,
         area,
@@ -172,9 +251,9 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
         safe_utilisation,
         cost_per_million,
         vantage_only,
-        address_ranges: _,
+        address_ranges,
     } = region;
-    keys([
+    let binary_keys = keys([
         ("jurisdiction", jurisdiction.to_string()),
         ("area", fleet.areas[area.at()].name.to_string()),
         ("zone", zone.as_ref().map_or("none".to_owned(), ToString::to_string)),
@@ -182,39 +261,55 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
         ("safeUtilisation", safe_utilisation.to_string()),
         ("costPerMillion", money(*cost_per_million)),
         ("vantageOnly", vantage_only.to_string()),
-    ])
+    ]);
+    let mut set = SetKeys::default();
+    set.list("addressRanges", address_ranges);
+    Object { name: format!("Region {name}"), binary_keys, text_keys: set.keys }
 }
 
-fn service(service: &Service, fleet: &Fleet) -> Keys {
-    let Service { name: _, listener, domains, routes, classes, unmatched, check, upstream: _, jwt: _ } = service;
-    let Listener { name, address, port, settings: _ } = listener;
+fn service(service: &Service, fleet: &Fleet) -> Object {
+    let Service { name, listener, domains, routes, classes, unmatched, check, upstream, jwt } = service;
+    let Listener { name: listener_name, address, port, settings } = listener;
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
+    let mut set = SetKeys::default();
+    proxies::listener(settings, set.under("listener"));
+    proxies::upstream(upstream, set.under("upstream"));
+    if let Some(jwt) = jwt {
+        proxies::jwt(jwt, set.under("jwt"));
+    }
+    let mut route_summaries = Vec::new();
+    for (i, Route { prefix, timeout, per_try_timeout, retries, options }) in routes.iter().enumerate() {
+        let limits = format!("timeout {}, per try {}, {retries} retries", time(*timeout), time(*per_try_timeout));
+        route_summaries.push(format!("{prefix} ({limits})"));
+        proxies::route(options, &format!("routes[{i}]"), &mut set);
+    }
+    let class_name = |c: &tidegate_domain::ClassIx| fleet.classes[c.at()].name.to_string();
+    let binary_keys = keys([
+        ("listener", format!("{listener_name} at {address}:{port}")),
+        ("domains", listed(domains.iter())),
+        ("routes", route_summaries.join(", ")),
+        ("classes in order", listed(classes.iter().map(class_name))),
+        ("unmatched", unmatched.as_ref().map_or("none".to_owned(), class_name)),
+        ("healthCheck", check_summary(kind)),
+        ("healthCheck.interval", time(*interval)),
+        ("healthCheck.timeout", time(*timeout)),
+        ("healthCheck.unhealthyAfter", unhealthy_after.to_string()),
+        ("healthCheck.healthyAfter", healthy_after.to_string()),
+        ("healthCheck.userPath", user_path.as_ref().map_or("none".to_owned(), user_path_summary)),
+    ]);
+    Object { name: format!("Service {name}"), binary_keys, text_keys: set.keys }
+}
+
+fn check_summary(kind: &CheckKind) -> String {
     let for_host = |host: &Option<String>| host.as_ref().map_or(String::new(), |h| format!(" for host {h}"));
-    let kind = match kind {
+    match kind {
         CheckKind::Tcp => "tcp".to_owned(),
         CheckKind::Http { path, tls, host } => format!("{}://{path}{}", scheme(*tls), for_host(host)),
         CheckKind::Grpc { service, tls, host } => {
             let target = if service.is_empty() { "the whole server" } else { service };
             format!("grpc {target}{}{}", if *tls { " over TLS" } else { "" }, for_host(host))
         }
-    };
-    let route = |Route { prefix, timeout, per_try_timeout, retries, options: _ }: &Route| {
-        format!("{prefix} (timeout {} ms, per try {} ms, {retries} retries)", timeout.0, per_try_timeout.0)
-    };
-    let class_name = |c: &tidegate_domain::ClassIx| fleet.classes[c.at()].name.to_string();
-    keys([
-        ("listener", format!("{name} at {address}:{port}")),
-        ("domains", listed(domains.iter())),
-        ("routes", listed(routes.iter().map(route))),
-        ("classes in order", listed(classes.iter().map(class_name))),
-        ("unmatched", unmatched.as_ref().map_or("none".to_owned(), class_name)),
-        ("healthCheck", kind),
-        ("healthCheck.interval", format!("{} ms", interval.0)),
-        ("healthCheck.timeout", format!("{} ms", timeout.0)),
-        ("healthCheck.unhealthyAfter", unhealthy_after.to_string()),
-        ("healthCheck.healthyAfter", healthy_after.to_string()),
-        ("healthCheck.userPath", user_path.as_ref().map_or("none".to_owned(), user_path_summary)),
-    ])
+    }
 }
 
 fn user_path_summary(user_path: &UserPath) -> String {
@@ -236,7 +331,7 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
         provider_share_max,
         migration_cost,
     } = class;
-    let demand = demand.iter().map(|d| format!("{} {}", fleet.groups[d.group.at()].name, d.load));
+    let demand = demand.iter().map(|Demand { group, load }| format!("{} {load}", fleet.groups[group.at()].name));
     keys([
         ("permitted", permitted(permitted_set)),
         ("match", matched(matched_by)),
@@ -267,13 +362,52 @@ fn rules(rules: &SafetyRules) -> Keys {
     keys([
         ("minRegionsOn", min_serving_regions.to_string()),
         ("shareCap", share_cap.to_string()),
-        ("settle", format!("{} ms", settle.0)),
-        ("minDwell", format!("{} ms", min_dwell.0)),
-        ("reportFresh", format!("{} ms", report_max_age.0)),
-        ("massFailureWindow", format!("{} ms", mass_failure_window.0)),
-        ("unknownAlarm", format!("{} ms", unknown_alarm.0)),
-        ("upAfter", format!("{} ms", up_after.0)),
+        ("settle", time(*settle)),
+        ("minDwell", time(*min_dwell)),
+        ("reportFresh", time(*report_max_age)),
+        ("massFailureWindow", time(*mass_failure_window)),
+        ("unknownAlarm", time(*unknown_alarm)),
+        ("upAfter", time(*up_after)),
         ("economicMargin", economic_margin.to_string()),
         ("freeze", listed(freeze.iter().map(window))),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of keys that `canon` encodes for each kind of object. It never grows.
+    const BINARY_KEYS: [(&str, usize); 15] = [
+        ("Area", 1),
+        ("Budget", 2),
+        ("ClientGroup", 2),
+        ("Economics", 4),
+        ("Pool", 5),
+        ("Provider", 1),
+        ("Reference", 2),
+        ("Region", 7),
+        ("Rules", 10),
+        ("Service", 11),
+        ("Tariff", 9),
+        ("Vantage", 2),
+        ("Workload", 15),
+        ("class", 7),
+        ("endpoint", 1),
+    ];
+
+    #[test]
+    fn no_key_is_compared_but_left_out_of_the_revision() {
+        let mut found = BTreeMap::new();
+        for (_, files) in crate::EXAMPLES {
+            let files = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
+            let fleet = crate::load_documents(files.collect()).unwrap().fleet;
+            for object in objects(&fleet).iter().filter(|object| !object.binary_keys.is_empty()) {
+                let kind = object.name.split(' ').next().unwrap();
+                found.insert(kind.to_owned(), object.binary_keys.len());
+            }
+        }
+        let expected = BTreeMap::from(BINARY_KEYS.map(|(kind, count)| (kind.to_owned(), count)));
+        assert_eq!(found, expected, "a new key belongs in `text_keys`");
+    }
 }

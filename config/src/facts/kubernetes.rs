@@ -1,16 +1,23 @@
-//! Comparison facts for clusters and placements. The revision hashes these strings, so every field must appear and
+//! Describes clusters and placements. The revision hashes these strings, so every field must appear and
 //! their wording must not change.
 
-use super::{Keys, keys, listed};
+use super::{Keys, Object, keys, listed, region_names, time};
 use tidegate_domain::{
-    BackupLocation, Cluster, ClusterStorage, Fleet, Millis, Placement, Reach, RegionIx, ServicePort, VolumeSettings,
+    BackupLocation, Cluster, ClusterStorage, Fleet, Kubernetes, Placement, Reach, ServicePort, VolumeSettings,
     WorkloadRole,
 };
 
-pub(crate) fn facts(fleet: &Fleet) -> Vec<(String, Keys)> {
-    let clusters = fleet.kubernetes.clusters.iter().map(|c| (format!("Cluster {}", c.name), cluster(c, fleet)));
-    let placements = fleet.kubernetes.placements.iter().enumerate();
-    clusters.chain(placements.map(|(i, p)| (format!("Placement {}", p.name), placement(i, p, fleet)))).collect()
+pub(super) fn objects(kubernetes: &Kubernetes, fleet: &Fleet) -> Vec<Object> {
+    // The pools follow from the other two, and appear as each placement's `clusters`.
+    let Kubernetes { clusters, placements, pools: _ } = kubernetes;
+    let mut all = Vec::new();
+    for own in clusters {
+        all.push(Object::text(format!("Cluster {}", own.name), cluster(own, fleet)));
+    }
+    for (i, own) in placements.iter().enumerate() {
+        all.push(Object::text(format!("Placement {}", own.name), placement(i, own, fleet)));
+    }
+    all
 }
 
 fn cluster(cluster: &Cluster, fleet: &Fleet) -> Keys {
@@ -32,18 +39,10 @@ fn cluster(cluster: &Cluster, fleet: &Fleet) -> Keys {
         all.extend(keys([
             ("witness", witness.clone()),
             ("snapshots.class", snapshot_class.clone()),
-            ("snapshots.regions", regions(snapshot_regions, fleet)),
+            ("snapshots.regions", region_names(snapshot_regions, fleet)),
         ]));
     }
     all
-}
-
-fn regions(all: &[RegionIx], fleet: &Fleet) -> String {
-    listed(all.iter().map(|region| &fleet.regions[region.at()].name))
-}
-
-fn time(time: &Millis) -> String {
-    format!("{} ms", time.0)
 }
 
 fn volume_keys(settings: &VolumeSettings, fleet: &Fleet) -> Keys {
@@ -62,14 +61,14 @@ fn volume_keys(settings: &VolumeSettings, fleet: &Fleet) -> Keys {
         ("replicas", replicas.to_string()),
         ("volumes.backupLocation.name", name.clone()),
         ("volumes.backupLocation.bucket", bucket.clone()),
-        ("volumes.backupLocation.regions", regions(stored_in, fleet)),
-        ("volumes.backupEvery", time(backup_every)),
-        ("volumes.keepFor", time(keep_for)),
-        ("volumes.lossMax", time(loss_max)),
-        ("volumes.failoverAfter", time(failover_after)),
-        ("volumes.lease", time(lease)),
+        ("volumes.backupLocation.regions", region_names(stored_in, fleet)),
+        ("volumes.backupEvery", time(*backup_every)),
+        ("volumes.keepFor", time(*keep_for)),
+        ("volumes.lossMax", time(*loss_max)),
+        ("volumes.failoverAfter", time(*failover_after)),
+        ("volumes.lease", time(*lease)),
         ("volumes.copyRate", format!("{copy_rate} B")),
-        ("volumes.copyTimeout", time(copy_timeout)),
+        ("volumes.copyTimeout", time(*copy_timeout)),
     ])
 }
 
@@ -96,10 +95,10 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
         ("clusters", listed(clusters.map(|cluster| &cluster.name))),
         ("scaledBy", scaled_by.as_str().to_owned()),
         ("minReplicas", min_replicas.to_string()),
-        ("moveWithin", move_within.as_ref().map_or("none".to_owned(), time)),
-        ("startTime", time(start_time)),
-        ("readyTimeout", time(ready_timeout)),
-        ("scaleDownAfter", time(scale_down_after)),
+        ("moveWithin", move_within.map_or("none".to_owned(), time)),
+        ("startTime", time(*start_time)),
+        ("readyTimeout", time(*ready_timeout)),
+        ("scaleDownAfter", time(*scale_down_after)),
     ]);
     all.extend(match role {
         WorkloadRole::Server { service: port, per_pod, standby } => {

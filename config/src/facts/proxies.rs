@@ -1,58 +1,14 @@
-//! The optional settings of proxies, where they are set: address ranges, listeners, routes, connections to endpoints,
-//! tokens and sidecars. The revision hashes these texts, so they must not change.
+//! The optional settings of proxies, where they are set: listeners, routes, connections to endpoints, tokens and
+//! sidecars. The revision hashes these texts, so they must not change.
 
-use super::Keys;
+use super::{Object, SetKeys, listed};
 use tidegate_domain::{
     Affinity, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles, ListenerSettings, ListenerTls,
-    Millis, Redirect, RouteOptions, Service, Sidecar, SidecarInbound, SidecarOutbound, UpstreamProtocol,
-    UpstreamSettings, UpstreamTls, UrlChange,
+    Redirect, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamProtocol, UpstreamSettings,
+    UpstreamTls, UrlChange,
 };
 
-pub(crate) fn facts(fleet: &Fleet) -> impl Iterator<Item = (String, Keys)> {
-    let regions = fleet.regions.iter().map(|region| {
-        let mut keys = SetKeys::default();
-        keys.list("addressRanges", &region.address_ranges);
-        (format!("Region {}", region.name), keys)
-    });
-    let services = fleet.services.iter().map(|own| (format!("Service {}", own.name), service(own)));
-    let sidecars = fleet.sidecars.iter().map(|own| (format!("Sidecar {}", own.name), sidecar(own, fleet)));
-    regions
-        .chain(services)
-        .chain(sidecars)
-        .map(|(object, keys)| (object, keys.keys))
-        .filter(|(_, keys)| !keys.is_empty())
-}
-
-/// Collects the keys that have a value.
-#[derive(Default)]
-struct SetKeys {
-    keys: Keys,
-    /// Put before each key.
-    prefix: String,
-}
-
 impl SetKeys {
-    fn under(&mut self, prefix: &str) -> &mut Self {
-        self.prefix = format!("{prefix}.");
-        self
-    }
-    fn value(&mut self, key: &str, value: Option<impl ToString>) -> &mut Self {
-        self.keys.extend(value.map(|value| (format!("{}{key}", self.prefix), value.to_string())));
-        self
-    }
-    fn flag(&mut self, key: &str, is_set: bool) -> &mut Self {
-        self.value(key, is_set.then_some(true))
-    }
-    fn time(&mut self, key: &str, time: Option<Millis>) -> &mut Self {
-        self.value(key, time.map(|time| format!("{} ms", time.0)))
-    }
-    /// For items that contain no comma.
-    fn list(&mut self, key: &str, items: &[impl ToString]) -> &mut Self {
-        self.value(key, items.iter().map(ToString::to_string).reduce(|all, next| all + ", " + &next))
-    }
-    fn numbered(&mut self, key: &str, items: impl Iterator<Item = String>) -> &mut Self {
-        items.enumerate().fold(self, |keys, (i, item)| keys.value(&format!("{key}[{i}]"), Some(item)))
-    }
     fn headers(&mut self, key: &str, headers: &[Header]) -> &mut Self {
         self.numbered(key, headers.iter().map(|Header { name, value }| format!("{name}: {value}")))
     }
@@ -75,21 +31,12 @@ fn key_pair(KeyPairFiles { certificate_file, key_file }: &KeyPairFiles) -> Strin
     format!("{certificate_file} | {key_file}")
 }
 
-fn service(service: &Service) -> SetKeys {
-    let mut keys = SetKeys::default();
-    listener(&service.listener.settings, keys.under("listener"));
-    upstream(&service.upstream, keys.under("upstream"));
-    for (i, own) in service.routes.iter().enumerate() {
-        route(&own.options, &format!("routes[{i}]"), &mut keys);
-    }
-    if let Some(JwtProvider { issuer, audiences, jwks }) = &service.jwt {
-        keys.under("jwt").value("issuer", Some(issuer)).value("jwks", Some(jwks));
-        keys.numbered("audiences", audiences.iter().cloned());
-    }
-    keys
+pub(super) fn jwt(JwtProvider { issuer, audiences, jwks }: &JwtProvider, keys: &mut SetKeys) {
+    keys.value("issuer", Some(issuer)).value("jwks", Some(jwks));
+    keys.numbered("audiences", audiences.iter().cloned());
 }
 
-fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
+pub(super) fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
     let ListenerSettings {
         tcp,
         tls,
@@ -101,7 +48,10 @@ fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
         idle_timeout,
     } = settings;
     keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
-    keys.value("trustedHops", trusted_hops.as_ref().map(|hops| format!("[{}]", super::listed(hops.ranges.iter()))));
+    keys.value(
+        "trustedHops",
+        trusted_hops.as_ref().map(|TrustedHops { ranges }| format!("[{}]", listed(ranges.iter()))),
+    );
     keys.list("proxyProtocol.from", proxy_protocol_from)
         .value("maxHeaderSize", max_header_kib.map(|kib| format!("{kib} KB")));
     keys.time("headersTimeout", *headers_timeout).time("idleTimeout", *idle_timeout);
@@ -112,7 +62,7 @@ fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
     }
 }
 
-fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
+pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
     let UpstreamSettings {
         protocol,
         idle_timeout,
@@ -145,7 +95,7 @@ fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
     }
 }
 
-fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
+pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
     let RouteOptions {
         exact,
         methods,
@@ -169,7 +119,7 @@ fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
     }
 }
 
-fn sidecar(Sidecar { name: _, identity, outbound, inbound, access_log }: &Sidecar, fleet: &Fleet) -> SetKeys {
+pub(super) fn sidecar(Sidecar { name, identity, outbound, inbound, access_log }: &Sidecar, fleet: &Fleet) -> Object {
     let mut keys = SetKeys::default();
     keys.value("identity", identity.as_ref().map(key_pair)).value("accessLog", access_log.as_ref());
     for (i, SidecarOutbound { service, port, class, filters }) in outbound.iter().enumerate() {
@@ -187,5 +137,5 @@ fn sidecar(Sidecar { name: _, identity, outbound, inbound, access_log }: &Sideca
         keys.value("port", Some(port)).value("applicationPort", Some(application_port)).value("caFile", Some(ca_file));
         keys.list("allowedIdentities", allowed_identities).filters(filters);
     }
-    keys
+    Object::text(format!("Sidecar {name}"), keys.keys)
 }
