@@ -26,7 +26,8 @@ impl Loaded {
         files.sort();
         self.sources.extend(files.iter().map(|(path, text)| (path.clone(), text.clone().into_bytes())));
         self.sources.sort();
-        (self.policy, self.policy_tests) = (files, Vec::new());
+        self.policy = files;
+        self.policy_tests = Vec::new();
         self
     }
 }

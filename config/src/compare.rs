@@ -98,7 +98,8 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     change.added_endpoints = after.iter().filter(|(k, _)| !before.contains_key(*k)).map(|(_, v)| v.clone()).collect();
     for service in &new.services {
         if let Some(known) = old.service(&service.name) {
-            compare_requests((old, &old.services[known.at()]), (new, service), &mut change);
+            let was = FleetService { fleet: old, service: &old.services[known.at()] };
+            compare_requests(was, FleetService { fleet: new, service }, &mut change);
         }
     }
     compare_sidecars(old, new, &mut change);
@@ -114,76 +115,102 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     change
 }
 
+/// A service, and the fleet to which its indexes refer.
+#[derive(Clone, Copy)]
+struct FleetService<'a> {
+    fleet: &'a Fleet,
+    service: &'a Service,
+}
+
+impl FleetService<'_> {
+    fn classes_by_selector(self) -> BTreeMap<ClassMatch, ClassIx> {
+        self.service.classes.iter().map(|c| (self.fleet.classes[c.at()].matched_by.clone(), *c)).collect()
+    }
+
+    /// How the service treats the requests that select `class`, or that select none.
+    fn treatment(self, class: Option<ClassIx>) -> Treatment {
+        let class = class.or(self.service.unmatched);
+        Treatment {
+            class: class.map(|class| self.fleet.class_name(class)),
+            permitted: permitted_for_request(self.fleet, self.service, class),
+        }
+    }
+}
+
+/// The class of one kind of request, and where it may be served.
+struct Treatment {
+    class: Option<String>,
+    permitted: Permitted,
+}
+
+impl fmt::Display for Treatment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let countries = facts::permitted(&self.permitted);
+        match (&self.class, &self.permitted) {
+            (Some(name), _) => write!(f, "served as {name} ({countries})"),
+            (None, Permitted::Only(set)) if set.is_empty() => write!(f, "refused"),
+            (None, _) => write!(f, "served where every class may be ({countries})"),
+        }
+    }
+}
+
 /// Compares where each kind of request may be served, because it may now match another class.
-fn compare_requests(old: (&Fleet, &Service), new: (&Fleet, &Service), change: &mut Change) {
-    let by_selector = |(fleet, service): (&Fleet, &Service)| -> BTreeMap<ClassMatch, ClassIx> {
-        service.classes.iter().map(|c| (fleet.classes[c.at()].matched_by.clone(), *c)).collect()
-    };
-    let before = by_selector(old);
-    let after = by_selector(new);
+fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
+    let name = &new.service.name;
+    let before = old.classes_by_selector();
+    let after = new.classes_by_selector();
     let selectors: BTreeSet<&ClassMatch> = before.keys().chain(after.keys()).collect();
     for selector in selectors {
-        let requests = format!("{}: requests with {}", new.1.name, facts::matched(selector));
-        let old_class = before.get(selector).copied().or(old.1.unmatched);
-        let new_class = after.get(selector).copied().or(new.1.unmatched);
-        compare_request_class(&requests, (old, old_class), (new, new_class), change);
+        let requests = format!("{name}: requests with {}", facts::matched(selector));
+        let was = old.treatment(before.get(selector).copied());
+        let is = new.treatment(after.get(selector).copied());
+        compare_treatment(&requests, &was, &is, change);
     }
-    let requests = format!("{}: requests that match no class", new.1.name);
-    compare_request_class(&requests, (old, old.1.unmatched), (new, new.1.unmatched), change);
-    let [was, is] = [old.1, new.1].map(|service| service.listener.settings.trusted_hops.as_ref());
-    if let Some(was) = was.filter(|_| after.keys().any(|by| matches!(by, ClassMatch::Header { .. }))) {
-        let added = |range: &&IpNet| !was.ranges.iter().any(|known| known.contains(*range));
-        let who = is.map_or(Some("any client".to_owned()), |is| is.ranges.iter().find(added).map(ToString::to_string));
-        change.widenings.extend(who.map(|who| format!("{}: {who} may now set the class header", new.1.name)));
+    let requests = format!("{name}: requests that match no class");
+    compare_treatment(&requests, &old.treatment(None), &new.treatment(None), change);
+    let selects_by_header = after.keys().any(|by| matches!(by, ClassMatch::Header { .. }));
+    if selects_by_header && let Some(sender) = newly_trusted(old.service, new.service) {
+        change.widenings.push(format!("{name}: {sender} may now set the class header"));
     }
+}
+
+/// The first sender whose class header only the new listener trusts. A listener without `trustedHops` trusts everyone.
+fn newly_trusted(old: &Service, new: &Service) -> Option<String> {
+    let was = old.listener.settings.trusted_hops.as_ref()?;
+    let Some(is) = &new.listener.settings.trusted_hops else { return Some("any client".to_owned()) };
+    let is_added = |range: &&IpNet| !was.ranges.iter().any(|known| known.contains(*range));
+    is.ranges.iter().find(is_added).map(ToString::to_string)
 }
 
 /// Compares the class of the requests that a sidecar sends to each service.
 fn compare_sidecars(old: &Fleet, new: &Fleet, change: &mut Change) {
-    for (was, is) in
-        old.sidecars.iter().filter_map(|was| Some((was, new.sidecars.iter().find(|is| is.name == was.name)?)))
-    {
-        for (before, after) in
-            was.outbound.iter().filter_map(|o| Some((o, is.outbound.iter().find(|n| n.port == o.port)?)))
-        {
-            let from = &old.services[before.service.at()];
-            let to = &new.services[after.service.at()];
+    for was in &old.sidecars {
+        let Some(is) = new.sidecars.iter().find(|is| is.name == was.name) else { continue };
+        for before in &was.outbound {
+            let Some(after) = is.outbound.iter().find(|after| after.port == before.port) else { continue };
+            let from = FleetService { fleet: old, service: &old.services[before.service.at()] };
+            let to = FleetService { fleet: new, service: &new.services[after.service.at()] };
             let requests = format!("sidecar {}: requests to port {}", is.name, after.port);
-            let classes = (before.class.or(from.unmatched), after.class.or(to.unmatched));
-            compare_request_class(&requests, ((old, from), classes.0), ((new, to), classes.1), change);
+            compare_treatment(&requests, &from.treatment(before.class), &to.treatment(after.class), change);
         }
     }
 }
 
 /// Compares the old and new class of one kind of request. If the class is the same, its own entry reports any widening.
-fn compare_request_class(
-    requests: &str,
-    (old, old_class): ((&Fleet, &Service), Option<ClassIx>),
-    (new, new_class): ((&Fleet, &Service), Option<ClassIx>),
-    change: &mut Change,
-) {
-    let old_name = old_class.map(|c| old.0.class_name(c));
-    let new_name = new_class.map(|c| new.0.class_name(c));
-    if old_name.is_some() && old_name == new_name {
+fn compare_treatment(requests: &str, before: &Treatment, after: &Treatment, change: &mut Change) {
+    if before.class.is_some() && before.class == after.class {
         return;
     }
-    let before = permitted_for_request(old, old_class);
-    let after = permitted_for_request(new, new_class);
-    let served = |name: Option<String>, permitted: &Permitted| match (name, permitted) {
-        (Some(name), _) => format!("served as {name} ({})", facts::permitted(permitted)),
-        (None, Permitted::Only(set)) if set.is_empty() => "refused".to_owned(),
-        (None, _) => format!("served where every class may be ({})", facts::permitted(permitted)),
-    };
-    let line = format!("{requests} are now {} and were {}", served(new_name, &after), served(old_name, &before));
-    if !after.is_within(&before) {
+    let line = format!("{requests} are now {after} and were {before}");
+    if !after.permitted.is_within(&before.permitted) {
         change.widenings.push(line);
-    } else if !before.is_within(&after) {
+    } else if !before.permitted.is_within(&after.permitted) {
         change.narrowings.push(line);
     }
 }
 
 /// Where a request of `class` may be served; without a class, the intersection over all classes of the service.
-pub(crate) fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
+pub(crate) fn permitted_for_request(fleet: &Fleet, service: &Service, class: Option<ClassIx>) -> Permitted {
     let permitted = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
     match class {
         Some(class) => permitted(&class),
@@ -238,7 +265,8 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
         // Changes to a permitted set are reported as widenings or narrowings.
         let names: BTreeSet<&String> = keys.keys().chain(old_keys.keys()).collect();
         for key in names.into_iter().filter(|key| *key != "permitted") {
-            let [old_value, value] = [old_keys, keys].map(|keys| keys.get(key).map_or("none", String::as_str));
+            let old_value = old_keys.get(key).map_or("none", String::as_str);
+            let value = keys.get(key).map_or("none", String::as_str);
             if old_value != value {
                 change.changes.push(format!("{object} {key}: {old_value} -> {value}"));
             }

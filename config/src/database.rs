@@ -388,7 +388,7 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     if engine == DatabaseEngine::Mysql {
         check_group(&members, name.line, &src, sink);
     }
-    let quorum = quorum(engine, spec.writes_wait_for, &members, (&src, name.line), sink);
+    let quorum = quorum(engine, spec.writes_wait_for, &members, name.line, &src, sink);
     let lag_max = spec.lag_max.and_then(|at| lag(&at, &src, sink));
     Some(Database { name: database?, engine, quorum, lag_max, class, load: required_load, members, routes })
 }
@@ -397,7 +397,8 @@ fn quorum(
     engine: DatabaseEngine,
     declared: Option<At<u8>>,
     members: &[DatabaseMember],
-    (src, line): (&Src, usize),
+    line: usize,
+    src: &Src,
     sink: &mut Sink,
 ) -> u8 {
     let key = "spec.writesWaitFor";

@@ -98,7 +98,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         }
     }
     let mut exposures = Sink::default();
-    let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink, &mut exposures);
+    let lower::Lowered { mut fleet, policy, tariffs } = lower::lower(raw, &mut sink, &mut exposures);
     let tls_files = std::mem::take(&mut sink.tls_files);
     let warnings = sink.finish()?;
     let exposures = exposures.finish()?;

@@ -37,7 +37,7 @@ impl Narrowing {
         let is_stricter = |was: &Service, before: Option<ClassIx>, after: Option<ClassIx>| {
             after.is_some_and(|after| {
                 before.map(|class| old.class_name(class)) != Some(new.class_name(after))
-                    && !permitted_for_request((old, was), before).is_within(permitted(after))
+                    && !permitted_for_request(old, was, before).is_within(permitted(after))
             })
         };
         for is in &new.services {
@@ -73,7 +73,8 @@ impl Narrowing {
     /// for example because the remaining countries have only new endpoints.
     #[must_use]
     pub fn apply(&self, old: Sources, new: Sources) -> Option<Loaded> {
-        // A class that trades all of its usable countries for others cannot wait for the rest to get them.
+        // A class normally keeps only the countries that both fleets permit. If it trades all of its usable countries for
+        // others, that would leave it unserved, so a second attempt gives it the new countries at once.
         [false, true].into_iter().find_map(|may_widen| {
             let loaded = load_documents(self.rewrite(old, new, may_widen)?).ok()?;
             Self::between(&loaded.fleet, new.0, false).is_none().then_some(loaded)
@@ -81,9 +82,11 @@ impl Narrowing {
     }
 
     fn rewrite(&self, old: Sources, new: Sources, may_widen: bool) -> Option<Vec<(String, String)>> {
+        let (old_fleet, old_files) = old;
+        let (new_fleet, new_files) = new;
         let mut files = Vec::new();
         let mut wanted = BTreeMap::new();
-        for (path, bytes) in new.1 {
+        for (path, bytes) in new_files {
             let text = String::from_utf8_lossy(bytes);
             if !is_policy_file(path) {
                 wanted.extend(documents(&text));
@@ -93,10 +96,12 @@ impl Narrowing {
         }
         let policies = wanted.iter().filter(|((kind, _), _)| self.policy && kind == "Policy");
         files.extend(policies.map(|((_, name), text)| (format!("policy-{name}.narrowed.yaml"), text.clone())));
-        for (path, bytes) in old.1 {
+        for (path, bytes) in old_files {
             let text = String::from_utf8_lossy(bytes).into_owned();
             if is_policy_file(path) {
-                files.extend((!self.policy).then(|| (path.clone(), text)));
+                if !self.policy {
+                    files.push((path.clone(), text));
+                }
                 continue;
             }
             let mut kept = Vec::new();
@@ -119,11 +124,13 @@ impl Narrowing {
                 let source = source.get("spec")?;
                 keys.iter().for_each(|key| spec.set(key, source.get(key).cloned()));
                 if kind == "Service" {
-                    restrict(spec, source, name, (old.0, new.0), may_widen)?;
+                    restrict(spec, source, name, old_fleet, new_fleet, may_widen)?;
                 }
                 kept.push(document.to_document());
             }
-            files.extend((!kept.is_empty()).then(|| (path.clone(), kept.join("---\n"))));
+            if !kept.is_empty() {
+                files.push((path.clone(), kept.join("---\n")));
+            }
         }
         Some(files)
     }
@@ -145,19 +152,14 @@ fn selected(fleet: &Fleet, service: &Service, selector: Option<&ClassMatch>) -> 
 /// The documents of a file, by kind and name.
 fn documents(text: &str) -> impl Iterator<Item = ((String, String), String)> + use<> {
     parse::split(text).into_iter().map(|(_, text)| {
-        let [kind, name] = ["kind", "name"].map(|key| parse::top_level(&text, key).unwrap_or_default().1);
+        let (_, kind) = parse::top_level(&text, "kind").unwrap_or_default();
+        let (_, name) = parse::top_level(&text, "name").unwrap_or_default();
         ((kind, name), text)
     })
 }
 
 /// Limits each class of a service's `spec` to the countries that both fleets permit.
-fn restrict(
-    spec: &mut Node,
-    source: &Node,
-    service: &str,
-    (old, new): (&Fleet, &Fleet),
-    may_widen: bool,
-) -> Option<()> {
+fn restrict(spec: &mut Node, source: &Node, service: &str, old: &Fleet, new: &Fleet, may_widen: bool) -> Option<()> {
     if spec.get("classes").is_none() {
         spec.set("classes", source.get("classes").cloned());
     }

@@ -54,13 +54,14 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     let mut offset = 0;
     let mut current = String::new();
     for (i, line) in tidegate_process::text::normalise(text).lines().enumerate() {
-        let marker = line.get(..3).filter(|m| matches!(*m, "---" | "..."));
-        let marker = marker.filter(|_| line[3..].is_empty() || line[3..].starts_with([' ', '\t']));
-        if marker.is_some() {
+        let after_marker = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
+        if let Some(rest) = after_marker
+            && (rest.is_empty() || rest.starts_with([' ', '\t']))
+        {
             documents.push((offset, std::mem::take(&mut current)));
             offset = i;
             current.push_str("   ");
-            current.push_str(&line[3..]);
+            current.push_str(rest);
         } else {
             current.push_str(line);
         }
@@ -76,7 +77,8 @@ pub(crate) fn top_level(text: &str, key: &str) -> Option<(usize, String)> {
     let in_first_column = text.lines().enumerate().find_map(|(i, line)| {
         let rest = line.strip_prefix(key)?.strip_prefix(':')?;
         let value = rest.split(" #").next().unwrap_or(rest).trim().trim_matches(['"', '\'']);
-        Some((i + 1, value.to_owned())).filter(|_| !value.is_empty() && !value.ends_with([',', '}']))
+        let is_flow_style = value.ends_with([',', '}']);
+        if value.is_empty() || is_flow_style { None } else { Some((i + 1, value.to_owned())) }
     });
     in_first_column.or_else(|| {
         let document = Node::parse(text)?;

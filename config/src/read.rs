@@ -16,12 +16,12 @@ const DEPTH_MAX: usize = 8;
 pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();
-    match path.file_name().filter(|_| path.is_file()) {
-        Some(name) => {
+    match path.file_name() {
+        Some(name) if path.is_file() => {
             let name = name.to_string_lossy().into_owned();
             documents.extend(read(path, &name, &mut sink).map(|text| (name, text)));
         }
-        None => walk(path, "", 0, &mut documents, &mut sink),
+        _ => walk(path, "", 0, &mut documents, &mut sink),
     }
     if documents.is_empty() {
         let hint = "use a directory with .yaml files; `tidegate init DIR` writes one";

@@ -127,7 +127,10 @@ impl Checker<'_> {
                 require(spec, ".spec", key, "set it, or set `vantageOnly: true` for a region that serves no traffic");
             }
         }
-        let classes = spec.get("classes").filter(|_| kind == Some("Service")).map_or(&[][..], Node::items);
+        if kind != Some("Service") {
+            return;
+        }
+        let classes = spec.get("classes").map_or(&[][..], Node::items);
         let has_trusted_hops = spec.get("listener").is_some_and(|listener| listener.get("trustedHops").is_some());
         for (i, class) in classes.iter().enumerate() {
             let path = format!(".spec.classes[{i}]");

@@ -27,8 +27,8 @@ impl Node {
     /// Parses one document and expands its aliases. `None` if it is not valid YAML or is too large.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut builder = Builder { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
-        let first = builder.next()?;
-        builder.node(first, 0)
+        let (event, start) = builder.next()?;
+        builder.node(event, start, 0)
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
@@ -113,9 +113,12 @@ impl<'a> Builder<'a> {
         (self.nodes <= 4 * NODES_MAX).then_some(())
     }
 
-    fn node(&mut self, (event, start): (Event<'a>, Marker), depth: usize) -> Option<Node> {
+    fn node(&mut self, event: Event<'a>, start: Marker, depth: usize) -> Option<Node> {
         let before = self.nodes;
-        self.count(1).filter(|()| depth <= NESTING_MAX)?;
+        self.count(1)?;
+        if depth > NESTING_MAX {
+            return None;
+        }
         let (value, anchor) = match event {
             Event::Scalar(text, style, anchor, _) => {
                 let is_plain = style == ScalarStyle::Plain;
@@ -143,7 +146,7 @@ impl<'a> Builder<'a> {
         loop {
             match self.next()? {
                 (Event::SequenceEnd | Event::MappingEnd, _) => return Some(children),
-                event => children.push(self.node(event, depth + 1)?),
+                (event, start) => children.push(self.node(event, start, depth + 1)?),
             }
         }
     }

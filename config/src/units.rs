@@ -155,7 +155,8 @@ mod tests {
         #[test]
         fn timestamps_follow_the_calendar(day in 0_i64..2_900_000, second in 0_i64..86_400) {
             // Compute the date independently by stepping through years and months.
-            let (mut year, mut left) = (1970_i64, day);
+            let mut year = 1970_i64;
+            let mut left = day;
             let leap = |y: i64| (y % 4 == 0 && y % 100 != 0) || y % 400 == 0;
             while left >= if leap(year) { 366 } else { 365 } {
                 left -= if leap(year) { 366 } else { 365 };

@@ -6,6 +6,7 @@ use crate::diagnostic::{Sink, Src};
 use crate::raw::{ApiStatusSpec, At, DurationText, Raw};
 use crate::units;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use tidegate_domain::{CheckKind, HealthCheck, Millis, ProviderApi, ProviderIx};
 
 /// Provider APIs are probed infrequently: they belong to a third party, and the reaction is not urgent.
@@ -22,10 +23,10 @@ pub(super) fn lower(
     sink: &mut Sink,
 ) {
     let ApiStatusSpec { url, interval, timeout, unhealthy_after, healthy_after } = &spec.value;
-    let bounds = (HealthCheck::INTERVAL_MIN.max(Millis(1_000)), HealthCheck::INTERVAL_MAX);
-    let interval = time(interval.as_ref(), "spec.apiStatus.interval", (INTERVAL, bounds), src, sink);
-    let bounds = (HealthCheck::TIMEOUT_MIN, HealthCheck::TIMEOUT_MAX);
-    let timeout = time(timeout.as_ref(), "spec.apiStatus.timeout", (TIMEOUT, bounds), src, sink);
+    let bounds = HealthCheck::INTERVAL_MIN.max(Millis(1_000))..=HealthCheck::INTERVAL_MAX;
+    let interval = time(interval.as_ref(), "spec.apiStatus.interval", INTERVAL, &bounds, src, sink);
+    let bounds = HealthCheck::TIMEOUT_MIN..=HealthCheck::TIMEOUT_MAX;
+    let timeout = time(timeout.as_ref(), "spec.apiStatus.timeout", TIMEOUT, &bounds, src, sink);
     let mut count = |stated: &Option<At<u8>>, key: &str| {
         if let Some(zero) = stated.as_ref().filter(|c| c.value == 0) {
             let key = format!("spec.apiStatus.{key}");
@@ -44,14 +45,16 @@ pub(super) fn lower(
 pub(super) fn time(
     stated: Option<&At<DurationText>>,
     key: &str,
-    (default, (min, max)): (Millis, (Millis, Millis)),
+    default: Millis,
+    bounds: &RangeInclusive<Millis>,
     src: &Src,
     sink: &mut Sink,
 ) -> Millis {
     let Some(text) = stated else { return default };
     let time = unit(text, units::duration, src, key, sink);
-    if units::duration(&text.value.0).is_ok() && !(min..=max).contains(&time) {
-        sink.error(src, text.line, key, format!("{time} is out of range"), &format!("write {min} to {max}"));
+    if units::duration(&text.value.0).is_ok() && !bounds.contains(&time) {
+        let hint = format!("write {} to {}", bounds.start(), bounds.end());
+        sink.error(src, text.line, key, format!("{time} is out of range"), &hint);
     }
     time
 }
@@ -98,7 +101,9 @@ pub(super) fn check_detectable(raw: &Raw, built: &PartialFleet, sink: &mut Sink)
         let other_providers: BTreeSet<ProviderIx> =
             fleet.vantages.iter().map(provider_of).filter(|p| *p != api.provider).collect();
         let spec = raw.providers.get(api.provider.at()).and_then(|d| Some((&d.src, d.spec.api_status.as_ref()?)));
-        if let (true, Some((src, spec))) = (other_providers.len() < 2, spec) {
+        if other_providers.len() < 2
+            && let Some((src, spec)) = spec
+        {
             let what = "fewer than two other providers have vantages, so an outage of this API is never detected";
             sink.warn(src, spec.line, "spec.apiStatus", what, "add a vantage in another provider");
         }

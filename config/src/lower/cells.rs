@@ -23,7 +23,7 @@ impl<'a, K: Ord + Clone> Owners<'a, K> {
     }
 
     /// Gives `item` to `cell`, or reports that another cell has it.
-    fn claim(&mut self, item: K, cell: usize, what: &str, (line, key): (usize, &str), sink: &mut Sink) {
+    fn claim(&mut self, item: K, cell: usize, what: &str, line: usize, key: &str, sink: &mut Sink) {
         let owner = *self.cells.entry(item).or_insert(cell);
         if owner != cell {
             let what = format!("{what} is also in Cell `{}`", self.docs[owner].name.value);
@@ -53,7 +53,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
             complete &= tables.providers.at(provider, src, "spec.providers", sink).is_some();
             let own = fleet.regions.iter().enumerate().filter(|(_, r)| r.name.provider.as_str() == provider.value);
             for (at, region) in own {
-                regions.claim(at, cell, &format!("region {}", region.name), (provider.line, "spec.providers"), sink);
+                regions.claim(at, cell, &format!("region {}", region.name), provider.line, "spec.providers", sink);
             }
         }
         for (names, table, owners, kind, key) in [
@@ -62,7 +62,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
         ] {
             for name in names {
                 match table.at(name, src, key, sink) {
-                    Some(at) => owners.claim(at, cell, &format!("{kind} {}", name.value), (name.line, key), sink),
+                    Some(at) => owners.claim(at, cell, &format!("{kind} {}", name.value), name.line, key, sink),
                     None => complete = false,
                 }
             }
@@ -73,7 +73,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
         }
         for At { value, line } in &spec.servers.value {
             if let Some(url) = server_url(value) {
-                servers.claim(url, cell, &format!("server {value}"), (*line, "spec.servers"), sink);
+                servers.claim(url, cell, &format!("server {value}"), *line, "spec.servers", sink);
             } else {
                 let hint = "write the scheme, host and gRPC port, such as `https://10.0.0.1:8401`";
                 sink.error(src, *line, "spec.servers", format!("`{value}` is not a server URL"), hint);
@@ -119,7 +119,10 @@ fn check(raw: &Raw, fleet: &Fleet, cells: &[Cell], sink: &mut Sink) {
         let what = "the cell has fewer than two probers in its own regions, so it cannot fail over while it is cut off";
         sink.warn(&doc.src, doc.name.line, "name", what, "add a Vantage in one of its regions");
     }
-    for doc in raw.workloads.iter().filter(|_| serving().count() > 1) {
+    if serving().count() <= 1 {
+        return;
+    }
+    for doc in &raw.workloads {
         if let Some(At { value: true, line }) = doc.spec.one_site {
             let what = "each cell moves only its own client groups, so several cells cannot keep a class in one region";
             sink.error(&doc.src, line, "spec.oneSite", what, "remove `oneSite`, or put all client groups in one cell");

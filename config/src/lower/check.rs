@@ -62,16 +62,7 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
                 "set it, unless the network encrypts that traffic",
             );
         }
-        let is_optional = service.listener.settings.tls.as_ref().is_some_and(|tls| tls.client_certificate_optional);
-        let fallback = service.unmatched.filter(|_| is_optional).map(|class| &fleet.classes[class.at()]);
-        let mut by_certificate = service
-            .classes
-            .iter()
-            .map(|class| &fleet.classes[class.at()])
-            .filter(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
-        if let Some(wider) =
-            fallback.filter(|wider| by_certificate.any(|class| !wider.permitted.is_within(&class.permitted)))
-        {
+        if let Some(wider) = class_without_certificate(service, fleet) {
             let what =
                 format!("a client that cannot present its certificate is served as the wider class `{}`", wider.name);
             warn(&built.listener_at[i], ".tls.clientValidation", what, "remove `optional` or `unmatched`", sink);
@@ -85,6 +76,18 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
             warn(&built.listener_at[i], ".trustedHops", what, "list the gateways that set the header", sink);
         }
     }
+}
+
+/// The class of clients that present no certificate, if it may be served somewhere that a class selected by
+/// certificate may not.
+fn class_without_certificate<'a>(service: &Service, fleet: &'a Fleet) -> Option<&'a Class> {
+    if !service.listener.settings.tls.as_ref()?.client_certificate_optional {
+        return None;
+    }
+    let fallback = &fleet.classes[service.unmatched?.at()];
+    let classes = service.classes.iter().map(|class| &fleet.classes[class.at()]);
+    let mut by_certificate = classes.filter(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
+    by_certificate.any(|class| !fallback.permitted.is_within(&class.permitted)).then_some(fallback)
 }
 
 fn listeners(built: &PartialFleet, sink: &mut Sink) {
@@ -164,7 +167,10 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
     for region in regions {
         let permitted_by_any = service.classes.iter().any(|c| fleet.permits(*c, region));
         let first = fleet.endpoints.iter().position(|e| e.service == service_index && e.region == region);
-        if let (false, Some(first), false) = (permitted_by_any, first, fleet.regions[region.at()].vantage_only) {
+        if let Some(first) = first
+            && !permitted_by_any
+            && !fleet.regions[region.at()].vantage_only
+        {
             let what = format!("no class of the service permits `{}`: it stays idle", fleet.regions[region.at()].name);
             warn(&built.endpoint_at[first], ".region", what, "permit its country in a class, or remove it", sink);
         }
@@ -186,7 +192,9 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
             error(position, ".name", what, "give each endpoint a unique name", sink);
         }
         let address = (endpoint.service, &endpoint.host, endpoint.port);
-        if let Some(other) = addresses.insert(address, endpoint).filter(|_| !endpoint.is_discovered()) {
+        if let Some(other) = addresses.insert(address, endpoint)
+            && !endpoint.is_discovered()
+        {
             let what = format!("{}:{} is already used by endpoint `{}`", endpoint.host, endpoint.port, other.name);
             error(position, ".host", what, "remove one of them", sink);
         }

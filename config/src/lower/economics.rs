@@ -19,13 +19,16 @@ const PAYBACK_WINDOW: std::ops::RangeInclusive<Millis> = Millis(Millis::HOUR.0 /
 const HOUR_MIN: Millis = Millis(60 * TICK_MIN.0);
 
 /// Parses the keys under one document's `spec`.
-pub(super) struct SpecReader<'a>(pub(super) &'a Src, pub(super) &'a mut Sink);
+pub(super) struct SpecReader<'a> {
+    pub(super) src: &'a Src,
+    pub(super) sink: &'a mut Sink,
+}
 
 type Parse<T> = fn(&str) -> Result<T, Expected>;
 
 impl SpecReader<'_> {
     pub(super) fn read<T: Default>(&mut self, text: &At<impl AsRef<str>>, parse: Parse<T>, key: &str) -> T {
-        unit(text, parse, self.0, &format!("spec.{key}"), self.1)
+        unit(text, parse, self.src, &format!("spec.{key}"), self.sink)
     }
     /// Parses an optional key. An invalid value is reported and gives `None`, so that it causes no follow-up errors.
     pub(super) fn optional<T: Default>(
@@ -35,16 +38,18 @@ impl SpecReader<'_> {
         key: &str,
     ) -> Option<T> {
         let text = text.as_ref()?;
-        Some(self.read(text, parse, key)).filter(|_| parse(text.value.as_ref()).is_ok())
+        let value = self.read(text, parse, key);
+        let is_valid = parse(text.value.as_ref()).is_ok();
+        is_valid.then_some(value)
     }
     fn or_zero<T: Default>(&mut self, text: &Option<At<impl AsRef<str>>>, parse: Parse<T>, key: &str) -> T {
         self.optional(text, parse, key).unwrap_or_default()
     }
     pub(super) fn error<T>(&mut self, at: &At<T>, key: &str, what: &str, hint: &str) {
-        self.1.error(self.0, at.line, &format!("spec.{key}"), what, hint);
+        self.sink.error(self.src, at.line, &format!("spec.{key}"), what, hint);
     }
     fn warn<T>(&mut self, at: &At<T>, key: &str, what: &str, hint: &str) {
-        self.1.warn(self.0, at.line, &format!("spec.{key}"), what, hint);
+        self.sink.warn(self.src, at.line, &format!("spec.{key}"), what, hint);
     }
 }
 
@@ -56,7 +61,7 @@ pub(super) fn lower(
 ) -> Option<(Economics, Vec<TariffRow>)> {
     let doc = single_document(raw, sink)?;
     let fleet = &built.fleet;
-    let mut economics = general(&doc.spec, &mut SpecReader(&doc.src, sink));
+    let mut economics = general(&doc.spec, &mut SpecReader { src: &doc.src, sink });
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
         if fleet.regions[at].vantage_only {
@@ -75,7 +80,7 @@ pub(super) fn lower(
             let mut with_volumes = fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some());
             parsed.single_site |= with_volumes.any(|p| p.per_pod().is_some() && p.classes.contains(class));
             if !built.incomplete {
-                check_contradictions(doc, &parsed, fleet, &mut SpecReader(&doc.src, sink));
+                check_contradictions(doc, &parsed, fleet, &mut SpecReader { src: &doc.src, sink });
             }
             economics.workloads.push(parsed);
         } else if !raw.may_be_missing("Service") {
@@ -95,7 +100,7 @@ pub(super) fn lower(
     }
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, fleet, &economics.pools, sink);
     economics.tariffs = tariffs;
-    // `tidegate init` sets a payback window ahead of any prices.
+    // `tidegate init` writes a payback window before the fleet has any prices. Until it has, the document has no effect.
     if economics.payback_window.is_some() && raw.pools.is_empty() && raw.workloads.is_empty() && raw.tariffs.is_empty()
     {
         return None;
@@ -116,7 +121,10 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     let dependent = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
-    if let Some((src, line)) = dependent.filter(|_| raw.economics.is_empty() && !raw.may_be_missing("Economics")) {
+    if let Some((src, line)) = dependent
+        && raw.economics.is_empty()
+        && !raw.may_be_missing("Economics")
+    {
         let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::TARIFF_EDITION);
         sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
     }
@@ -125,7 +133,9 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
 
 fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
     let hour = spec.optional(&raw.hour, units::duration, "hour").unwrap_or(Millis::HOUR);
-    if let Some(at) = raw.hour.as_ref().filter(|_| hour != Millis::HOUR) {
+    if let Some(at) = &raw.hour
+        && hour != Millis::HOUR
+    {
         if (HOUR_MIN..Millis::HOUR).contains(&hour) {
             let hint = "remove the key, unless this is a rehearsal";
             spec.warn(at, "hour", &format!("{hour} is counted as one hour"), hint);
@@ -136,7 +146,9 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
     // Forecasts are learned in quarter-hour steps.
     let tick = spec.optional(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60));
     let limit = Millis(hour.0 / 4);
-    if let Some(at) = raw.tick.as_ref().filter(|_| !(TICK_MIN..=limit).contains(&tick)) {
+    if let Some(at) = &raw.tick
+        && !(TICK_MIN..=limit).contains(&tick)
+    {
         spec.error(at, "tick", &format!("a tick of {tick} is out of range"), &format!("write {TICK_MIN} to {limit}"));
     }
     let method = |text: &str| {
@@ -146,7 +158,9 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
     let carbon_method = spec.or_zero(&raw.carbon_method, method, "carbonMethod");
     let carbon_price = spec.or_zero(&raw.carbon_price, units::money, "carbonPrice");
     let payback_window = spec.optional(&raw.payback_window, units::duration, "paybackWindow");
-    if let Some((at, window)) = raw.payback_window.as_ref().zip(payback_window.filter(|w| !PAYBACK_WINDOW.contains(w)))
+    if let Some(at) = &raw.payback_window
+        && let Some(window) = payback_window
+        && !PAYBACK_WINDOW.contains(&window)
     {
         spec.error(at, "paybackWindow", &format!("{window} is out of range"), "write 15min to 320h, or remove the key");
     }
@@ -155,7 +169,7 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
 
 fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> InstancePool {
     let raw = &doc.spec;
-    let mut spec = SpecReader(&doc.src, sink);
+    let mut spec = SpecReader { src: &doc.src, sink };
     let pool = InstancePool {
         region,
         list_price: spec.read(&raw.list_price, units::money, "listPrice"),
@@ -164,7 +178,10 @@ fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: 
         watts: spec.or_zero(&raw.power, units::power, "power"),
         carbon: spec.optional(&raw.carbon, units::carbon, "carbon"),
     };
-    if let Some(at) = raw.spare.as_ref().filter(|_| pool.spare > Bps::ZERO && pool.spot_share == Bps::ZERO) {
+    if let Some(at) = &raw.spare
+        && pool.spare > Bps::ZERO
+        && pool.spot_share == Bps::ZERO
+    {
         spec.warn(at, "spare", "spare capacity only applies to spot instances", "set `spotShare`, or remove this key");
     }
     if pool.spot_share > Bps::ZERO && units::money(&raw.list_price.value.0) == Ok(PicoDollars::ZERO) {
@@ -183,7 +200,7 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     let replicas = raw.replicas.iter().filter_map(|name| tables.regions.at(name, &doc.src, "spec.replicas", sink));
     let mut replicas: Vec<RegionIx> = replicas.map(RegionIx::from).collect();
     replicas.sort();
-    let mut spec = SpecReader(&doc.src, sink);
+    let mut spec = SpecReader { src: &doc.src, sink };
     if units::load(&raw.per_instance.value.0) == Ok(MilliRps(0)) {
         let what = "an instance must be able to serve some load";
         spec.error(&raw.per_instance, "perInstance", what, "write a load above 0");
@@ -236,7 +253,9 @@ fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Flee
         let what = format!("`{}` is in {}, which the class does not permit", region.name, region.jurisdiction);
         spec.error(&raw.replicas[0], "replicas", &what, "use a region in a permitted country");
     }
-    if let Some(at) = raw.replication_per_hour.as_ref().filter(|_| raw.replicas.is_empty()) {
+    if let Some(at) = &raw.replication_per_hour
+        && raw.replicas.is_empty()
+    {
         spec.error(at, "replicationPerHour", "there are no replicas to send it to", "list the regions in `replicas`");
     }
     for (at, limit, key) in
@@ -255,13 +274,16 @@ fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Flee
 
 fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget {
     let raw = &doc.spec;
-    let mut spec = SpecReader(&doc.src, sink);
+    let mut spec = SpecReader { src: &doc.src, sink };
     let moves = spec.optional(&raw.moves, units::money, "moves");
     let total = spec.optional(&raw.total, units::money, "total");
     if raw.moves.is_none() && raw.total.is_none() {
         spec.error(&doc.name, "total", "the budget sets no limit", "set `moves`, `total` or both");
     }
-    if let Some(at) = raw.moves.as_ref().filter(|_| total.is_some() && moves > total) {
+    if let Some(at) = &raw.moves
+        && total.is_some()
+        && moves > total
+    {
         spec.error(at, "moves", "it exceeds `total`, which includes it", "lower it, or raise `total`");
     }
     Budget { service, moves, total }

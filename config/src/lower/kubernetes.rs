@@ -28,7 +28,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     built.fleet.kubernetes.clusters = clusters;
     let table = Table::new("Cluster", names(&raw.clusters), raw);
     let declared: Vec<DeclaredPlacement> =
-        raw.placements.iter().filter_map(|doc| placement::read(doc, raw, (tables, &table), built, sink)).collect();
+        raw.placements.iter().filter_map(|doc| placement::read(doc, raw, tables, &table, built, sink)).collect();
     built.incomplete |= declared.len() < raw.placements.len();
     if built.incomplete {
         return;
@@ -40,7 +40,9 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     }
     let targets = built.fleet.targets();
     let pools = built.fleet.kubernetes.pools.len();
-    if let Some(doc) = raw.placements.last().filter(|_| targets > HealthCheck::TARGETS_MAX || pools > POOLS_MAX) {
+    if let Some(doc) = raw.placements.last()
+        && (targets > HealthCheck::TARGETS_MAX || pools > POOLS_MAX)
+    {
         let what = format!(
             "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
             HealthCheck::TARGETS_MAX
@@ -54,7 +56,7 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
     let raw = &doc.spec;
     let name = name(&doc.name, &doc.src, "name", sink);
     let region = tables.regions.at(&raw.region, &doc.src, "spec.region", sink);
-    let mut spec = SpecReader(&doc.src, sink);
+    let mut spec = SpecReader { src: &doc.src, sink };
     if region.and_then(|r| fleet.regions.get(r)).is_some_and(|r| r.vantage_only) {
         spec.error(&raw.region, "region", "this region is vantage-only", "remove `vantageOnly` from the Region");
     }
@@ -67,7 +69,9 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
         port: port(gateway.value.port.as_ref(), "gateway.port", &mut spec),
     });
     let by_pods = raw.reach.as_ref().is_some_and(|reach| reach.value == ReachSpec::Pods);
-    if let Some(gateway) = raw.gateway.as_ref().filter(|_| by_pods) {
+    if let Some(gateway) = &raw.gateway
+        && by_pods
+    {
         spec.error(gateway, "gateway", "`reach: pods` uses no gateway", "remove one of the two keys");
     }
     Some(Cluster {

@@ -142,7 +142,8 @@ fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoD
             _ => {}
         }
     }
-    if let (Some(text), false) = (&spec.capacity, spec.vantage_only)
+    if let Some(text) = &spec.capacity
+        && !spec.vantage_only
         && units::load(&text.value.0) == Ok(MilliRps(0))
     {
         let hint = "set the region's capacity, or `vantageOnly: true`";

@@ -138,8 +138,15 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
     }
 }
 
+/// The result of [`lower`]. It may hold placeholders if an error was reported.
+pub(crate) struct Lowered {
+    pub(crate) fleet: Fleet,
+    pub(crate) policy: Policy,
+    pub(crate) tariffs: Vec<TariffRow>,
+}
+
 /// Builds the fleet from `raw` and runs all semantic checks.
-pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fleet, Policy, Vec<TariffRow>) {
+pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowered {
     sort(&mut raw.providers, "Provider", sink);
     sort(&mut raw.areas, "Area", sink);
     sort(&mut raw.regions, "Region", sink);
@@ -180,7 +187,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> (Fle
     }
     let policy = policy::lower(&raw, sink);
     let (economics, tariffs) = economics::lower(&raw, &tables, &built, sink).unzip();
-    (Fleet { economics, ..built.fleet }, policy, tariffs.unwrap_or_default())
+    Lowered { fleet: Fleet { economics, ..built.fleet }, policy, tariffs: tariffs.unwrap_or_default() }
 }
 
 fn names<S>(docs: &[Doc<S>]) -> impl Iterator<Item = String> {

@@ -52,7 +52,10 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
         |text: &Option<At<_>>, name| text.as_ref().map(|t| unit(t, units::duration_or_none, src, &key(name), sink));
     let timeout = time(&spec.timeout, "timeout").unwrap_or(Millis(15_000));
     let per_try = time(&spec.per_try_timeout, "perTryTimeout").unwrap_or_default();
-    if let Some(text) = spec.per_try_timeout.as_ref().filter(|_| timeout.0 > 0 && per_try > timeout) {
+    if let Some(text) = &spec.per_try_timeout
+        && timeout.0 > 0
+        && per_try > timeout
+    {
         let what = format!("the per-try timeout ({per_try}) exceeds the request timeout ({timeout})");
         sink.error(src, text.line, &key("perTryTimeout"), what, "lower it to `timeout` or less");
     }
@@ -82,7 +85,9 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         unit(text, units::size, src, &key("maxBodySize"), sink) as u32
     });
     let forwards = spec.url_rewrite.is_some() || spec.backend_ref.is_some() || spec.request_header_modifier.is_some();
-    if let Some(redirect) = spec.request_redirect.as_ref().filter(|_| forwards || max_body_bytes.is_some()) {
+    if let Some(redirect) = &spec.request_redirect
+        && (forwards || max_body_bytes.is_some())
+    {
         let hint = "remove `urlRewrite`, `backendRef`, `requestHeaderModifier` and `maxBodySize` from this route";
         sink.error(src, redirect.line, &key("requestRedirect"), "a redirect never reaches a backend", hint);
     }
@@ -144,9 +149,10 @@ fn url(
     sink: &mut Sink,
 ) -> UrlChange {
     let hostname = host(hostname, &format!("{key}.hostname"), src, sink).map(|name| name.to_ascii_lowercase());
-    let (Some(At { value: new, line }), key) = (new, format!("{key}.path")) else {
+    let Some(At { value: new, line }) = new else {
         return UrlChange { hostname, ..UrlChange::default() };
     };
+    let key = format!("{key}.path");
     if new.replace_prefix_match.is_some() == new.replace_full_path.is_some() {
         let hint = "set exactly one of `replacePrefixMatch` and `replaceFullPath`";
         sink.error(src, *line, &key, "the new path is ambiguous", hint);
@@ -189,7 +195,7 @@ pub(super) fn check_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) 
     for (doc, service) in raw.services.iter().zip(&fleet.services) {
         let specs = doc.spec.routes.iter().flat_map(|routes| &routes.value);
         for (i, (spec, route)) in specs.zip(&service.routes).enumerate() {
-            if let Some((key, what, hint)) =
+            if let Some(Problem { key, what, hint }) =
                 class_change(fleet, service, route).or_else(|| bad_backend(fleet, service, route))
             {
                 sink.error(&doc.src, spec.line, &format!("spec.routes[{i}].{key}"), what, hint);
@@ -198,8 +204,13 @@ pub(super) fn check_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) 
     }
 }
 
-/// A route's key, its problem, and the fix.
-type Problem = (&'static str, String, &'static str);
+/// An error in a route.
+struct Problem {
+    /// The route's key that causes it.
+    key: &'static str,
+    what: String,
+    hint: &'static str,
+}
 
 fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
     let RouteOptions { request_headers: HeaderEdits { remove, set, add }, rewrite, .. } = &route.options;
@@ -217,12 +228,17 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
             ClassMatch::Header { name, .. }
                 if edited().any(|other| other.replace('_', "-") == name.replace('_', "-")) =>
             {
-                Some(("requestHeaderModifier", what(&format!("editing `{name}`")), "edit only other headers"))
+                let what = what(&format!("editing `{name}`"));
+                Some(Problem { key: "requestHeaderModifier", what, hint: "edit only other headers" })
             }
             ClassMatch::Host(host)
                 if service.classes.len() > 1 && hostname.as_ref().is_some_and(|new| new.eq_ignore_ascii_case(host)) =>
             {
-                Some(("urlRewrite", what("this host"), "rewrite to a host that selects no class"))
+                Some(Problem {
+                    key: "urlRewrite",
+                    what: what("this host"),
+                    hint: "rewrite to a host that selects no class",
+                })
             }
             ClassMatch::PathPrefix(prefix) => {
                 // With the replacement `/`, the client supplies the rest of the path, so it could spell any prefix.
@@ -237,9 +253,8 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
                     |new: &String| selectors::is_below(new, prefix) && !selectors::is_below(&route.prefix, prefix);
                 let changes =
                     new_prefix.as_ref().is_some_and(completes) || new_prefix.iter().chain(&new_path).any(enters);
-                changes.then(|| {
-                    ("urlRewrite", what("this path"), "rewrite to a path that cannot start with a class's prefix")
-                })
+                let hint = "rewrite to a path that cannot start with a class's prefix";
+                changes.then(|| Problem { key: "urlRewrite", what: what("this path"), hint })
             }
             _ => None,
         }
@@ -249,7 +264,8 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
 fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
     let name = route.options.backend.as_ref()?;
     let Some(target) = fleet.service(name).filter(|target| !fleet.services[target.at()].listener.settings.tcp) else {
-        return Some(("backendRef", format!("there is no HTTP service `{name}`"), "declare it, or correct the name"));
+        let what = format!("there is no HTTP service `{name}`");
+        return Some(Problem { key: "backendRef", what, hint: "declare it, or correct the name" });
     };
     let backend = &fleet.services[target.at()];
     // Only this service's selectors are evaluated, so it must recognise every restricted class that the backend would.
@@ -266,7 +282,11 @@ fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Proble
     };
     if let Some(class) = backend.classes.iter().map(|class| &fleet.classes[class.at()]).find(is_ignored) {
         let what = format!("requests of class `{name}/{}` would lose their class on this route", class.name);
-        return Some(("backendRef", what, "give this service a class with the same name, match and countries"));
+        return Some(Problem {
+            key: "backendRef",
+            what,
+            hint: "give this service a class with the same name, match and countries",
+        });
     }
     if let Some(problem) = class_change(fleet, backend, route) {
         return Some(problem);
@@ -278,5 +298,5 @@ fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Proble
     let class = service.classes.iter().map(|class| &fleet.classes[class.at()]).find(|class| !is_covered(class))?;
     let what =
         format!("service `{name}` has no class `{}` that stays within this one's permitted countries", class.name);
-    Some(("backendRef", what, "give it a class of that name, with the same countries or fewer"))
+    Some(Problem { key: "backendRef", what, hint: "give it a class of that name, with the same countries or fewer" })
 }

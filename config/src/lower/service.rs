@@ -125,7 +125,8 @@ fn probe_timing(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> (Millis, 
     let half_timeout = Millis(stated_timeout.map_or(0, |timeout| timeout.0.div_ceil(2)));
     let interval = stated_interval.unwrap_or(half_timeout.clamp(INTERVAL, HealthCheck::INTERVAL_MAX));
     let timeout = stated_timeout.unwrap_or(TIMEOUT.min(Millis(interval.0 * 2)));
-    let [interval_line, line] = [&spec.interval, &spec.timeout].map(|text| text.as_ref().map_or(0, |text| text.line));
+    let interval_line = spec.interval.as_ref().map_or(0, |text| text.line);
+    let timeout_line = spec.timeout.as_ref().map_or(0, |text| text.line);
     if stated_interval.is_some_and(|t| t < HealthCheck::INTERVAL_MIN) {
         let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
         let what = format!("an interval of {interval} would flood the endpoint with probes");
@@ -137,16 +138,16 @@ fn probe_timing(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> (Millis, 
     }
     let key = "spec.healthCheck.timeout";
     if stated_timeout == Some(Millis(0)) {
-        sink.error(src, line, key, "a timeout of 0 fails every probe", "write a duration above 0");
+        sink.error(src, timeout_line, key, "a timeout of 0 fails every probe", "write a duration above 0");
     } else if stated_timeout.is_some_and(|t| t < HealthCheck::TIMEOUT_MIN) {
         let hint = format!("write {} or more", HealthCheck::TIMEOUT_MIN);
-        sink.error(src, line, key, format!("{timeout} is too short for any network"), &hint);
+        sink.error(src, timeout_line, key, format!("{timeout} is too short for any network"), &hint);
     } else if timeout > HealthCheck::TIMEOUT_MAX {
         let hint = format!("write {} or less", HealthCheck::TIMEOUT_MAX);
-        sink.error(src, line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
+        sink.error(src, timeout_line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
     } else if timeout.0 > interval.0.saturating_mul(2) && interval >= HealthCheck::INTERVAL_MIN {
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
-        sink.error(src, line, key, what, "lower the timeout or raise the interval");
+        sink.error(src, timeout_line, key, what, "lower the timeout or raise the interval");
     }
     (interval, timeout)
 }

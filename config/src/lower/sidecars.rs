@@ -39,7 +39,9 @@ fn sidecar(doc: &Doc<SidecarSpec>, services: &Table, fleet: &Fleet, sink: &mut S
     if spec.outbound.is_empty() && spec.inbound.is_none() {
         sink.error(src, doc.name.line, "spec", "the sidecar has no port", "add `outbound` or `inbound`");
     }
-    if let Some(inbound) = spec.inbound.as_ref().filter(|_| spec.identity.is_none()) {
+    if let Some(inbound) = &spec.inbound
+        && spec.identity.is_none()
+    {
         sink.error(src, inbound.port.line, "spec.inbound", "mTLS needs a certificate", "set `spec.identity`");
     }
     let inbound_ports = spec.inbound.iter().flat_map(|inbound| [&inbound.port, &inbound.application_port]);
@@ -157,7 +159,9 @@ fn filters(
         } else if kind.is_none_or(|kind| kind == "router") || name.value.is_empty() {
             let hint = format!("name it, and set `typedConfig.@type` to `{FILTER_TYPES}...`; Tidegate adds the router");
             sink.error(src, *line, &key, "this is not an Envoy HTTP filter that can be added", &hint);
-        } else if let Some(class) = restricted.filter(|_| kind.is_some_and(|kind| !LOCAL_FILTERS.contains(&kind))) {
+        } else if let Some(class) = restricted
+            && kind.is_some_and(|kind| !LOCAL_FILTERS.contains(&kind))
+        {
             let kind = kind.unwrap_or_default();
             let class = fleet.class_name(*class);
             let what =

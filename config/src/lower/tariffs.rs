@@ -96,7 +96,7 @@ pub(super) fn lower(
     if table.is_empty() && edition.value != "none" {
         let what = format!("there is no built-in table `{}`", edition.value);
         let hint = format!("write `{TARIFF_EDITION}` or `none`");
-        SpecReader(&doc.src, sink).error(edition, "tariffs", &what, &hint);
+        SpecReader { src: &doc.src, sink }.error(edition, "tariffs", &what, &hint);
     }
     check_names(&raw.tariffs, tables, sink);
     let mut tariffs = Vec::new();
@@ -155,8 +155,9 @@ fn tariff(provider: ProviderIx, docs: &[&Document], rows: &[TariffRow], fleet: &
     let row = |item: &str| rows.iter().find(|row| row.item == item);
     let optional = |item: &str| row(item).map(|row| row.tiers[0].per_gb);
     let price = |item: &str| optional(item).unwrap_or_default();
-    let base =
-        |doc: &&Document| SpecReader(&doc.src, sink).optional(&doc.spec.base_volume, units::gigabytes, "baseVolume");
+    let base = |doc: &&Document| {
+        SpecReader { src: &doc.src, sink }.optional(&doc.spec.base_volume, units::gigabytes, "baseVolume")
+    };
     let to_region = |at: usize| Some((at.into(), optional(&format!("toRegion.{}", fleet.regions[at].name))?));
     let free = || vec![PriceTier { from_gb: 0, per_gb: price("internet") }];
     Tariff {
@@ -191,11 +192,11 @@ fn rows(name: &str, docs: &[&Document], sink: &mut Sink) -> Vec<TariffRow> {
     let to_regions: BTreeMap<_, _> =
         docs[..end].iter().rev().flat_map(|doc| doc.spec.to_region.iter().map(|(to, row)| (to, (*doc, row)))).collect();
     let to_regions = to_regions.into_iter().map(|(to, declared)| (format!("toRegion.{to}"), "GB", declared));
-    items.chain(to_regions).map(|(item, unit, (doc, raw))| row(name, doc, (item, unit), raw, sink)).collect()
+    items.chain(to_regions).map(|(item, unit, (doc, raw))| row(name, doc, item, unit, raw, sink)).collect()
 }
 
-fn row(name: &str, doc: &Document, (item, unit): (String, &'static str), raw: &RowSpec, sink: &mut Sink) -> TariffRow {
-    let mut spec = SpecReader(&doc.src, sink);
+fn row(name: &str, doc: &Document, item: String, unit: &'static str, raw: &RowSpec, sink: &mut Sink) -> TariffRow {
+    let mut spec = SpecReader { src: &doc.src, sink };
     let mut tiers =
         vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
     for (i, tier) in raw.tiers.iter().enumerate() {

@@ -49,7 +49,7 @@ pub(crate) fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) -> u16
 
 /// Parses a country code, reporting an invalid one.
 pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<Jurisdiction> {
-    let read = Jurisdiction::new(&text.value).ok().filter(|_| is_country(&text.value));
+    let read = if is_country(&text.value) { Jurisdiction::new(&text.value).ok() } else { None };
     if read.is_none() {
         sink.error(src, text.line, key, format!("`{}` is not a country code", text.value), &hint_for(&text.value));
     }

@@ -22,10 +22,10 @@ pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &m
     };
     let key = |k: &str| format!("{KEY}.{k}");
     path(page, &key("path"), src, sink);
-    let bounds = (HealthCheck::INTERVAL_MIN, HealthCheck::INTERVAL_MAX);
-    let interval = time(spec.interval.as_ref(), &key("interval"), (INTERVAL, bounds), src, sink);
-    let bounds = (HealthCheck::TIMEOUT_MIN, HealthCheck::TIMEOUT_MAX);
-    let timeout = time(spec.timeout.as_ref(), &key("timeout"), (TIMEOUT, bounds), src, sink);
+    let bounds = HealthCheck::INTERVAL_MIN..=HealthCheck::INTERVAL_MAX;
+    let interval = time(spec.interval.as_ref(), &key("interval"), INTERVAL, &bounds, src, sink);
+    let bounds = HealthCheck::TIMEOUT_MIN..=HealthCheck::TIMEOUT_MAX;
+    let timeout = time(spec.timeout.as_ref(), &key("timeout"), TIMEOUT, &bounds, src, sink);
     // Check only if both are in range, to avoid a follow-up error.
     let in_range = interval >= HealthCheck::INTERVAL_MIN && timeout <= HealthCheck::TIMEOUT_MAX;
     if in_range && timeout.0 > interval.0.saturating_mul(2) {

@@ -25,7 +25,8 @@ pub(super) struct DeclaredPlacement<'a> {
 pub(super) fn read<'a>(
     doc: &'a Doc<PlacementSpec>,
     all: &Raw,
-    (tables, clusters): (&Tables, &Table),
+    tables: &Tables,
+    clusters: &Table,
     built: &PartialFleet,
     sink: &mut Sink,
 ) -> Option<DeclaredPlacement<'a>> {
@@ -36,7 +37,7 @@ pub(super) fn read<'a>(
         name(&doc.name, &doc.src, "name", sink);
     }
     let class = class(doc, is_worker, all, fleet, sink);
-    let mut spec = SpecReader(&doc.src, sink);
+    let mut spec = SpecReader { src: &doc.src, sink };
     let role = if is_worker { worker(doc, &mut spec) } else { server(doc, &mut spec) };
     let scaled_by = raw.scaled_by.as_ref().map_or(Scaler::Nobody, |scaler| match scaler.value {
         ScalerSpec::Tidegate => Scaler::Tidegate,
@@ -44,20 +45,26 @@ pub(super) fn read<'a>(
         ScalerSpec::Keda => Scaler::Keda,
         ScalerSpec::Nobody => Scaler::Nobody,
     });
-    if let Some(scaler) =
-        raw.scaled_by.as_ref().filter(|_| is_worker && matches!(scaled_by, Scaler::Hpa | Scaler::Keda))
+    if let Some(scaler) = &raw.scaled_by
+        && is_worker
+        && matches!(scaled_by, Scaler::Hpa | Scaler::Keda)
     {
         let what = "an autoscaler would run more than the worker's `replicas`";
         spec.error(scaler, "scaledBy", what, "write `tidegate` or `nobody`");
     }
     for (key, line) in [("standby", line(&raw.standby)), ("minReplicas", line(&raw.min_replicas))] {
-        if let Some(line) = line.filter(|_| scaled_by == Scaler::Nobody && !is_worker) {
+        if let Some(line) = line
+            && scaled_by == Scaler::Nobody
+            && !is_worker
+        {
             let what = "has no effect, because Tidegate only observes this workload";
-            spec.1.warn(&doc.src, line, &format!("spec.{key}"), what, "set `scaledBy`, or remove the key");
+            spec.sink.warn(&doc.src, line, &format!("spec.{key}"), what, "set `scaledBy`, or remove the key");
         }
     }
     let ready_timeout = spec.optional(&raw.ready_timeout, units::duration, "readyTimeout").unwrap_or(READY_TIMEOUT);
-    if let Some(timeout) = raw.ready_timeout.as_ref().filter(|_| ready_timeout < Millis(1_000)) {
+    if let Some(timeout) = &raw.ready_timeout
+        && ready_timeout < Millis(1_000)
+    {
         spec.error(timeout, "readyTimeout", "every scale-up would be abandoned", "write 1s or more");
     }
     let scale_down_after = spec.optional(&raw.scale_down_after, units::duration, "scaleDownAfter");
@@ -78,7 +85,7 @@ pub(super) fn read<'a>(
     let clusters = permitted_clusters(doc, &placement, clusters, built, sink)?;
     let declared = DeclaredPlacement { doc, placement, clusters };
     if !built.incomplete {
-        volumes::check(&declared, fleet, &mut SpecReader(&doc.src, sink));
+        volumes::check(&declared, fleet, &mut SpecReader { src: &doc.src, sink });
     }
     Some(declared)
 }
@@ -124,18 +131,18 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
 fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     let raw = &doc.spec;
     let target = &doc.spec.target;
-    let replicas = line(&raw.replicas).filter(|_| raw.volumes.is_none());
+    let replicas = if raw.volumes.is_none() { line(&raw.replicas) } else { None };
     for (key, line) in [("replicas", replicas), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
         if let Some(line) = line {
             let hint = "remove it: a workload with traffic is sized by `perPod` and `minReplicas`";
-            spec.1.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", hint);
+            spec.sink.error(&doc.src, line, &format!("spec.{key}"), "applies to workers only", hint);
         }
     }
     let per_pod = spec.optional(&raw.per_pod, units::load, "perPod");
     if raw.per_pod.is_none() || per_pod == Some(MilliRps(0)) {
         let line = line(&raw.per_pod).unwrap_or(doc.name.line);
         let hint = "set the load that one pod can handle, such as `20 rps`";
-        spec.1.error(&doc.src, line, "spec.perPod", "missing or zero", hint);
+        spec.sink.error(&doc.src, line, "spec.perPod", "missing or zero", hint);
     }
     if target.service.is_none() {
         spec.error(
@@ -165,13 +172,13 @@ fn worker(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     ];
     for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
         let what = "does not apply to a worker, which takes no traffic and is sized by `replicas`";
-        spec.1.error(&doc.src, line, &format!("spec.{key}"), what, "remove it");
+        spec.sink.error(&doc.src, line, &format!("spec.{key}"), what, "remove it");
     }
     let replicas = raw.replicas.as_ref().map(|replicas| replicas.value).filter(|replicas| *replicas <= PODS_MAX);
     if replicas.is_none() {
         let line = line(&raw.replicas).unwrap_or(doc.name.line);
         let hint = format!("write 0 to {PODS_MAX}");
-        spec.1.error(&doc.src, line, "spec.replicas", "missing or out of range", &hint);
+        spec.sink.error(&doc.src, line, "spec.replicas", "missing or out of range", &hint);
     }
     let safe_to_run_twice = raw.safe_to_run_twice.as_ref().is_some_and(|safe| safe.value);
     WorkloadRole::Worker { replicas: replicas.unwrap_or(0), safe_to_run_twice }

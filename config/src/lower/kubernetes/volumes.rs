@@ -23,7 +23,8 @@ pub(super) fn storage(raw: &ClusterSpec, tables: &Tables, spec: &mut SpecReader)
         let what = format!("`{}` is not a URL with a host and a port", url.value.escape_debug());
         spec.error(url, "witness", &what, "write https://HOST:PORT, with the port of the agent's --witness");
     }
-    let (class, listed) = raw.snapshots.as_ref().map_or((None, &[][..]), |s| (s.class.as_ref(), &s.regions));
+    let class = raw.snapshots.as_ref().and_then(|snapshots| snapshots.class.as_ref());
+    let listed = raw.snapshots.as_ref().map_or(&[][..], |snapshots| &snapshots.regions);
     ClusterStorage {
         witness: raw.witness.as_ref().map(|url| url.value.clone()).unwrap_or_default(),
         snapshot_class: class.map(|name| object_name(name, "snapshots.class", spec)).unwrap_or_default(),
@@ -40,7 +41,8 @@ fn is_url(text: &str) -> bool {
 }
 
 fn regions(names: &[At<String>], key: &str, tables: &Tables, spec: &mut SpecReader) -> Vec<RegionIx> {
-    let found: BTreeSet<usize> = names.iter().filter_map(|name| tables.regions.at(name, spec.0, key, spec.1)).collect();
+    let found: BTreeSet<usize> =
+        names.iter().filter_map(|name| tables.regions.at(name, spec.src, key, spec.sink)).collect();
     found.into_iter().map(RegionIx::from).collect()
 }
 
@@ -65,13 +67,17 @@ pub(super) fn settings(
         spec.error(&location.bucket, "volumes.backupLocation.bucket", "is not a bucket's name", hint);
     }
     let copy_rate = spec.optional(&raw.copy_rate, units::size, "volumes.copyRate").unwrap_or(COPY_RATE);
-    if let Some(rate) = raw.copy_rate.as_ref().filter(|_| copy_rate == 0) {
+    if let Some(rate) = &raw.copy_rate
+        && copy_rate == 0
+    {
         spec.error(rate, "volumes.copyRate", "is zero", "write the amount per second, such as 100 MB");
     }
     let mut time = |text: &Option<At<DurationText>>, key: &str, least: Millis, default: Millis| {
         let key = format!("volumes.{key}");
         let value = spec.optional(text, units::duration, &key).unwrap_or(default);
-        if let Some(text) = text.as_ref().filter(|_| value < least) {
+        if let Some(text) = text
+            && value < least
+        {
             spec.error(text, &key, "is too short", &format!("write {}s or more", least.0 / 1_000));
         }
         value
@@ -106,7 +112,7 @@ pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut Spec
     ];
     for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
         let what = "does not apply with `volumes`, because the workload runs in one cluster at a time";
-        spec.1.error(spec.0, line, &format!("spec.{key}"), what, "remove it");
+        spec.sink.error(spec.src, line, &format!("spec.{key}"), what, "remove it");
     }
     if placement.scaled_by != Scaler::Tidegate {
         spec.error(at, "scaledBy", "a move of volumes must stop and start the pods", "write `scaledBy: tidegate`");
@@ -123,9 +129,11 @@ pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut Spec
     if settings.loss_max.0 <= least {
         let what = format!("a failover can lose more than {}, so it may need a break-glass", Millis(least));
         let hint = "allow for `backupEvery`, `failoverAfter`, `lease` and the duration of a backup";
-        spec.1.warn(spec.0, at.value.loss_max.line, "spec.volumes.lossMax", what, hint);
+        spec.sink.warn(spec.src, at.value.loss_max.line, "spec.volumes.lossMax", what, hint);
     }
-    if let Some(keep) = at.value.keep_for.as_ref().filter(|_| settings.keep_for <= settings.backup_every) {
+    if let Some(keep) = &at.value.keep_for
+        && settings.keep_for <= settings.backup_every
+    {
         spec.error(keep, "volumes.keepFor", "each backup would expire before the next", "exceed `backupEvery`");
     }
     check_clusters(declared, at, settings, fleet, spec);
@@ -156,7 +164,7 @@ fn check_clusters(
         }
         if cluster.storage.witness.is_empty() && declared.clusters.len() > 1 {
             let what = format!("cluster `{name}` has no `witness`, so an outage of all servers may stop the writer");
-            spec.1.warn(spec.0, at.line, "spec.volumes", what, "set `witness` in the Cluster");
+            spec.sink.warn(spec.src, at.line, "spec.volumes", what, "set `witness` in the Cluster");
         }
     }
 }
