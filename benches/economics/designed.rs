@@ -6,7 +6,8 @@ use tidegate_backtest::traces::Availability;
 pub(crate) const FILES: [(usize, usize, u64); 2] = [(6, 13_292, 42_934), (8, 3_895, 16_349)];
 
 pub(crate) fn matches(files: &[Availability]) -> bool {
-    let sum = |file: &Availability| file.sites.iter().flat_map(|site| &site.1).copied().map(u64::from).sum::<u64>();
+    let sum =
+        |file: &Availability| file.sites.iter().flat_map(|site| &site.counts).copied().map(u64::from).sum::<u64>();
     files.len() == FILES.len()
         && FILES.iter().all(|fingerprint| files.iter().any(|f| (f.sites.len(), f.ticks(), sum(f)) == *fingerprint))
 }

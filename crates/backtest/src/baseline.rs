@@ -68,8 +68,10 @@ impl Baseline {
 #[derive(Debug)]
 pub struct MoveTracker<'a> {
     game: &'a Game,
-    /// The optimum so far, whose number of flaps is the player's flap budget. `None` if there is no budget.
+    /// The optimum of the ticks seen so far. The player may flap only as often as it does. `None` for a player that may
+    /// flap without limit.
     optimum: Option<Hindsight<'a>>,
+    /// Whether dwell time, freezes and the flap budget apply.
     constrained: bool,
     hops: Vec<Hop>,
     flaps: u32,
@@ -95,27 +97,36 @@ impl<'a> MoveTracker<'a> {
     }
     /// Begins a tick. Call before [`Self::can_move`] and [`Self::move_to`].
     pub fn begin_tick(&mut self, row: &[i128]) {
-        self.optimum.iter_mut().for_each(|optimum| optimum.take(row));
+        if let Some(optimum) = &mut self.optimum {
+            optimum.take(row);
+        }
         self.seen += 1;
     }
-    fn hop(&self, to: usize) -> (Hop, bool) {
-        let hop = Hop { tick: self.seen - 1, from: self.at, to };
-        (hop, self.optimum.is_some() && self.game.is_flap(hop, self.hops.iter().rev().copied()))
+    fn hop(&self, to: usize) -> Hop {
+        Hop { tick: self.seen - 1, from: self.at, to }
+    }
+    /// Whether the move is a flap that counts against the budget.
+    fn spends_flap(&self, hop: Hop) -> bool {
+        self.optimum.is_some() && self.game.is_flap(hop, self.hops.iter().rev().copied())
     }
     /// Whether dwell time, freezes and the flap budget allow the move now.
     #[must_use]
     pub fn can_move(&self, to: usize) -> bool {
-        let (hop, flap) = self.hop(to);
+        if !self.constrained {
+            return true;
+        }
+        let hop = self.hop(to);
         let dwell_over =
             self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.dwell_time);
-        let out_of_flaps = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
-        !self.constrained || (dwell_over && !out_of_flaps && !self.game.is_frozen(hop.tick))
+        let out_of_flaps = self.spends_flap(hop) && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
+        dwell_over && !out_of_flaps && !self.game.is_frozen(hop.tick)
     }
     /// Moves, whether allowed or not.
     pub fn move_to(&mut self, to: usize) {
-        let (hop, flap) = self.hop(to);
+        let hop = self.hop(to);
+        self.flaps += u32::from(self.spends_flap(hop));
         self.hops.push(hop);
-        (self.at, self.flaps) = (to, self.flaps + u32::from(flap));
+        self.at = to;
     }
     fn route(&self) -> Route {
         self.hops.iter().map(|hop| (hop.tick, hop.to)).collect()
@@ -127,8 +138,10 @@ impl<'a> MoveTracker<'a> {
 pub struct Player<'a> {
     rule: Baseline,
     pub tracker: MoveTracker<'a>,
-    /// By layout: the regret, or the work function.
+    /// By layout. For rent-or-buy, the regret: how much being there would have saved. For the work function, the least
+    /// cost of the ticks so far for a player that ends there.
     memory: Vec<i128>,
+    /// Whether every move costs the same.
     uniform: bool,
 }
 
@@ -138,7 +151,9 @@ impl<'a> Player<'a> {
     pub fn new(rule: Baseline, game: &'a Game) -> Self {
         let mut tracker = MoveTracker::new(game);
         let mut memory = vec![0; game.open.len()];
-        tracker.optimum.take_if(|_| !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction));
+        if !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction) {
+            tracker.optimum = None;
+        }
         if rule == Baseline::WorkFunction {
             memory = (0..memory.len())
                 .map(|k| if game.open[k] || k == game.home { game.moves[game.home][k] } else { UNREACHABLE_COST })
@@ -156,42 +171,75 @@ impl<'a> Player<'a> {
     /// Sees the costs of a tick by layout, and moves or stays.
     pub fn play(&mut self, row: &[i128]) {
         self.tracker.begin_tick(row);
-        let game = self.tracker.game;
-        let at = self.tracker.at;
-        let memory = &mut self.memory;
-        let moves = &game.moves[at];
-        let tracker = &self.tracker;
-        let others = (0..row.len()).filter(|k| *k != at && game.open[*k]);
-        let cheapest = || others.clone().filter(|k| row[*k] < row[at]).min_by_key(|k| row[*k]);
-        let much_cheaper = || cheapest().filter(|k| 5 * row[*k] < 4 * row[at]);
-        let pays = |k: usize| (row[at] - row[k]) * i128::from(4 * Millis::HOUR.0) > moves[k] * i128::from(game.tick.0);
         let to = match self.rule {
             Baseline::StaticHome | Baseline::StaticBest => None,
-            Baseline::Greedy => cheapest(),
-            Baseline::Greedy20 => much_cheaper(),
-            Baseline::Greedy20Dwell => much_cheaper().filter(|k| tracker.can_move(*k)),
-            Baseline::FourHour => cheapest().filter(|k| pays(*k) && tracker.can_move(*k)),
-            Baseline::RentOrBuy => {
-                memory.iter_mut().zip(row).for_each(|(regret, cost)| *regret = (*regret + row[at] - cost).max(0));
-                let to = others
-                    .filter(|k| memory[*k] >= moves[*k].max(1) && tracker.can_move(*k))
-                    .min_by_key(|k| moves[*k] - memory[*k]);
-                to.inspect(|_| memory.fill(0))
+            Baseline::Greedy => self.cheapest(row),
+            Baseline::Greedy20 => self.much_cheaper(row),
+            Baseline::Greedy20Dwell => self.much_cheaper(row).filter(|k| self.tracker.can_move(*k)),
+            Baseline::FourHour => {
+                self.cheapest(row).filter(|k| self.pays_in_four_hours(row, *k) && self.tracker.can_move(*k))
             }
-            Baseline::WorkFunction => {
-                memory.iter_mut().zip(row).for_each(|(work, cost)| *work += cost);
-                let least = (0..row.len()).min_by_key(|k| memory[*k]).unwrap_or(at);
-                for to in (0..row.len()).filter(|k| game.open[*k]) {
-                    let sources = if self.uniform { least..least + 1 } else { 0..row.len() };
-                    memory[to] = sources.map(|from| memory[from] + game.moves[from][to]).fold(memory[to], i128::min);
-                }
-                let supports =
-                    |k: usize| memory[k] + game.moves[k][at] <= memory[at] && (moves[k] > 0 || row[k] < row[at]);
-                others.filter(|k| supports(*k) && tracker.can_move(*k)).min_by_key(|k| (memory[*k], row[*k]))
-            }
+            Baseline::RentOrBuy => self.rent_or_buy(row),
+            Baseline::WorkFunction => self.work_function(row),
         };
         if let Some(to) = to {
             self.tracker.move_to(to);
         }
+    }
+
+    /// The open layouts other than the current one.
+    fn others(&self) -> impl Iterator<Item = usize> {
+        let open = &self.tracker.game.open;
+        (0..open.len()).filter(|k| *k != self.tracker.at && open[*k])
+    }
+
+    /// The cheapest layout, if it is cheaper than the current one.
+    fn cheapest(&self, row: &[i128]) -> Option<usize> {
+        self.others().filter(|k| row[*k] < row[self.tracker.at]).min_by_key(|k| row[*k])
+    }
+
+    /// The cheapest layout, if it saves more than a fifth.
+    fn much_cheaper(&self, row: &[i128]) -> Option<usize> {
+        self.cheapest(row).filter(|k| 5 * row[*k] < 4 * row[self.tracker.at])
+    }
+
+    fn pays_in_four_hours(&self, row: &[i128], to: usize) -> bool {
+        let MoveTracker { game, at, .. } = self.tracker;
+        let saving_per_tick = row[at] - row[to];
+        saving_per_tick * i128::from(4 * Millis::HOUR.0) > game.moves[at][to] * i128::from(game.tick.0)
+    }
+
+    /// Updates the regrets, and chooses the layout whose regret exceeds the cost of moving there by the most.
+    fn rent_or_buy(&mut self, row: &[i128]) -> Option<usize> {
+        let MoveTracker { game, at, .. } = self.tracker;
+        for (regret, cost) in self.memory.iter_mut().zip(row) {
+            *regret = (*regret + row[at] - cost).max(0);
+        }
+        let moves = &game.moves[at];
+        let paid_for = self.others().filter(|k| self.memory[*k] >= moves[*k].max(1) && self.tracker.can_move(*k));
+        let to = paid_for.min_by_key(|k| moves[*k] - self.memory[*k])?;
+        self.memory.fill(0);
+        Some(to)
+    }
+
+    /// Updates the work function, and chooses a layout through which the cheapest way to the current one leads.
+    fn work_function(&mut self, row: &[i128]) -> Option<usize> {
+        let MoveTracker { game, at, .. } = self.tracker;
+        let work = &mut self.memory;
+        for (total, cost) in work.iter_mut().zip(row) {
+            *total += cost;
+        }
+        let least = (0..row.len()).min_by_key(|k| work[*k]).unwrap_or(at);
+        for to in (0..row.len()).filter(|k| game.open[*k]) {
+            // If every move costs the same, the best source is the same for every target.
+            let sources = if self.uniform { least..least + 1 } else { 0..row.len() };
+            work[to] = sources.map(|from| work[from] + game.moves[from][to]).fold(work[to], i128::min);
+        }
+        let work = &self.memory;
+        let leads_here = |k: usize| work[k] + game.moves[k][at] <= work[at];
+        // A free move is made only to a layout that is cheaper in this tick.
+        let is_worthwhile = |k: usize| game.moves[at][k] > 0 || row[k] < row[at];
+        let candidates = self.others().filter(|k| leads_here(*k) && is_worthwhile(*k) && self.tracker.can_move(*k));
+        candidates.min_by_key(|k| (work[*k], row[*k]))
     }
 }

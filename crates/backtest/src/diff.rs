@@ -4,7 +4,7 @@ use crate::case::{Case, Origin};
 use crate::market::{Market, MoveUnit};
 use crate::recipe::{Options, series};
 use crate::replay::replay;
-use crate::score::PathScorer;
+use crate::score::{PathScorer, Score};
 use crate::tables::Table;
 use crate::{BacktestError, FORMAT, Policy, Traces, dollars, fleets};
 use rayon::prelude::*;
@@ -93,16 +93,53 @@ enum PolicyOutcome {
     Overruled,
     Allowed,
 }
-type PolicyOutcomes = BTreeMap<(String, Jurisdiction, &'static str), PolicyOutcome>;
+
+/// A move of a class to a country, about which a policy decides.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PolicyQuery {
+    class: String,
+    country: Jurisdiction,
+    kind: &'static str,
+}
+
+/// A query that is absent was denied.
+type PolicyOutcomes = BTreeMap<PolicyQuery, PolicyOutcome>;
+
+/// A [`Permission`] without its kinds of move. The order of the fields sorts the output.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PermissionChange {
+    widens: bool,
+    overruled: bool,
+    class: String,
+    country: Jurisdiction,
+}
+
+/// A step of the controller, as text.
+struct Decision {
+    placement: String,
+    why: String,
+}
 
 /// Results of one policy in one case, keyed by name because the two policies may have different fleets.
 struct Side {
     origin: Origin,
     country_notes: Vec<String>,
     outcomes: PolicyOutcomes,
-    /// Destination and reason, by class and time.
-    steps: BTreeMap<(String, u64), (String, String)>,
-    score: crate::score::Score,
+    /// By class and time.
+    steps: BTreeMap<(String, u64), Decision>,
+    score: Score,
+}
+
+impl Side {
+    fn outcome(&self, query: &PolicyQuery) -> PolicyOutcome {
+        self.outcomes.get(query).copied().unwrap_or(PolicyOutcome::Denied)
+    }
+
+    /// Where the class was after the last step up to `time`.
+    fn placement(&self, class: &str, time: u64) -> String {
+        let last = self.steps.range((class.to_owned(), 0)..=(class.to_owned(), time)).next_back();
+        last.map_or_else(|| "nowhere".to_owned(), |(_, step)| step.placement.clone())
+    }
 }
 
 /// Replays the traces under both policies. Each uses the fleet from `options`, else its own, else the other's.
@@ -116,7 +153,7 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
     let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
     let mut diff = PolicyDiff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..PolicyDiff::default() };
     diff.notes.extend(traces.notes.iter().cloned());
-    let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
+    let mut changed: BTreeMap<PermissionChange, BTreeSet<&str>> = BTreeMap::new();
     for (old_series, new_series) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
         let title = old_series.title;
         let pairs = old_series.recipes.par_iter().zip(&new_series.recipes);
@@ -124,19 +161,24 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
             let Origin { trace, source, prices, .. } = &sides[0].origin;
             diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));
-            for key in sides.iter().flat_map(|side| side.outcomes.keys()) {
-                let [was, is] =
-                    sides.each_ref().map(|side| side.outcomes.get(key).copied().unwrap_or(PolicyOutcome::Denied));
+            for query in sides.iter().flat_map(|side| side.outcomes.keys()) {
+                let was = sides[0].outcome(query);
+                let is = sides[1].outcome(query);
                 if was != is {
-                    let overruled = was.max(is) != PolicyOutcome::Allowed;
-                    changed.entry((is > was, overruled, key.0.clone(), key.1)).or_default().insert(key.2);
+                    let change = PermissionChange {
+                        widens: is > was,
+                        overruled: was.max(is) != PolicyOutcome::Allowed,
+                        class: query.class.clone(),
+                        country: query.country,
+                    };
+                    changed.entry(change).or_default().insert(query.kind);
                 }
             }
             compare(&sides, &mut diff);
         }
     }
-    for ((wider, overruled, class, country), kinds) in changed {
-        let list = if wider { &mut diff.widened } else { &mut diff.narrowed };
+    for (PermissionChange { widens, overruled, class, country }, kinds) in changed {
+        let list = if widens { &mut diff.widened } else { &mut diff.narrowed };
         list.push(Permission {
             class,
             country: if Some(country) == other { "any other country".to_owned() } else { country.to_string() },
@@ -144,13 +186,17 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
             effective: !overruled,
         });
     }
-    let [was, is] = [old, new].map(|policy| policy.texts.iter().map(|(_, text)| text).collect::<BTreeSet<_>>());
-    diff.inconclusive = diff.classes_made_up && was != is && diff.is_empty();
+    diff.inconclusive = diff.classes_made_up && texts(old) != texts(new) && diff.is_empty();
     Ok(diff)
 }
 
-/// The countries to evaluate, and among them one that nothing names. Only that one distinguishes a list of countries
-/// from no restriction.
+/// The policy's Rego, whatever its files are called.
+fn texts(policy: &Policy) -> BTreeSet<&String> {
+    policy.texts.iter().map(|(_, text)| text).collect()
+}
+
+/// The countries to evaluate, and among them one that no policy or fleet names. On the named countries alone, a policy
+/// that lists all of them would look the same as one that allows every country.
 fn countries<'a>(
     policies: [&Policy; 2],
     fleets: impl Iterator<Item = &'a Fleet>,
@@ -186,7 +232,7 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
             };
             let why =
                 step.cause.as_ref().map_or_else(|| "the first plan".to_owned(), |cause| reason_message(cause, fleet));
-            steps.insert((name.clone(), step.at.0), (placement, why));
+            steps.insert((name.clone(), step.at.0), Decision { placement, why });
         }
     }
     let bill = |subject: &MoveUnit| {
@@ -214,11 +260,16 @@ fn policy_outcomes(
     let absent = countries.iter().filter(|country| serving().all(|r| r.jurisdiction != **country));
     let added = absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() }));
     wider.regions.extend(added);
-    // Recompile, because cached decisions are not logged again.
+    // A compiled policy reports only the decisions that are not in its cache, which the replay has filled. A fresh copy
+    // reports all of them.
     let answers = Policy::of(&policy.name, policy.texts.clone())?.evaluate(&wider)?.decisions;
-    let allowed = answers.into_iter().filter(|d| d.answer.allow || d.widening_refused);
-    let outcome = |allow| if allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled };
-    Ok(allowed.map(|d| ((d.class, d.country, d.kind.as_str()), outcome(d.answer.allow))).collect())
+    let mut outcomes = PolicyOutcomes::new();
+    for decision in answers.into_iter().filter(|d| d.answer.allow || d.widening_refused) {
+        let outcome = if decision.answer.allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled };
+        let query = PolicyQuery { class: decision.class, country: decision.country, kind: decision.kind.as_str() };
+        outcomes.insert(query, outcome);
+    }
+    Ok(outcomes)
 }
 
 fn compare(sides: &[Side; 2], diff: &mut PolicyDiff) {
@@ -227,15 +278,13 @@ fn compare(sides: &[Side; 2], diff: &mut PolicyDiff) {
     diff.decisions += moments.len();
     for (after_ms, class) in moments {
         let now = (class.clone(), after_ms);
-        let placement = |side: &Side| {
-            side.steps.range((class.clone(), 0)..=now.clone()).next_back().map(|(_, step)| step.0.clone())
-        };
-        let [old, new] = sides.each_ref().map(|side| placement(side).unwrap_or_else(|| "nowhere".to_owned()));
+        let old = sides[0].placement(class, after_ms);
+        let new = sides[1].placement(class, after_ms);
         if old != new {
-            let reason = |(side, label): (&Side, &str)| Some(format!("{label}: {}", side.steps.get(&now)?.1));
+            let reason = |(side, label): (&Side, &str)| Some(format!("{label}: {}", side.steps.get(&now)?.why));
             let why = sides.iter().zip(["old", "new"]).filter_map(reason).collect::<Vec<_>>().join(" · ");
             let origin = sides[0].origin.clone();
-            diff.differences.push(Difference { origin, after_ms, class: now.0, old, new, why });
+            diff.differences.push(Difference { origin, after_ms, class: class.clone(), old, new, why });
         }
     }
     for (at, side) in sides.iter().enumerate() {

@@ -114,7 +114,8 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
             zone: None,
             capacity: MilliRps(if vantage_only { 0 } else { 10 * LOAD.0 * migrations.len() as u64 }),
             safe_utilisation: Bps::clamped(8_000),
-            // This places the first plan, which is made before any price is known.
+            // The first plan is made before any price is known, and goes by this figure. Making `home` the cheapest
+            // starts every service there.
             cost_per_million: from_dollars(if at == home { 1.0 } else { 2.0 + at as f64 }),
             vantage_only,
             address_ranges: Vec::new(),
@@ -199,7 +200,8 @@ pub(crate) fn synthetic_world(zones: &[String], tick: Millis) -> Fleet {
         zones.iter().zip(providers).map(|(zone, provider)| (site(provider, zone).0, country(zone))).collect();
     let mut fleet = synthetic(&sites, 0, &[MIGRATIONS, MIGRATIONS].concat(), tick);
     for class in &mut fleet.classes[..MIGRATIONS.len()] {
-        (class.name, class.permitted) = (name("eu"), Permitted::Only(sites.iter().take(2).map(|s| s.1).collect()));
+        class.name = name("eu");
+        class.permitted = Permitted::Only(sites.iter().take(2).map(|(_, country)| *country).collect());
     }
     let tariff = |provider: usize| Tariff {
         provider: provider.into(),

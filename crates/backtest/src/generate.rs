@@ -1,7 +1,7 @@
 //! Generates synthetic traces for users who have none. They resemble real ones but prove nothing about any cloud.
 
 use crate::seeded;
-use crate::traces::{Availability, Grid, Traces};
+use crate::traces::{Availability, Grid, Intensity, SiteCounts, Traces};
 use rand::RngExt;
 use tidegate_domain::{Millis, Wall};
 
@@ -32,7 +32,8 @@ impl Availability {
                 counts.resize(ticks.min(counts.len() + spell), u32::from(up));
                 up = !up;
             }
-            made.sites.push((format!("us-made-{}{}", site / 3 + 1, ["a", "b", "c"][site % 3]), counts));
+            let name = format!("us-made-{}{}", site / 3 + 1, ["a", "b", "c"][site % 3]);
+            made.sites.push(SiteCounts { name, counts });
         }
         made
     }
@@ -49,7 +50,7 @@ impl Grid {
             noise = 0.98 * noise + rng.random_range(-0.07..0.07);
             let sun = ((f64::from(hour) - noon) / 24.0 * std::f64::consts::TAU).cos();
             let mg = (mean * (1.0 - 0.25 * sun) * noise.exp()) as u64;
-            (mg * 3 / 4, mg)
+            Intensity { direct: mg * 3 / 4, lifecycle: mg }
         };
         Self { zone: zone.to_owned(), start: Wall(0), recorded_hours: 0, hours: (0..1_440).map(hour).collect() }
     }

@@ -1,7 +1,8 @@
 //! Backtesting: replays traces through the real controller in virtual time, under any policy, and compares it with
 //! baseline policies and the hindsight optimum (`docs/how-to/backtest.md`).
 //!
-//! The controller's cost state is not trusted: costs and moves are computed here from the plans it published.
+//! The controller keeps accounts of its own, but a bug in them would then hide in its score too. Costs and moves are
+//! therefore computed here, from the plans that it published.
 //!
 //! A *player* is anything that is scored: the controller (the *product*), a baseline, or an *oracle* that knows the
 //! future. A *case* is one fleet over one period, and a *cell* is one class in one case. A *game* is the choice of

@@ -62,7 +62,8 @@ impl Game {
         let mut moves = route.iter().peekable();
         for (tick, row) in self.rows().enumerate() {
             let to = moves.next_if(|next| next.0 == tick).map_or(at, |next| next.1);
-            (sum, at) = (sum + self.moves[at][to] + row[to], to);
+            sum += self.moves[at][to] + row[to];
+            at = to;
         }
         sum
     }
@@ -79,9 +80,10 @@ impl Game {
     }
     /// Whether a move returns to a region that one of the moves in `before` (newest first) left within four hours.
     pub(crate) fn is_flap(&self, new: Hop, before: impl Iterator<Item = Hop>) -> bool {
-        let more = |a: usize, b: usize| gains(&self.layouts[a], &self.layouts[b]).map(|w| w.region);
+        let gaining = |from: usize, to: usize| gains(&self.layouts[from], &self.layouts[to]).map(|w| w.region);
         let mut recent = before.take_while(|old| self.time(new.tick - old.tick) < FLAP_WINDOW);
-        recent.any(|old| more(old.to, old.from).any(|left| more(new.from, new.to).any(|won| won == left)))
+        // The regions that a move left are those that the reverse move would gain.
+        recent.any(|old| gaining(old.to, old.from).any(|left| gaining(new.from, new.to).any(|won| won == left)))
     }
 }
 
@@ -125,7 +127,8 @@ impl Oracle {
     pub fn route(self, game: &Game) -> Route {
         let mut table = Hindsight::new(game, self);
         game.rows().for_each(|row| table.take(row));
-        // The last stay may be cut short by the end, so pad with zero-cost ticks.
+        // A move counts only once its dwell time is over, so one shortly before the end would be overlooked. Ticks that
+        // cost nothing are appended until every such move has been counted.
         let nothing = vec![0; game.layouts.len()];
         (1..table.held.len()).for_each(|_| table.take(&nothing));
         let mut route: Route = table.hops(table.last[table.least()]).map(|hop| (hop.tick, hop.to)).collect();
@@ -142,22 +145,35 @@ struct Link {
     flaps: u32,
 }
 
+/// A move whose dwell time is not over, so that no other move may follow it yet.
+#[derive(Debug, Clone, Copy)]
+struct HeldMove {
+    hop: Hop,
+    /// The move before it, as an index into `Hindsight::links`.
+    before: Option<usize>,
+    /// The cost of the path up to the move, minus the target's entry in `Hindsight::sums` at that time. Adding that
+    /// entry later gives the cost including the stay, so a held move needs no update in each tick.
+    cost_offset: i128,
+}
+
 /// For each layout, the cheapest path so far that ends there and whose dwell time is over. It uses only the past, so
 /// baselines may query it too.
 #[derive(Debug)]
 pub(crate) struct Hindsight<'a> {
     game: &'a Game,
     oracle: Oracle,
+    /// Whether every move costs the same, so that the cheapest layout is the best source for every target.
     uniform: bool,
     tick: usize,
+    /// By layout: the cost of that path.
     best: Vec<i128>,
     /// By layout: the last move of that path, as an index into `links`.
     last: Vec<Option<usize>>,
     links: Vec<Link>,
     /// By layout: cumulative running cost.
     sums: Vec<i128>,
-    /// Ring buffer by tick: moves still within their dwell time, each with its cost minus `sums` at that time.
-    held: Vec<Vec<(i128, Hop, Option<usize>)>>,
+    /// Ring buffer by tick: moves still within their dwell time.
+    held: Vec<Vec<HeldMove>>,
 }
 
 impl<'a> Hindsight<'a> {
@@ -185,37 +201,64 @@ impl<'a> Hindsight<'a> {
         std::iter::successors(last, |at| self.links[*at].before).map(|at| self.links[at].hop)
     }
 
+    /// Advances by one tick, whose cost by layout is `row`.
     pub(crate) fn take(&mut self, row: &[i128]) {
-        let game = self.game;
-        let tick = self.tick;
-        let least = self.least();
-        let slot = self.tick % self.held.len();
-        let frozen = self.oracle == Oracle::SameRules && game.is_frozen(tick);
-        for to in (0..row.len()).filter(|k| !frozen && (game.open[*k] || self.oracle == Oracle::NoCompliance)) {
-            let by = |from: &usize| {
-                self.best[*from] + if self.oracle == Oracle::FreeMoves { 0 } else { game.moves[*from][to] }
-            };
-            let from = if self.uniform { least } else { (0..row.len()).min_by_key(by).unwrap_or(to) };
-            if by(&from) < self.best[to] {
-                self.held[slot].push((by(&from) - self.sums[to], Hop { tick, from, to }, self.last[from]));
-            }
+        let frozen = self.oracle == Oracle::SameRules && self.game.is_frozen(self.tick);
+        if !frozen {
+            self.hold_useful_moves();
         }
         for ((best, sum), cost) in self.best.iter_mut().zip(&mut self.sums).zip(row) {
-            (*best, *sum) = (*best + cost, *sum + cost);
+            *best += cost;
+            *sum += cost;
         }
         self.tick += 1;
-        let over = self.tick % self.held.len();
-        while let Some((cost, hop, before)) = self.held[over].pop() {
-            if cost + self.sums[hop.to] < self.best[hop.to] {
-                let flap = self.oracle == Oracle::Optimum && game.is_flap(hop, self.hops(before));
-                (self.best[hop.to], self.last[hop.to]) = (cost + self.sums[hop.to], Some(self.links.len()));
+        self.release_moves();
+    }
+
+    /// The cost of the best path to `from`, followed by a move to `to`.
+    fn cost_via(&self, from: usize, to: usize) -> i128 {
+        self.best[from] + if self.oracle == Oracle::FreeMoves { 0 } else { self.game.moves[from][to] }
+    }
+
+    /// Finds the cheapest move to each layout in this tick, and holds it if it beats the path that is already there.
+    fn hold_useful_moves(&mut self) {
+        let layouts = self.best.len();
+        let least = self.least();
+        let slot = self.tick % self.held.len();
+        for to in 0..layouts {
+            if !self.game.open[to] && self.oracle != Oracle::NoCompliance {
+                continue;
+            }
+            let from = if self.uniform {
+                least
+            } else {
+                (0..layouts).min_by_key(|from| self.cost_via(*from, to)).unwrap_or(to)
+            };
+            let cost = self.cost_via(from, to);
+            if cost < self.best[to] {
+                let hop = Hop { tick: self.tick, from, to };
+                self.held[slot].push(HeldMove { hop, before: self.last[from], cost_offset: cost - self.sums[to] });
+            }
+        }
+    }
+
+    /// Makes each move whose dwell time has just ended the best path to its target, unless a cheaper one is there.
+    fn release_moves(&mut self) {
+        let slot = self.tick % self.held.len();
+        while let Some(HeldMove { hop, before, cost_offset }) = self.held[slot].pop() {
+            let cost = cost_offset + self.sums[hop.to];
+            if cost < self.best[hop.to] {
+                let flap = self.oracle == Oracle::Optimum && self.game.is_flap(hop, self.hops(before));
                 let flaps = before.map_or(0, |at| self.links[at].flaps) + u32::from(flap);
+                self.best[hop.to] = cost;
+                self.last[hop.to] = Some(self.links.len());
                 self.links.push(Link { hop, before, flaps });
             }
         }
     }
 
-    /// Lower bound on the optimum's flap count, whatever the future holds.
+    /// Lower bound on the optimum's flap count, whatever the future holds. The optimum of the whole game continues one
+    /// of the best paths so far, but which one is not known yet, so this takes the fewest flaps among them.
     pub(crate) fn flaps(&self) -> u32 {
         let reached = self.last.iter().zip(&self.best).filter(|(_, best)| **best < UNREACHABLE_COST);
         reached.map(|(last, _)| last.map_or(0, |at| self.links[at].flaps)).min().unwrap_or_default()

@@ -2,7 +2,7 @@
 
 use crate::DAY;
 use crate::oracle::Oracle;
-use crate::study::TimelineData;
+use crate::study::{Lane, TimelineData};
 use crate::summary::{Role, Row};
 use plotters::coord::{Shift, types::RangedCoordf64};
 use plotters::prelude::*;
@@ -12,8 +12,14 @@ use tidegate_domain::Millis;
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 type Drawn<T> = Result<T, DrawingAreaErrorKind<std::io::Error>>;
-/// Title, range, approximate number of ticks, and label formatter.
-type Axis<'a> = (&'a str, Range<f64>, usize, &'a dyn Fn(&f64) -> String);
+
+struct Axis<'a> {
+    title: &'a str,
+    range: Range<f64>,
+    /// Approximate number of labels.
+    labels: usize,
+    format: &'a dyn Fn(&f64) -> String,
+}
 
 const INK: RGBColor = RGBColor(0x33, 0x41, 0x55);
 const FAINT: RGBColor = RGBColor(0xe6, 0xea, 0xf0);
@@ -36,22 +42,30 @@ fn svg(size: (u32, u32), draw: impl FnOnce(&Area) -> Drawn<()>) -> String {
 fn chart<'a, 'b>(area: &'a Area<'b>, left: u32, x: Axis, y: Axis) -> Drawn<Chart<'a, 'b>> {
     let mut builder = ChartBuilder::on(area);
     builder.margin(10).margin_right(24).x_label_area_size(42).y_label_area_size(left);
-    let mut chart = builder.build_cartesian_2d(x.1, y.1)?;
+    let mut chart = builder.build_cartesian_2d(x.range, y.range)?;
     let mut mesh = chart.configure_mesh();
     mesh.max_light_lines(0).bold_line_style(FAINT).axis_style(FAINT).label_style(("sans-serif", 15, &INK));
-    mesh.x_desc(x.0).x_labels(x.2).x_label_formatter(x.3).y_desc(y.0).y_labels(y.2).y_label_formatter(y.3).draw()?;
+    mesh.x_desc(x.title).x_labels(x.labels).x_label_formatter(x.format);
+    mesh.y_desc(y.title).y_labels(y.labels).y_label_formatter(y.format);
+    mesh.draw()?;
     Ok(chart)
 }
 
 fn padded_range(values: impl Iterator<Item = f64>) -> Range<f64> {
-    let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
+    let mut low = f64::MAX;
+    let mut high = f64::MIN;
+    for value in values {
+        low = low.min(value);
+        high = high.max(value);
+    }
     let margin = ((high - low) * 0.08).max(0.01);
     low - margin..high + margin
 }
 
 /// The label at an integer position.
 fn nth(names: &[String], at: f64) -> String {
-    names.get(at.abs().round() as usize).filter(|_| (at - at.round()).abs() < 1e-6).cloned().unwrap_or_default()
+    let is_integer = (at - at.round()).abs() < 1e-6;
+    if is_integer { names.get(at.abs().round() as usize).cloned().unwrap_or_default() } else { String::new() }
 }
 
 /// Log10 of the percentage above the optimum, with a floor of 0.1%.
@@ -61,11 +75,18 @@ fn excess(ratio: f64) -> f64 {
 
 /// A logarithmic axis of cost above the optimum, with both ends rounded outwards to a power of ten.
 fn excess_axis(ratios: impl Iterator<Item = f64>) -> Axis<'static> {
-    let (low, high) =
-        ratios.map(excess).fold((0.0_f64, 1.0_f64), |(low, high), e| (low.min(e.floor()), high.max(e.ceil())));
-    ("above the optimum", low - 0.05..high + 0.05, (high - low) as usize + 1, &|power| {
-        format!("{} %", (10_f64.powf(*power + 1.0)).round() / 10.0)
-    })
+    let mut low = 0.0_f64;
+    let mut high = 1.0_f64;
+    for power in ratios.map(excess) {
+        low = low.min(power.floor());
+        high = high.max(power.ceil());
+    }
+    Axis {
+        title: "above the optimum",
+        range: low - 0.05..high + 0.05,
+        labels: (high - low) as usize + 1,
+        format: &|power| format!("{} %", (10_f64.powf(*power + 1.0)).round() / 10.0),
+    }
 }
 
 fn dot(row: &Row, colour: RGBColor, at: (f64, f64)) -> Circle<(f64, f64), i32> {
@@ -78,7 +99,13 @@ pub(crate) fn ranking(rows: &[Row]) -> String {
     let names: Vec<String> = rows.iter().map(|(row, _)| row.player.clone()).collect();
     svg(HALF, |area| {
         let x = excess_axis(rows.iter().flat_map(|(row, _)| [row.ratio.mean, row.ratio.worst]));
-        let mut chart = chart(area, 120, x, ("", -0.5..names.len() as f64 - 0.5, names.len(), &|at| nth(&names, *at)))?;
+        let y = Axis {
+            title: "",
+            range: -0.5..names.len() as f64 - 0.5,
+            labels: names.len(),
+            format: &|at| nth(&names, *at),
+        };
+        let mut chart = chart(area, 120, x, y)?;
         for (at, (row, colour)) in rows.iter().enumerate() {
             let point = |ratio| (excess(ratio), at as f64);
             chart.draw_series(LineSeries::new([row.ratio.mean, row.ratio.worst].map(point), colour))?;
@@ -96,8 +123,12 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
     let rows = coloured(rows);
     svg(HALF, |area| {
         let y = excess_axis(rows.iter().flat_map(|(row, _)| &row.by_migration).map(|(_, spread)| spread.mean));
-        let x: Axis =
-            ("fixed cost of a move", -0.2..names.len() as f64 - 0.8, names.len().min(10), &|at| nth(&names, *at));
+        let x = Axis {
+            title: "fixed cost of a move",
+            range: -0.2..names.len() as f64 - 0.8,
+            labels: names.len().min(10),
+            format: &|at| nth(&names, *at),
+        };
         let mut chart = chart(area, 80, x, y)?;
         for (row, colour) in rows.iter().rev() {
             let points = row.by_migration.iter().enumerate().map(|(at, (_, spread))| (at as f64, excess(spread.mean)));
@@ -114,9 +145,11 @@ pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> Strin
     rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Alternative && !row.disqualified));
     svg(HALF, |area| {
         let label = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
-        let x = padded_range(rows.iter().map(|r| r.0.total.billed()));
-        let y = padded_range(rows.iter().map(|r| figure(r.0)));
-        let mut chart = chart(area, 80, ("billed dollars", x, 6, &label), (title, y, 6, &label))?;
+        let billed = padded_range(rows.iter().map(|(row, _)| row.total.billed()));
+        let figures = padded_range(rows.iter().map(|(row, _)| figure(row)));
+        let x = Axis { title: "billed dollars", range: billed, labels: 6, format: &label };
+        let y = Axis { title, range: figures, labels: 6, format: &label };
+        let mut chart = chart(area, 80, x, y)?;
         for (row, colour) in rows.iter().rev() {
             let at = (row.total.billed(), figure(row));
             chart
@@ -127,12 +160,23 @@ pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> Strin
 }
 
 pub(crate) fn timeline(data: &TimelineData, product: RGBColor) -> String {
-    let names: Vec<String> = data.lanes.iter().map(|lane| lane.1.clone()).collect();
+    let names: Vec<String> = data.lanes.iter().map(|lane| lane.name.clone()).collect();
     let day = |time: Millis| time.0 as f64 / DAY.0 as f64;
     svg((1_160, 64 + 30 * names.len() as u32), |area| {
-        let x: Axis = ("day", 0.0..day(data.end), 16, &|day| format!("{}", (day * 1e3).round() / 1e3));
-        let mut chart = chart(area, 170, x, ("", 0.5 - names.len() as f64..0.5, names.len(), &|at| nth(&names, *at)))?;
-        for (lane, (region, _, gaps)) in data.lanes.iter().enumerate() {
+        let x = Axis {
+            title: "day",
+            range: 0.0..day(data.end),
+            labels: 16,
+            format: &|day| format!("{}", (day * 1e3).round() / 1e3),
+        };
+        let y = Axis {
+            title: "",
+            range: 0.5 - names.len() as f64..0.5,
+            labels: names.len(),
+            format: &|at| nth(&names, *at),
+        };
+        let mut chart = chart(area, 170, x, y)?;
+        for (lane, Lane { region, gaps, .. }) in data.lanes.iter().enumerate() {
             let bar = |[from, to]: [Millis; 2], low: f64, high: f64, colour: RGBColor| {
                 Rectangle::new([(day(from), low - lane as f64), (day(to), high - lane as f64)], colour.filled())
             };

@@ -36,7 +36,8 @@ pub(crate) fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Ser
     let mut recipes: Vec<Recipe> = Vec::new();
     for (name, zones) in names().zip(traces.spot_prices.values()) {
         let build = move || case(traces, options, format!("AWS {}", name.trim()).trim(), zones);
-        // An export can have hundreds of instance types, so cases are checked now and built again when they run.
+        // An export can have hundreds of instance types, too many to keep all their cases in memory. A recipe cannot
+        // fail, so each case is built once here to find its errors, and again when it runs.
         build()?;
         recipes.push(Box::new(move || build().expect("the same input gave a case before")));
     }
@@ -51,7 +52,7 @@ fn case(traces: &Traces, options: &Options, name: &str, zones: &ZonePrices) -> R
     let mut caveats = Vec::new();
     let sites: Vec<Site> = match &options.fleet {
         Some(fleet) => fleet_sites(fleet, zones, &mut caveats)?,
-        None => zones.iter().map(zone_site).collect(),
+        None => zones.iter().map(|(zone, changes)| zone_site(zone, changes)).collect(),
     };
     let period = period(&sites, name, &mut caveats);
     let economics = options.fleet.as_ref().and_then(|fleet| fleet.economics.as_ref());
@@ -73,9 +74,9 @@ fn case(traces: &Traces, options: &Options, name: &str, zones: &ZonePrices) -> R
     Ok(case)
 }
 
-fn zone_site<'a>((zone, changes): (&'a String, &'a BTreeMap<Wall, PicoDollars>)) -> Site<'a> {
+fn zone_site<'a>(zone: &'a str, changes: &'a BTreeMap<Wall, PicoDollars>) -> Site<'a> {
     let (region, country) = fleets::site("aws", zone);
-    Site { region, country, zones: vec![(zone.as_str(), changes)] }
+    Site { region, country, zones: vec![(zone, changes)] }
 }
 
 /// `us-east-1` for `us-east-1a`. A Local Zone such as `us-east-1-bos-1a` does not give its parent region.
@@ -152,8 +153,9 @@ fn grid<'a>(
     let own = US_GRIDS.iter().find(|(name, _)| *name == region).map_or(site.country.as_str(), |(_, zone)| zone);
     let in_country = || traces.grids.iter().find(|grid| fleets::country(&grid.zone) == site.country);
     let Some(grid) = traces.grids.iter().find(|grid| grid.zone == own).or_else(in_country) else {
-        caveats
-            .extend((!traces.grids.is_empty()).then(|| format!("No carbon file matches {region}: add one for {own}.")));
+        if !traces.grids.is_empty() {
+            caveats.push(format!("No carbon file matches {region}: add one for {own}."));
+        }
         return None;
     };
     if method == CarbonMethod::Marginal {
@@ -175,9 +177,8 @@ fn carbon(grid: &Grid, method: CarbonMethod, period: &RangeInclusive<Wall>) -> V
     let length = Millis::HOUR.0 as i64;
     let hour_of = |at: &Wall| (at.0 - grid.start.0).div_euclid(length);
     let value = |hour: i64| {
-        let (direct, lifecycle) = grid.hours[hour.rem_euclid(grid.hours.len() as i64) as usize];
-        let milligrams = if method == CarbonMethod::AverageDirect { direct } else { lifecycle };
-        (Wall(grid.start.0 + hour * length).max(*period.start()), FeedValue::Carbon(milligrams, method))
+        let intensity = grid.hours[hour.rem_euclid(grid.hours.len() as i64) as usize];
+        (Wall(grid.start.0 + hour * length).max(*period.start()), intensity.reading(method))
     };
     (hour_of(period.start())..=hour_of(period.end())).map(value).collect()
 }
@@ -192,7 +193,8 @@ fn availability(
     caveats: &mut Vec<String>,
 ) -> Vec<(Wall, FeedValue)> {
     let is_own = |name: &str| site.zones.iter().any(|(zone, _)| [*zone, region_of(zone)].contains(&name));
-    let Some(file) = traces.availability.iter().find(|file| file.sites.iter().any(|(name, _)| is_own(name))) else {
+    let Some(file) = traces.availability.iter().find(|file| file.sites.iter().any(|column| is_own(&column.name)))
+    else {
         return Vec::new();
     };
     caveats.push(format!(
@@ -200,7 +202,7 @@ fn availability(
         file.name
     ));
     let columns: Vec<&Vec<u32>> =
-        file.sites.iter().filter(|(name, _)| is_own(name)).map(|(_, counts)| counts).collect();
+        file.sites.iter().filter(|column| is_own(&column.name)).map(|column| &column.counts).collect();
     let mut changes = Vec::new();
     for row in 0..=(*period.end() - *period.start()).0 / file.tick.0 {
         let value = FeedValue::Available(columns.iter().any(|counts| counts[row as usize % counts.len()] >= need));

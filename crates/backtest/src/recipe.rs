@@ -2,7 +2,7 @@
 
 use crate::case::{Case, Origin};
 use crate::fleets::{self, MIGRATIONS, SPOT};
-use crate::traces::{Availability, Grid, Traces};
+use crate::traces::{Availability, Grid, SiteCounts, Traces};
 use crate::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +141,7 @@ pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) ->
 fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
     let mut regions = BTreeMap::<&str, Vec<usize>>::new();
     let mut types = BTreeMap::<&str, Vec<usize>>::new();
-    for (column, (name, _)) in file.sites.iter().enumerate() {
+    for (column, SiteCounts { name, .. }) in file.sites.iter().enumerate() {
         // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
         let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
         regions.entry(region).or_default().push(column);
@@ -182,7 +182,7 @@ impl<'a> TraceSlice<'a> {
 
     fn spot(&self, migrations: &[f64]) -> Case {
         let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
-        let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].0)).collect();
+        let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].name)).collect();
         let mut fleet = fleets::synthetic(&sites, self.home, migrations, self.file.tick);
         let carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 });
         fleet.economics.iter_mut().for_each(|e| e.carbon_price = carbon_price);
@@ -209,13 +209,27 @@ impl<'a> TraceSlice<'a> {
             fleet.economics.clone().unwrap_or_else(|| fleets::synthetic_economics(fleet, self.file.tick));
         economics.tick = self.file.tick;
         let column_named_after = |pool: &InstancePool| {
-            self.file.sites.iter().position(|s| s.0.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
+            self.file
+                .sites
+                .iter()
+                .position(|s| s.name.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
         };
         let pools = economics.pools.iter().zip(self.columns.iter().cycle());
         let columns = pools.map(|(pool, next)| column_named_after(pool).unwrap_or(*next)).collect();
         let zones: Vec<String> = fleet.regions.iter().map(|r| r.jurisdiction.to_string()).collect();
         let fleet = Fleet { economics: Some(economics), ..fleet.clone() };
         with_measured_rtts(Self { columns, ..self.clone() }.with_readings(fleet, &zones), self.traces)
+    }
+
+    /// The recorded grid of a zone or country, or else a generated one. Files hold average intensities, which must not be
+    /// used as marginal ones, so a fleet with the marginal method always gets a generated grid.
+    fn grid(&self, zone: &str, method: CarbonMethod) -> Grid {
+        let grids = &self.traces.grids;
+        let exact = grids.iter().find(|grid| grid.zone == zone);
+        match exact.or_else(|| grids.iter().find(|grid| fleets::country(&grid.zone).as_str() == zone)) {
+            Some(recorded) if method != CarbonMethod::Marginal => recorded.clone(),
+            _ => Grid::generated(zone),
+        }
     }
 
     /// Builds the case with readings for every pool. `zones` gives each region's grid or country.
@@ -225,25 +239,18 @@ impl<'a> TraceSlice<'a> {
         let mut generated = BTreeSet::new();
         let mut rng = seeded(self.seed);
         let economics = case.economics();
-        let grids = &self.traces.grids;
+
         for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
-            let zone = &zones[pool.region.at()];
-            let method = economics.carbon_method;
-            let exact = grids.iter().find(|g| g.zone == *zone);
-            let grid = exact.or_else(|| grids.iter().find(|g| fleets::country(&g.zone).as_str() == zone));
-            // Grid files hold average intensities, which must not be used as marginal ones.
-            let grid =
-                grid.filter(|_| method != CarbonMethod::Marginal).cloned().unwrap_or_else(|| Grid::generated(zone));
+            let grid = self.grid(&zones[pool.region.at()], economics.carbon_method);
             generated.insert(grid.recorded_hours == 0);
             let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
             let factor = if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
             let mut spot = dollars(pool.list_price) * SPOT * factor;
             let mut observed = [None; 3];
             for (tick, row) in self.rows.clone().enumerate() {
-                let (direct, lifecycle) = grid.hours[(case.time(row).0 / Millis::HOUR.0) as usize % grid.hours.len()];
-                let carbon =
-                    FeedValue::Carbon(if method == CarbonMethod::AverageDirect { direct } else { lifecycle }, method);
-                let available = FeedValue::Available(self.file.sites[*column].1[row] >= self.need);
+                let hour = (case.time(row).0 / Millis::HOUR.0) as usize;
+                let carbon = grid.hours[hour % grid.hours.len()].reading(economics.carbon_method);
+                let available = FeedValue::Available(self.file.sites[*column].counts[row] >= self.need);
                 let now = [FeedValue::Spot(from_dollars(spot)), available, carbon];
                 for (observed, signal) in observed.iter_mut().zip(now) {
                     if observed.replace(signal) != Some(signal) {
@@ -252,7 +259,7 @@ impl<'a> TraceSlice<'a> {
                 }
                 let drift_steps = |step: Millis| case.time(tick + 1).0 / step.0 - case.time(tick).0 / step.0;
                 for _ in 0..self.prices.drift.map_or(0, drift_steps) {
-                    // Nearly normal; half of the steps are below 0.24 %.
+                    // The sum of three uniform values is nearly normal. Half of the steps are below 0.24 %.
                     spot *= 1.0 + (0..3).map(|_| rng.random_range(-0.0034..0.0034)).sum::<f64>();
                 }
             }
@@ -274,7 +281,7 @@ impl<'a> TraceSlice<'a> {
     fn need_caveat(&self) -> Option<String> {
         let name = &self.file.name;
         let need = self.need;
-        match self.file.sites.iter().flat_map(|site| &site.1).max() {
+        match self.file.sites.iter().flat_map(|site| &site.counts).max() {
             Some(most) if *most < need => Some(format!(
                 "{name}: NO SPOT AT ANY TIME: it has at most {most} instances but {need} are needed, so all ratios look better than they are."
             )),
@@ -331,20 +338,25 @@ pub(crate) fn recorded(
         let hint = "replay a shorter period, or lengthen the fleet's tick";
         return Err(input_error(name, what, hint));
     }
-    let trace = name.to_owned();
-    let sites = format!("all ({})", economics.pools.len());
-    let source = "recorded";
-    let counts =
+
+    let is_carbon =
         |signal: &FeedValue| matches!(signal, FeedValue::Carbon(_, method) if *method == economics.carbon_method);
-    let read = |pool: &&InstancePool| {
-        observed.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(counts))
+    let has_carbon = |pool: &&InstancePool| {
+        observed.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(is_carbon))
     };
-    let carbon = match economics.pools.iter().filter(read).count() {
+    let carbon = match economics.pools.iter().filter(has_carbon).count() {
         0 => "not recorded",
         pools if pools < economics.pools.len() => "partly recorded",
-        _ => source,
+        _ => "recorded",
     };
-    let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
+    let origin = Origin {
+        trace: name.to_owned(),
+        sites: format!("all ({})", economics.pools.len()),
+        first_day: 0,
+        source: "recorded",
+        prices: "recorded".to_owned(),
+        carbon,
+    };
     let mut case = Case { origin, start, readings, ..Case::new(fleet, ticks as usize) };
     if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
         case.caveats.push("Demand is as configured: a history records demand from feeds, not from edges.".to_owned());

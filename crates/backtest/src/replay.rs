@@ -1,8 +1,8 @@
 //! Runs the controller in virtual time, with probers that always report healthy, a store that commits instantly, and
 //! feeds.
 //!
-//! The controller accepts only an [`AvailableReading`], which a reading becomes only once it is available, so it cannot look
-//! ahead.
+//! A case holds all of its readings in advance, and a controller that saw one early would look better than it is. The
+//! controller accepts only an [`AvailableReading`], which a reading becomes only once it is available.
 
 use crate::case::Case;
 use crate::{BacktestError, Policy};
@@ -30,13 +30,21 @@ pub struct Step {
     pub cause: Option<Reason>,
 }
 
+/// The record that marks the end of the journal. Its hash covers every decision so far, with all its input and output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JournalEnd {
+    /// Time since the start of the case.
+    pub at: Millis,
+    pub bytes: Vec<u8>,
+}
+
 /// The controller's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Replay {
     /// By split: the initial weights, then every published change.
     pub paths: BTreeMap<(ClassIx, GroupIx), Vec<Step>>,
-    /// The end of the journal after each write. Its hash covers every decision so far, with all its input and output.
-    pub journal: Vec<(Millis, Vec<u8>)>,
+    /// The end of the journal after each write.
+    pub journal: Vec<JournalEnd>,
     /// The policy's answers.
     pub mask: PolicyMask,
     /// Number of policy evaluations that were not cached.
@@ -53,9 +61,15 @@ impl Replay {
     /// Number of writes up to `time` that differ byte for byte from `other`'s, and the total.
     #[must_use]
     pub fn differs_until(&self, other: &Self, time: Millis) -> (usize, usize) {
-        let [a, b] = [self, other].map(|r| &r.journal[..r.journal.partition_point(|write| write.0 <= time)]);
-        let all = a.len().max(b.len());
-        ((0..all).filter(|at| a.get(*at) != b.get(*at)).count(), all)
+        let own = self.journal_until(time);
+        let others = other.journal_until(time);
+        let total = own.len().max(others.len());
+        let differing = (0..total).filter(|at| own.get(*at) != others.get(*at)).count();
+        (differing, total)
+    }
+
+    fn journal_until(&self, time: Millis) -> &[JournalEnd] {
+        &self.journal[..self.journal.partition_point(|write| write.at <= time)]
     }
 }
 
@@ -86,11 +100,12 @@ pub struct ReplayRunner<'a> {
     case: &'a Case,
     controller: Controller,
     reports: Vec<IncomingReport>,
-    /// How long before the case the server starts, so that its first plan does not impose a dwell time on the first
-    /// minutes.
+    /// Milliseconds by which the server starts before the case. Its first plan starts a dwell time, which would hold
+    /// back the controller while the baselines may move at once. The lead lets that time pass.
     lead: u64,
     /// Milliseconds since the server started.
     clock: u64,
+    /// The ramps in progress.
     ramps: BTreeSet<(ClassIx, GroupIx, MoveKind)>,
     done: Replay,
 }
@@ -163,8 +178,8 @@ impl<'a> ReplayRunner<'a> {
         while !effects.is_empty() {
             for effect in std::mem::take(&mut effects) {
                 if let Effect::Persist { number, end_revision, puts, .. } = effect {
-                    let end = puts.into_iter().find(|(key, _)| key == keys::END).unwrap_or_default().1;
-                    self.done.journal.push((wall - self.case.start, end));
+                    let (_, bytes) = puts.into_iter().find(|(key, _)| key == keys::END).unwrap_or_default();
+                    self.done.journal.push(JournalEnd { at: wall - self.case.start, bytes });
                     let answer = WriteResult::Done { revision: end_revision + 1 };
                     effects.extend(self.controller.handle(Input::Stored { number, answer }, now));
                 } else if let Effect::Publish { plan, .. } = effect {
@@ -201,12 +216,14 @@ impl<'a> ReplayRunner<'a> {
             if path.last().is_some_and(|last| last.weights == split.weights && last.shed == shed) {
                 continue;
             }
+            // Plans made before the case begins are not moves. The last of them is the starting position.
             if self.clock < self.lead {
                 path.clear();
             }
             let reported =
                 model.iter().flat_map(|m| &m.report.moves).find(|m| (m.class, m.group) == (split.class, split.group));
-            // A move without a recorded reason is held to the strictest rules.
+            // A move without a recorded reason counts as economic. That kind is held to the strictest rules, so a missing
+            // reason cannot hide a violation.
             let kind = reported.map_or(MoveKind::Economic, |m| m.kind);
             path.push(Step {
                 at: Millis(self.clock.saturating_sub(self.lead)),

@@ -130,20 +130,24 @@ impl PathScorer<'_> {
             step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
         }
         score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
-        self.count_moves_and_violations(&mut score, path);
+        self.count_violations(&mut score, path);
+        self.count_moves(&mut score, path);
         score
     }
 
+    /// Bills a stay in one region, in pieces that end where its rate changes or a day ends.
     fn stay(&self, score: &mut Score, weight: Weight, mut from: u64, until: u64) {
         let rates = &self.rates[weight.region.at()];
         let tick = self.subject.case.time(1).0;
         while from < until {
             let at = index(rates, (from / tick) as usize);
-            let to =
-                rates.get(at + 1).map_or(until, |next| next.0 as u64 * tick).min(until).min((from / DAY.0 + 1) * DAY.0);
+            let next_rate = rates.get(at + 1).map_or(until, |(first_tick, _)| *first_tick as u64 * tick);
+            let next_day = (from / DAY.0 + 1) * DAY.0;
+            let to = until.min(next_rate).min(next_day);
             let rate = &rates[at].1;
             let ticks = fraction(weight.share) * (to - from) as f64 / tick as f64;
-            // As a difference, so that rounding does not depend on where a stay is cut.
+            // Players cut the same stay at different times, and rounding each piece would give them different bills. The
+            // difference of two rounded totals since the start adds up to the same, wherever the cuts are.
             let upto = |time: u64| rate.cost.share(weight.share).mul_div(time, tick);
             score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
             score.carbon_kg += rate.kilograms * ticks;
@@ -151,7 +155,8 @@ impl PathScorer<'_> {
         }
     }
 
-    fn count_moves_and_violations(&self, score: &mut Score, path: &[Step]) {
+    /// Counts forbidden placements, moves in a freeze and the weight moved. Every step of a ramp counts.
+    fn count_violations(&self, score: &mut Score, path: &[Step]) {
         let case = self.subject.case;
         let fleet = &self.subject.case.fleet;
         let class = self.subject.class();
@@ -168,8 +173,14 @@ impl PathScorer<'_> {
             let frozen = fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&(case.start + step.at)));
             score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
         }
+    }
+
+    /// Counts moves, stays, flaps and moves within the dwell time. A whole ramp counts as one move.
+    fn count_moves(&self, score: &mut Score, path: &[Step]) {
+        let fleet = &self.subject.case.fleet;
         let Some((mut was, steps)) = path.split_first() else { return };
-        let mut moved = None;
+        let mut last_move_end = None;
+        // By region: when an economic move last took weight from it.
         let mut left = vec![None; fleet.regions.len()];
         for ramp in steps.chunk_by(|_, next| next.continues) {
             let first = &ramp[0];
@@ -177,7 +188,7 @@ impl PathScorer<'_> {
             if was.weights == last.weights {
                 continue;
             }
-            let stay_ms = moved.replace(last.at.0).map(|then| first.at.0 - then);
+            let stay_ms = last_move_end.replace(last.at.0).map(|then| first.at.0 - then);
             if let Some(stay_ms) = stay_ms {
                 score.stays[STAYS.partition_point(|end| end * 60_000 <= stay_ms)] += 1;
             }

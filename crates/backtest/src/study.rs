@@ -93,10 +93,19 @@ impl Cell {
 pub(crate) struct TimelineData {
     pub(crate) caption: String,
     pub(crate) end: Millis,
-    /// Regions that serve: index, name, and when they had no spot machines.
-    pub(crate) lanes: Vec<(usize, String, Vec<[Millis; 2]>)>,
+    /// One for each region that serves.
+    pub(crate) lanes: Vec<Lane>,
     /// The paths of the controller and of the optimum.
     pub(crate) paths: [Vec<Step>; 2],
+}
+
+/// One region in the timeline plot.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Lane {
+    pub(crate) region: usize,
+    pub(crate) name: String,
+    /// The start and end of each period without spot instances.
+    pub(crate) gaps: Vec<[Millis; 2]>,
 }
 
 /// Cases that are summed up together.
@@ -208,9 +217,9 @@ impl Study {
         for part in parts {
             all.policy_evaluations += part.policy_evaluations;
             all.refused_plans += part.refused_plans;
-            part.rejected_readings
-                .into_iter()
-                .for_each(|(why, count)| *all.rejected_readings.entry(why).or_default() += count);
+            for (why, count) in part.rejected_readings {
+                *all.rejected_readings.entry(why).or_default() += count;
+            }
             all.unserved.extend(part.unserved);
             all.caveats.extend(part.caveats);
             all.cells.extend(part.cells);
@@ -235,22 +244,28 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
         }
     }
     let market = Market::of(case, |r| r.at);
-    let known = case.readings.iter().any(|r| r.at != r.available_at).then(|| Market::of(case, |r| r.available_at));
+    // A reading may arrive after the time that it describes. Everyone is billed from that time, but a baseline could not
+    // have acted on it before its arrival, so baselines play on a second market.
+    let has_late_readings = case.readings.iter().any(|r| r.at != r.available_at);
+    let known = has_late_readings.then(|| Market::of(case, |r| r.available_at));
     let served = |subject: &MoveUnit| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
     let (subjects, unserved): (Vec<_>, Vec<_>) = MoveUnit::all(case, &market).into_iter().partition(served);
     let context = CaseContext { market: &market, known: known.as_ref(), own: &own, others: &others, against };
-    let caveats = fleets::unknown_country_notes(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
-    let failure =
-        own.policy_error.as_ref().map(|why| format!("the economics policy failed, which vetoed moves: {why}"));
-    let has_ceiling = case.economics().workloads.iter().any(|workload| workload.carbon_ceiling.is_some());
-    let ceiling = has_ceiling.then(|| "the optimum and the baselines ignore carbon ceilings".to_owned());
-    let caveats = caveats.chain(failure).chain(ceiling);
+    let mut caveats: BTreeSet<String> = case.caveats.iter().cloned().collect();
+    caveats.extend(fleets::unknown_country_notes(&case.fleet));
+    caveats.extend(known.as_ref().unwrap_or(&market).staleness(case));
+    if let Some(why) = &own.policy_error {
+        caveats.insert(format!("the economics policy failed, which vetoed moves: {why}"));
+    }
+    if case.economics().workloads.iter().any(|workload| workload.carbon_ceiling.is_some()) {
+        caveats.insert("the optimum and the baselines ignore carbon ceilings".to_owned());
+    }
     Ok(Study {
-        policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
+        policy_evaluations: own.evaluations + others.iter().map(|(_, other)| other.evaluations).sum::<usize>(),
         refused_plans: own.refused,
         rejected_readings: own.rejected_readings.clone(),
         unserved: unserved.iter().map(MoveUnit::name).collect(),
-        caveats: caveats.chain(case.caveats.iter().cloned()).collect(),
+        caveats,
         cells: subjects.par_iter().map(|subject| context.cell(subject)).collect(),
         timeline: subjects.get(subjects.len().saturating_sub(3)).map(|subject| context.timeline(subject)),
         ..Study::default()
@@ -281,7 +296,8 @@ impl CaseContext<'_> {
         scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), scorer.score(&subject.path(replay)))));
         for opponent in self.against {
             if let Against::Baseline(rule) = opponent {
-                let game = seen.as_ref().filter(|_| *rule != Baseline::StaticBest).unwrap_or(&game);
+                // Static-best chooses in hindsight, so it sees the actual prices.
+                let game = if *rule == Baseline::StaticBest { &game } else { seen.as_ref().unwrap_or(&game) };
                 scores.insert(rule.name().to_owned(), scorer.score(&layouts::path(game, &rule.route(game))));
             }
         }
@@ -302,25 +318,32 @@ impl CaseContext<'_> {
         }
     }
 
+    fn lane(&self, case: &Case, region: usize) -> Lane {
+        let mut gaps = Vec::new();
+        let mut gap_start = None;
+        for (tick, price) in &self.market.prices[region] {
+            if price.is_some_and(|price| !price.available) {
+                gap_start.get_or_insert(case.time(*tick));
+            } else if let Some(start) = gap_start.take() {
+                gaps.push([start, case.time(*tick)]);
+            }
+        }
+        if let Some(start) = gap_start {
+            gaps.push([start, case.time(case.ticks)]);
+        }
+        Lane { region, name: case.fleet.regions[region].name.to_string(), gaps }
+    }
+
     fn timeline(&self, subject: &MoveUnit) -> TimelineData {
         let case = subject.case;
         let path = subject.path(self.own);
         let game = layouts::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
-        let lane = |at: usize| {
-            let prices = &self.market.prices[at];
-            let mut turns: Vec<_> =
-                prices.iter().map(|(tick, price)| (*tick, price.is_some_and(|p| !p.available))).collect();
-            turns.dedup_by_key(|turn| turn.1);
-            turns.push((case.ticks, false));
-            let gaps =
-                turns.windows(2).filter(|pair| pair[0].1).map(|pair| [case.time(pair[0].0), case.time(pair[1].0)]);
-            (at, case.fleet.regions[at].name.to_string(), gaps.collect())
-        };
+        let serving = (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only);
         let migration = case.fleet.classes[subject.class().at()].migration_cost;
         TimelineData {
             caption: format!("{} on {}, at a fixed {migration} a move", subject.name(), case.origin.trace),
             end: case.time(case.ticks),
-            lanes: (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only).map(lane).collect(),
+            lanes: serving.map(|region| self.lane(case, region)).collect(),
             paths: [path, layouts::path(&game, &Oracle::Optimum.route(&game))],
         }
     }

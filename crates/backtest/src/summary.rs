@@ -1,14 +1,15 @@
 //! Summarises cells into one row per player: cost ratios, confidence intervals and Pareto dominance.
 
 use crate::score::Score;
-use crate::seeded;
 use crate::study::{Cell, PRODUCT};
+use crate::{dollars, seeded};
 use rand::RngExt;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 const RESAMPLES: usize = 500;
-/// Bootstrap block length in days. Availability periods and regret span midnight.
+/// Bootstrap block length in days. Availability periods and regret span midnight, so neighbouring days are not
+/// independent, and are drawn together.
 const BLOCK: usize = 3;
 
 /// The kind of player.
@@ -77,48 +78,67 @@ pub struct Row {
 }
 
 pub(crate) fn summarise(cells: &[Cell], players: Vec<(String, Role)>) -> Vec<Row> {
-    let mut migrations: Vec<f64> = cells.iter().map(|cell| cell.migration).collect();
-    migrations.sort_by(f64::total_cmp);
-    migrations.dedup();
     let draws = draws(cells);
-    let product = resampled(cells, &draws, PRODUCT);
-    let interval = |mut means: Vec<f64>| Some([quantile(&mut means, 25)?, quantile(&mut means, 975)?]);
-    let row = |(player, role): (String, Role)| {
-        let at =
-            |m: &f64| Some((*m, Spread::of(cells.iter().filter(|c| c.migration == *m).map(|c| c.ratio(&player)))?));
+    let product_means = resampled(cells, &draws, PRODUCT);
+    let mut rows = Vec::new();
+    for (player, role) in players {
+        let Some(ratio) = Spread::of(cells.iter().map(|cell| cell.ratio(&player))) else { continue };
         let total = cells.iter().map(|cell| &cell.scores[&player]).fold(Score::default(), Score::plus);
         let means = if total.unserved > 0 { Vec::new() } else { resampled(cells, &draws, &player) };
-        let above = |shares: bool| {
-            let cells = cells.iter().filter(|c| c.shares == shares);
-            cells.map(|c| c.scores[&player].flaps.saturating_sub(c.optimum().flaps)).sum()
-        };
-        Some(Row {
+        let above_product = means.iter().zip(&product_means).map(|(own, product)| own - product).collect();
+        rows.push(Row {
             role,
-            ratio: Spread::of(cells.iter().map(|cell| cell.ratio(&player)))?,
-            above_product: interval(means.iter().zip(&product).map(|(own, product)| own - product).collect()),
-            interval: interval(means),
-            by_migration: migrations.iter().filter_map(at).collect(),
-            flaps_above_optimum: above(false),
-            flaps_above_with_shares: above(true),
+            ratio,
+            above_product: confidence_interval(above_product),
+            interval: confidence_interval(means),
+            by_migration: by_migration(cells, &player),
+            flaps_above_optimum: excess_flaps(cells.iter().filter(|cell| !cell.shares), &player),
+            flaps_above_with_shares: excess_flaps(cells.iter().filter(|cell| cell.shares), &player),
             disqualified: role != Role::Hindsight && total.violations() > 0,
             pareto: false,
             total,
             player,
-        })
-    };
-    let mut rows: Vec<Row> = players.into_iter().filter_map(row).collect();
-    // Round to thousandths, so that float summation order cannot decide dominance.
-    let point = |row: &Row| {
-        let figures =
-            [row.total.billed(), row.total.carbon_kg, row.total.slo_minutes].map(|f| (f * 1e3).round() as i64);
-        (row.role != Role::Hindsight && !row.disqualified && row.total.unserved == 0).then_some(figures)
-    };
-    let points: Vec<[i64; 3]> = rows.iter().filter_map(point).collect();
+        });
+    }
+    let points: Vec<[i64; 3]> = rows.iter().filter_map(pareto_point).collect();
     for row in &mut rows {
-        row.pareto =
-            point(row).is_some_and(|own| !points.iter().any(|p| *p != own && p.iter().zip(own).all(|(a, b)| *a <= b)));
+        row.pareto = pareto_point(row).is_some_and(|own| !points.iter().any(|other| dominates(*other, own)));
     }
     rows
+}
+
+/// The range that holds the middle 95% of the resampled means.
+fn confidence_interval(mut means: Vec<f64>) -> Option<[f64; 2]> {
+    Some([quantile(&mut means, 25)?, quantile(&mut means, 975)?])
+}
+
+fn by_migration(cells: &[Cell], player: &str) -> Vec<(f64, Spread)> {
+    let mut migrations: Vec<f64> = cells.iter().map(|cell| cell.migration).collect();
+    migrations.sort_by(f64::total_cmp);
+    migrations.dedup();
+    let spread = |migration: f64| {
+        let ratios = cells.iter().filter(|cell| cell.migration == migration).map(|cell| cell.ratio(player));
+        Some((migration, Spread::of(ratios)?))
+    };
+    migrations.into_iter().filter_map(spread).collect()
+}
+
+fn excess_flaps<'a>(cells: impl Iterator<Item = &'a Cell>, player: &str) -> u32 {
+    cells.map(|cell| cell.scores[player].flaps.saturating_sub(cell.optimum().flaps)).sum()
+}
+
+/// Billed dollars, carbon and SLO minutes of a contestant that served every class and kept the rules. Equal totals can
+/// differ in their last bits by the order of summation, so they are rounded to thousandths before they are compared.
+fn pareto_point(row: &Row) -> Option<[i64; 3]> {
+    if row.role == Role::Hindsight || row.disqualified || row.total.unserved > 0 {
+        return None;
+    }
+    Some([row.total.billed(), row.total.carbon_kg, row.total.slo_minutes].map(|figure| (figure * 1e3).round() as i64))
+}
+
+/// Whether `a` is at least as good as `b` in every figure, and better in one.
+fn dominates(a: [i64; 3], b: [i64; 3]) -> bool {
+    a != b && a.into_iter().zip(b).all(|(a, b)| a <= b)
 }
 
 /// How often each day is drawn, by trace, resample and day: the circular block bootstrap of Politis and Romano (1992).
@@ -144,16 +164,25 @@ fn draws(cells: &[Cell]) -> BTreeMap<&str, Vec<Vec<f64>>> {
 
 /// The mean ratio in each resample.
 fn resampled(cells: &[Cell], draws: &BTreeMap<&str, Vec<Vec<f64>>>, player: &str) -> Vec<f64> {
-    let mut sums = vec![(0.0, 0.0); RESAMPLES];
+    let mut own = vec![0.0; RESAMPLES];
+    let mut best = vec![0.0; RESAMPLES];
     for cell in cells {
-        let scores = [&cell.scores[player], cell.optimum()];
-        for (sum, counts) in sums.iter_mut().zip(draws.get(cell.origin.trace.as_str()).into_iter().flatten()) {
-            let [own, best] = scores
-                .map(|s| s.daily.iter().zip(&counts[cell.origin.first_day..]).map(|(cost, n)| cost * n).sum::<f64>());
-            // A short run is weighted by how much of it was drawn.
-            let whole = crate::dollars(scores[1].cost).max(1e-12);
-            *sum = (sum.0 + own / whole, sum.1 + best / whole);
+        let Some(resamples) = draws.get(cell.origin.trace.as_str()) else { continue };
+        let score = &cell.scores[player];
+        let optimum = cell.optimum();
+        // A resample may draw few of a short run's days, or none, so the cell has no reliable ratio of its own. Dividing
+        // by the optimum's cost over all its days weights the cell by how much of it was drawn.
+        let whole = dollars(optimum.cost).max(1e-12);
+        for (i, counts) in resamples.iter().enumerate() {
+            let counts = &counts[cell.origin.first_day..];
+            own[i] += drawn_cost(score, counts) / whole;
+            best[i] += drawn_cost(optimum, counts) / whole;
         }
     }
-    sums.into_iter().filter(|sum| sum.1 > 0.0).map(|(own, best)| own / best).collect()
+    own.into_iter().zip(best).filter(|(_, best)| *best > 0.0).map(|(own, best)| own / best).collect()
+}
+
+/// The cost of each day, times how often that day was drawn.
+fn drawn_cost(score: &Score, counts: &[f64]) -> f64 {
+    score.daily.iter().zip(counts).map(|(cost, count)| cost * count).sum()
 }

@@ -72,8 +72,9 @@ impl Study {
         let unserved = |class| format!("NOT SERVED: the policy permits no region for {class}.");
         notes.extend(self.unserved.iter().map(unserved));
         notes.extend(self.rejected_readings.iter().map(|(why, count)| format!("Rejected readings ({why}): {count}.")));
-        notes
-            .extend((self.refused_plans > 0).then(|| format!("Plans rejected by the linter: {}.", self.refused_plans)));
+        if self.refused_plans > 0 {
+            notes.push(format!("Plans rejected by the linter: {}.", self.refused_plans));
+        }
         notes
     }
 
@@ -152,9 +153,11 @@ fn ratios(row: &Row) -> Vec<String> {
     };
     let none = if row.total.unserved > 0 { "-" } else { "too few days" };
     let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
-    let above =
-        row.above_product.filter(|_| row.role != Role::Product).map(|[low, high]| format!("{low:+.3} to {high:+.3}"));
-    row.ratio.columns().into_iter().chain([interval, above.unwrap_or_default(), result.to_owned()]).collect()
+    let above = match row.above_product {
+        Some([low, high]) if row.role != Role::Product => format!("{low:+.3} to {high:+.3}"),
+        _ => String::new(),
+    };
+    row.ratio.columns().into_iter().chain([interval, above, result.to_owned()]).collect()
 }
 
 impl fmt::Display for Report {

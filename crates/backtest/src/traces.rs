@@ -9,8 +9,8 @@ mod spot_prices;
 mod table;
 pub mod values;
 
-pub use availability::Availability;
-pub use carbon::Grid;
+pub use availability::{Availability, SiteCounts};
+pub use carbon::{Grid, Intensity};
 pub use spot_prices::{PriceFilter, SpotPrices, ZonePrices};
 
 use crate::{BacktestError, input_error, listed, median};
@@ -26,6 +26,14 @@ const DEPTH: usize = 3;
 const FORMATS_HINT: &str = "use an AWS spot price history as JSON, text or CSV, an Electricity Maps export, or a \
     header with `elapsed_s`, `datetime_utc`, `origin` or `at_ms` (docs/reference/traces.md)";
 
+/// The round-trip time between two zones, such as `DE` and `US-CAL-CISO`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoundTrip {
+    pub from: String,
+    pub to: String,
+    pub time: Millis,
+}
+
 /// All traces in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traces {
@@ -33,8 +41,7 @@ pub struct Traces {
     pub availability: Vec<Availability>,
     /// By zone, one of each.
     pub grids: Vec<Grid>,
-    /// From, to, round trip.
-    pub rtts: Vec<(String, String, Millis)>,
+    pub rtts: Vec<RoundTrip>,
     /// A server's history, by `available_at`.
     pub readings: Vec<FeedReading>,
     /// AWS spot price history.
@@ -93,9 +100,10 @@ impl Traces {
 
     /// Between two zones, or else the first zones of their countries.
     pub(crate) fn rtt(&self, from: &str, to: &str) -> Option<Millis> {
-        let exact = self.rtts.iter().find(|(a, b, _)| a == from && b == to);
-        let alike = |a: &str, b: &str| a.split('-').next() == b.split('-').next();
-        exact.or_else(|| self.rtts.iter().find(|(a, b, _)| alike(a, from) && alike(b, to))).map(|found| found.2)
+        let same_country = |a: &str, b: &str| a.split('-').next() == b.split('-').next();
+        let exact = self.rtts.iter().find(|rtt| rtt.from == from && rtt.to == to);
+        let by_country = || self.rtts.iter().find(|rtt| same_country(&rtt.from, from) && same_country(&rtt.to, to));
+        exact.or_else(by_country).map(|rtt| rtt.time)
     }
 
     fn add_availability(&mut self, table: &Table) -> Result<(), BacktestError> {
@@ -114,8 +122,12 @@ impl Traces {
         let columns = table.matrix_columns(origin, &mut self.notes)?;
         for (row, to) in table.rows.iter().flat_map(|row| columns.iter().map(move |to| (row, *to))) {
             if !row.text(to).is_empty() {
-                let rtt = Millis(table.number(row, to)?.round() as u64);
-                self.rtts.push((row.text(origin).to_uppercase(), table.header[to].to_uppercase(), rtt));
+                let time = Millis(table.number(row, to)?.round() as u64);
+                self.rtts.push(RoundTrip {
+                    from: row.text(origin).to_uppercase(),
+                    to: table.header[to].to_uppercase(),
+                    time,
+                });
             }
         }
         Ok(())
@@ -131,7 +143,7 @@ struct FolderReader<'a> {
 
 impl FolderReader<'_> {
     fn skip(&mut self, path: &Path, why: &'static str) -> Result<(), BacktestError> {
-        let relative = path.strip_prefix(self.root).ok().filter(|_| path != self.root).unwrap_or(path);
+        let relative = if path == self.root { path } else { path.strip_prefix(self.root).unwrap_or(path) };
         self.skipped.entry(why).or_default().push(relative.display().to_string());
         Ok(())
     }

@@ -14,15 +14,23 @@ pub struct Availability {
     pub generated: bool,
     /// Time between two rows.
     pub tick: Millis,
-    /// Site names and their counts by tick. At least two sites, all of equal length.
-    pub sites: Vec<(String, Vec<u32>)>,
+    /// At least two sites, all with the same number of counts.
+    pub sites: Vec<SiteCounts>,
+}
+
+/// One column of an availability trace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SiteCounts {
+    pub name: String,
+    /// Available instances, by tick.
+    pub counts: Vec<u32>,
 }
 
 impl Availability {
     /// Number of rows.
     #[must_use]
     pub fn ticks(&self) -> usize {
-        self.sites[0].1.len()
+        self.sites[0].counts.len()
     }
     /// Number of rows covering `days` days.
     #[must_use]
@@ -32,7 +40,9 @@ impl Availability {
     /// A copy with only these rows.
     #[must_use]
     pub fn part(&self, rows: &Range<usize>) -> Self {
-        let sites = self.sites.iter().map(|(name, counts)| (name.clone(), counts[rows.clone()].to_vec())).collect();
+        let part =
+            |site: &SiteCounts| SiteCounts { name: site.name.clone(), counts: site.counts[rows.clone()].to_vec() };
+        let sites = self.sites.iter().map(part).collect();
         Self { name: self.name.clone(), sites, ..*self }
     }
 }
@@ -53,12 +63,12 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Option<Avai
     let mut rows: Vec<(u64, &Row)> = rows.collect::<Result<_, BacktestError>>()?;
     rows.sort_by_key(|(time, _)| *time);
     let tick = tick(table, &rows, elapsed, notes)?;
-    let mut sites = Vec::<(String, Vec<u32>)>::new();
+    let mut sites = Vec::<SiteCounts>::new();
     let mut blank = 0;
     for column in &columns {
         let name = table.header[*column].to_lowercase();
         let mut counts = Vec::new();
-        if sites.iter().any(|(other, _)| *other == name) {
+        if sites.iter().any(|other| other.name == name) {
             return Err(table.error(format!("two columns are named `{name}`"), "rename or delete one of them"));
         }
         for (_, row) in &rows {
@@ -69,11 +79,11 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Option<Avai
                 counts.push(table.number(row, *column)? as u32);
             }
         }
-        sites.push((name, counts));
+        sites.push(SiteCounts { name, counts });
     }
     notes.extend(table.counted("blank cells filled with the previous count", blank));
     if columns[0] < elapsed {
-        let order = format!("services start at {}, and synthetic prices rise from left to right", sites[0].0);
+        let order = format!("services start at {}, and synthetic prices rise from left to right", sites[0].name);
         notes.push(table.note(&format!("the order of the sites matters: {order}")));
     }
     Ok(Some(Availability { name: table.stem(), generated: false, tick, sites }))

@@ -3,7 +3,7 @@
 use super::table::{Row, Table, key};
 use crate::BacktestError;
 use std::collections::BTreeMap;
-use tidegate_domain::{Millis, Wall};
+use tidegate_domain::{CarbonMethod, FeedValue, Millis, Wall};
 use time::OffsetDateTime;
 
 /// Thirty years. A longer span comes from a mistyped date.
@@ -18,8 +18,22 @@ pub struct Grid {
     pub start: Wall,
     /// Number of hours that have their own value in a file; 0 if the grid is synthetic.
     pub recorded_hours: usize,
-    /// Milligrams of CO₂e per kWh by hour, direct and over the life cycle; never empty.
-    pub hours: Vec<(u64, u64)>,
+    /// By hour; never empty.
+    pub hours: Vec<Intensity>,
+}
+
+/// Milligrams of CO₂e per kWh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Intensity {
+    pub direct: u64,
+    pub lifecycle: u64,
+}
+
+impl Intensity {
+    /// The reading that a feed would give for `method`.
+    pub(crate) fn reading(self, method: CarbonMethod) -> FeedValue {
+        FeedValue::Carbon(if method == CarbonMethod::AverageDirect { self.direct } else { self.lifecycle }, method)
+    }
 }
 
 impl Grid {
@@ -88,7 +102,7 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Vec<Grid>, 
     if zones.is_empty() {
         return Err(table.cell_error(&table.rows[0], values[1], "both values in at least one row"));
     }
-    zones.into_iter().map(|(zone, rows)| grid(table, zone, rows, (time, values), notes)).collect()
+    zones.into_iter().map(|(zone, rows)| grid(table, zone, rows, time, values, notes)).collect()
 }
 
 /// The zone at the start of a name such as `US-CAL-CISO-2021-hourly` or `DE_2025_hourly (1)`.
@@ -103,14 +117,16 @@ fn grid(
     table: &Table,
     zone: String,
     mut rows: Vec<(Wall, &Row)>,
-    (time, [direct, lifecycle]): (usize, [usize; 2]),
+    time: usize,
+    [direct, lifecycle]: [usize; 2],
     notes: &mut Vec<String>,
 ) -> Result<Grid, BacktestError> {
     rows.sort_by_key(|(at, _)| *at);
     let mut grid = Grid { zone, start: rows[0].0, recorded_hours: 0, hours: Vec::new() };
     let mut previous = None;
     for (at, row) in &rows {
-        let value = (table.thousandths(row, direct)?, table.thousandths(row, lifecycle)?);
+        let value =
+            Intensity { direct: table.thousandths(row, direct)?, lifecycle: table.thousandths(row, lifecycle)? };
         if previous.replace((*at, value)).is_some_and(|(then, other)| then == *at && other != value) {
             return Err(table.cell_error(row, time, "one value for each time, but another row has a different one"));
         }

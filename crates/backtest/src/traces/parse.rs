@@ -28,6 +28,9 @@ pub(super) enum Format {
 
 impl Format {
     pub(super) fn of(header: &[String]) -> Option<Self> {
+        if header.len() < 2 {
+            return None;
+        }
         let keys: Vec<String> = header.iter().map(|name| key(name)).collect();
         let has = |name: &str| keys.iter().any(|key| key == name);
         let by_column = [
@@ -40,7 +43,7 @@ impl Format {
         ];
         let format = by_column.into_iter().find(|(name, _)| has(name)).map(|(_, format)| format);
         let is_carbon = has("datetime") && keys.iter().any(|key| carbon::scope(key).is_some());
-        format.or(is_carbon.then_some(Self::Carbon)).filter(|_| keys.len() > 1)
+        format.or(is_carbon.then_some(Self::Carbon))
     }
 }
 
@@ -84,17 +87,31 @@ fn header(line: &str, delimiter: u8) -> Option<Vec<String>> {
     if Format::of(&names).is_some() { Some(names) } else { spot_prices::infer_header(&row) }
 }
 
+/// The line at which the table of a delimited file starts.
+struct TableStart {
+    /// Lines before it.
+    skipped: usize,
+    header: Vec<String>,
+    delimiter: u8,
+}
+
+/// Finds the first line that gives a header. If several delimiters do, the one that gives the most columns wins.
+fn find_start(text: &str) -> Option<TableStart> {
+    let lines = text.split_inclusive('\n').take(PREAMBLE_MAX).enumerate();
+    lines.filter(|(_, line)| !line.starts_with('#')).find_map(|(skipped, line)| {
+        let start = |delimiter| Some(TableStart { skipped, header: header(line, delimiter)?, delimiter });
+        DELIMITERS.into_iter().filter_map(start).max_by_key(|start| start.header.len())
+    })
+}
+
 fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, BacktestError> {
-    let found = text.split_inclusive('\n').take(PREAMBLE_MAX).enumerate().find_map(|(skipped, line)| {
-        let headers = DELIMITERS.into_iter().filter_map(|delimiter| Some((header(line, delimiter)?, delimiter)));
-        Some((skipped, headers.max_by_key(|(names, _)| names.len()).filter(|_| !line.starts_with('#'))?))
-    });
-    let Some((skipped, (header, delimiter))) = found else { return Ok(None) };
+    let Some(TableStart { skipped, header, delimiter }) = find_start(text) else { return Ok(None) };
     let body = text.splitn(skipped + 1, '\n').last().unwrap_or_default();
     let mut table = Table::new(path, header, Some(delimiter));
     for cells in reader(body, delimiter).records() {
         let cells = cells.map_err(|e| table.error(e, "save it as CSV"))?;
-        // A record's position is before the blank lines that precede it.
+        // The CSV reader places a record before the blank lines that precede it. They are added, or an error would name
+        // the wrong line.
         let line = cells.position().map_or(0, |at| {
             at.line() + body.bytes().skip(at.byte() as usize).take_while(|byte| *byte == b'\n').count() as u64
         });
@@ -112,9 +129,12 @@ fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, Backte
         if (table.header.len()..row.cells.len()).any(|column| !row.text(column).is_empty()) {
             return Err(table.width_error(&row));
         }
-        table.rows.extend((!table.has_next_page).then_some(row));
+        if !table.has_next_page {
+            table.rows.push(row);
+        }
     }
-    // Without a header, a line before the first row may be a damaged row.
+    // If the starting line is itself a row, the file has no header. A line before it may then be a damaged row and not a
+    // title, so such lines are counted for a note.
     if table.rows.first().is_some_and(|row| row.number == skipped as u64 + 1) {
         table.unread_lines = text.lines().take(skipped).filter(|line| !line.trim().is_empty()).count();
     }

@@ -42,7 +42,6 @@ pub(super) struct Table<'a> {
 
 impl<'a> Table<'a> {
     pub(super) fn new(path: &'a Path, header: Vec<String>, delimiter: Option<u8>) -> Self {
-        let (decimal_mark, day_first) = Default::default();
         Self {
             path,
             header,
@@ -50,8 +49,8 @@ impl<'a> Table<'a> {
             delimiter,
             has_next_page: false,
             unread_lines: 0,
-            decimal_mark,
-            day_first,
+            decimal_mark: OnceCell::new(),
+            day_first: OnceCell::new(),
         }
     }
 
@@ -99,7 +98,10 @@ impl<'a> Table<'a> {
             }
         }
         let width = columns.last().map_or(label, |last| label.max(*last)) + 1;
-        self.rows.iter().find(|row| row.cells.len() < width).map_or(Ok(columns), |row| Err(self.width_error(row)))
+        match self.rows.iter().find(|row| row.cells.len() < width) {
+            Some(short) => Err(self.width_error(short)),
+            None => Ok(columns),
+        }
     }
 
     pub(super) fn error(&self, what: impl std::fmt::Display, hint: &str) -> BacktestError {
@@ -134,7 +136,8 @@ impl<'a> Table<'a> {
     /// A number from 0 to below `limit`.
     pub(super) fn number_below(&self, row: &Row, column: usize, limit: f64) -> Result<f64, BacktestError> {
         let text = row.text(column);
-        // Semicolons are the delimiter of locales in which a point may group thousands.
+        // If no number in the file shows its decimal mark, a point is taken to be one. That is unsafe in a file with
+        // semicolons, which are the delimiter of locales in which a point may group thousands.
         let assumed = (text.contains('.') && self.delimiter != Some(b';')).then_some('.');
         match values::number(text, || self.decimal_mark().or(assumed)) {
             Ok(number) if (0.0..limit).contains(&number) => Ok(number),

@@ -1,7 +1,7 @@
 //! Files as providers export them and spreadsheets save them give the clean file's result, or an error with the cause.
 
 use crate::files::{folder, read, report_text};
-use crate::shipped;
+use crate::{intensity, shipped};
 use tidegate_backtest::recipe::series;
 use tidegate_backtest::traces::PriceFilter;
 use tidegate_backtest::{Against, Options, Traces, backtest, dollars, fleets};
@@ -96,7 +96,10 @@ fn every_format_is_read_however_it_was_saved() {
 #[test]
 fn electricity_maps_exports_give_the_clean_grid() {
     let clean = read(&[("spot.csv", SPOT), ("DE-2025-hourly.csv", CARBON)]).grids;
-    assert_eq!((clean[0].zone.as_str(), &clean[0].hours[..]), ("DE", &[(100_500, 200_250), (300_500, 400_250)][..]));
+    assert_eq!(
+        (clean[0].zone.as_str(), &clean[0].hours[..]),
+        ("DE", &[intensity(100_500, 200_250), intensity(300_500, 400_250)][..])
+    );
     let portal = "Datetime (UTC),Country,Zone name,Zone id,Carbon intensity gCO₂eq/kWh (direct),\
         Carbon intensity gCO₂eq/kWh (Life cycle),Renewable energy percentage (RE%),Data source,Data estimation method\n\
         2025-03-14 01:00:00,Germany,Germany,DE,300.5,400.25,50,\"a, b\",\n\
@@ -113,7 +116,7 @@ fn electricity_maps_exports_give_the_clean_grid() {
     let api = r#"{"zone":"FR","history":[{"carbonIntensity":21,"datetime":"2025-03-14T00:00:00.000Z"}]}"#;
     let two_zones = portal.replacen(",DE,", ",NL,", 1);
     let grids = read(&[("spot.csv", SPOT), ("api.json", api), ("two.csv", &two_zones)]).grids;
-    let found: Vec<_> = grids.iter().map(|grid| (grid.zone.as_str(), grid.hours[0].1)).collect();
+    let found: Vec<_> = grids.iter().map(|grid| (grid.zone.as_str(), grid.hours[0].lifecycle)).collect();
     assert_eq!(found, [("DE", 200_250), ("FR", 21_000), ("NL", 400_250)]);
 }
 

@@ -1,7 +1,7 @@
 //! Reading trace files, and their error messages.
 
-use crate::{TICK, designed, shipped};
-use tidegate_backtest::traces::Availability;
+use crate::{TICK, designed, intensity, shipped};
+use tidegate_backtest::traces::{Availability, RoundTrip, SiteCounts};
 use tidegate_backtest::{Against, Options, Policy, Traces, backtest, from_dollars};
 use tidegate_domain::Millis;
 
@@ -36,10 +36,10 @@ fn files_are_read_as_spreadsheets_write_them() {
         ),
         ("rtt.csv", "origin,DE,NL\nDE,,8.4\n"),
     ]);
-    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(300_000), &vec![0, 3]));
+    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].counts), (Millis(300_000), &vec![0, 3]));
     assert_eq!(traces.grids[0].zone, "US-CAL");
-    assert_eq!(traces.grids[0].hours, [(1_500, 2_000), (1_500, 2_000), (3_000, 4_000)]);
-    assert_eq!(traces.rtts, [("DE".to_owned(), "NL".to_owned(), Millis(8))]);
+    assert_eq!(traces.grids[0].hours, [intensity(1_500, 2_000), intensity(1_500, 2_000), intensity(3_000, 4_000)]);
+    assert_eq!(traces.rtts, [RoundTrip { from: "DE".to_owned(), to: "NL".to_owned(), time: Millis(8) }]);
     for (need, cost) in [(3, 0.3315), (4, 0.51)] {
         let report =
             backtest(&traces, &Options { need, ..Options::default() }, &shipped(), &Against::baselines()).unwrap();
@@ -120,8 +120,11 @@ fn small_flaws_are_repaired_and_noted() {
         ("DE.csv", &format!("{CARBON}2021-01-01 00:00:00,,3\n")),
         ("NL.csv", "datetime_utc,direct_g_per_kwh\n2021-01-01 00:00:00,3\n"),
     ]);
-    assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
-    assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
+    assert_eq!(
+        (traces.availability[0].tick, &traces.availability[0].sites[0].counts),
+        (Millis(600_000), &vec![0, 2, 2, 0])
+    );
+    assert!(traces.grids.iter().all(|grid| grid.hours == [intensity(3_000, 3_000)]));
     let text = report_text(&traces);
     for note in ["one: skipped", "as regular: 2.", "previous count: 2.", "DE: `lifecycle", "NL: `direct"] {
         assert!(text.contains(note), "{note}: {text}");
@@ -169,11 +172,11 @@ fn carbon_is_called_recorded_only_where_it_was() {
 #[test]
 fn reference_rows_apply_only_to_their_own_files() {
     let mut files = designed::FILES.map(|(sites, rows, sum)| {
-        let mut sites = vec![(String::new(), vec![0; rows]); sites];
-        sites[0].1[0] = u32::try_from(sum).unwrap();
+        let mut sites = vec![SiteCounts { name: String::new(), counts: vec![0; rows] }; sites];
+        sites[0].counts[0] = u32::try_from(sum).unwrap();
         Availability { name: String::new(), generated: false, tick: TICK, sites }
     });
     assert!(designed::matches(&files) && !designed::matches(&files[..1]));
-    files[1].sites[1].1[0] = 1;
+    files[1].sites[1].counts[0] = 1;
     assert!(!designed::matches(&files));
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tidegate_backtest::case::Case;
 use tidegate_backtest::recipe::{Recipe, series};
 use tidegate_backtest::study::Study;
-use tidegate_backtest::traces::Availability;
+use tidegate_backtest::traces::{Availability, Intensity};
 use tidegate_backtest::{Against, Options, Policy, Traces};
 use tidegate_domain::{Fleet, Millis};
 
@@ -26,6 +26,10 @@ fn traces(seed: u64, days: u64) -> Traces {
 /// California.
 fn cases(seed: u64) -> [Case; 2] {
     [0, 1].map(|which| series(&traces(seed, 3), &Options::default()).unwrap()[which].recipes[0]())
+}
+
+fn intensity(direct: u64, lifecycle: u64) -> Intensity {
+    Intensity { direct, lifecycle }
 }
 
 fn shipped() -> Policy {

@@ -88,7 +88,7 @@ fn shuffling_later_readings_leaves_earlier_decisions_identical() {
     for case in cases(1) {
         let straight = replay(&case, &shipped()).unwrap();
         // Cut exactly at a decision, so the very next reading differs.
-        for time in [3, 2].map(|part| straight.journal[straight.journal.len() / part].0) {
+        for time in [3, 2].map(|part| straight.journal[straight.journal.len() / part].at) {
             let shuffled = replay(&case.shuffled_after(time, 1), &shipped()).unwrap();
             let (differing, total) = straight.differs_until(&shuffled, time);
             assert!(differing == 0 && total > 3, "{differing} of {total}");
