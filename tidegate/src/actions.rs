@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::{
-    AutomationRequest, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
+    AutomationRequest, ClassShare, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
     ProviderApiRequest, RampRequest, RestoreRequest,
 };
 use tokio::time::Instant;
@@ -56,11 +56,14 @@ struct DrainWaitOutput {
 }
 
 pub(crate) async fn restore(client: &Client, out: Output, args: &Restore) -> Result<u8, Failure> {
-    let location = args.location.clone();
-    let service = args.service.clone();
-    let reason = args.reason.clone();
-    let request =
-        RestoreRequest { location, service, owner: args.owner.clone(), all: args.all, reason, dry_run: args.dry_run };
+    let request = RestoreRequest {
+        location: args.location.clone(),
+        service: args.service.clone(),
+        owner: args.owner.clone(),
+        all: args.all,
+        reason: args.reason.clone(),
+        dry_run: args.dry_run,
+    };
     let answer: DrainAnswer = client.post("/v1/restores", &request).await?;
     show(out, &answer, print_answer)?;
     // A restore always changes something: it allows traffic to return, whether or not a drain is active.
@@ -84,6 +87,14 @@ fn print_answer(answer: &DrainAnswer) {
 /// Interval between polls of a drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The state for which `wait` last printed a line.
+#[derive(PartialEq)]
+enum Printed {
+    Nothing,
+    ServerUnreachable,
+    Progress { phase: String, left: Vec<ClassShare>, edges_behind: usize, in_progress: Option<u64> },
+}
+
 /// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
 /// because the drain is persisted. `last` receives the last state seen.
 async fn wait(
@@ -94,7 +105,7 @@ async fn wait(
     last: &mut Option<DrainState>,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + Duration::from_millis(args.timeout);
-    let mut printed_state = None;
+    let mut printed_state = Printed::Nothing;
     let mut printed_at = Instant::now();
     let mut done_before = false;
     loop {
@@ -103,8 +114,12 @@ async fn wait(
                 let line = drain_line(&drain);
                 status.set_message(&drain_status(&drain));
                 // Print when something other than the countdown changed, or every ten seconds.
-                let progress =
-                    Some((drain.phase.clone(), drain.left.clone(), drain.edges_behind.len(), drain.in_progress));
+                let progress = Printed::Progress {
+                    phase: drain.phase.clone(),
+                    left: drain.left.clone(),
+                    edges_behind: drain.edges_behind.len(),
+                    in_progress: drain.in_progress,
+                };
                 if printed_state != progress || printed_at.elapsed() >= Duration::from_secs(10) {
                     status.above(|| eprintln!("{line}"));
                     printed_at = Instant::now();
@@ -124,11 +139,10 @@ async fn wait(
                 return Err(Failure::new(what, "`tidegate events --last 20` shows who ended it"));
             }
             Err(failure) if failure.after == RetryAdvice::Retry => {
-                let unreachable = Some((String::new(), Vec::new(), 0, None));
-                if printed_state != unreachable {
+                if printed_state != Printed::ServerUnreachable {
                     status.set_message(&format!("drain #{id}: waiting for a server"));
                     status.above(|| eprintln!("{}; retrying", failure.message));
-                    printed_state = unreachable;
+                    printed_state = Printed::ServerUnreachable;
                 }
                 done_before = false;
                 failure.message
@@ -245,9 +259,8 @@ pub(crate) async fn provider_api(client: &Client, out: Output, args: &ProviderAp
         (false, true) => "well",
         (false, false) => "forget",
     };
-    let for_ms = Some(args.for_ms);
-    let reason = args.reason.clone();
-    let request = ProviderApiRequest { state: value.to_owned(), for_ms, reason };
+    let request =
+        ProviderApiRequest { state: value.to_owned(), for_ms: Some(args.for_ms), reason: args.reason.clone() };
     show(out, &client.post(&format!("/v1/providers/{}/api", args.provider), &request).await?, print_done)
 }
 

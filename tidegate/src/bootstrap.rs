@@ -30,13 +30,15 @@ fn identity(servers: &[String], group: &str, global: &Global) -> Result<Option<A
         return Ok(None);
     }
     let identity = Identity::open(&global.tls, ComponentRole::Edge, Some(group))?;
-    match servers.iter().find(|s| !is_local_address(s)).filter(|_| identity.is_none()) {
-        None => Ok(identity),
-        Some(remote) => Err(Failure::usage(
+    if identity.is_none()
+        && let Some(remote) = servers.iter().find(|server| !is_local_address(server))
+    {
+        return Err(Failure::usage(
             format!("--xds {remote}: the subscriber would use plaintext to another host"),
             "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
-        )),
+        ));
     }
+    Ok(identity)
 }
 
 fn absolute(file: &Path) -> Result<String, Failure> {
@@ -45,20 +47,24 @@ fn absolute(file: &Path) -> Result<String, Failure> {
     Ok(file.display().to_string())
 }
 
+/// The TLS files of one connection, or `None` without a CA. The key is in the certificate's file unless it has its own.
+fn grpc_files(ca: Option<&Path>, certificate: Option<&Path>, key: Option<&Path>) -> Result<Option<GrpcFiles>, Failure> {
+    let Some(ca) = ca else { return Ok(None) };
+    let key_pair = match certificate {
+        Some(certificate) => Some((absolute(certificate)?, absolute(key.unwrap_or(certificate))?)),
+        None => None,
+    };
+    Ok(Some(GrpcFiles { ca: absolute(ca)?, key_pair }))
+}
+
 pub(crate) fn grpc(args: &BootstrapGrpc, global: &Global) -> Result<u8, Failure> {
     args.xds.iter().try_for_each(|server| host_port("--xds", server).map(drop))?;
-    let files = |ca: &Option<PathBuf>, certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
-        let Some(ca) = ca else { return Ok::<_, Failure>(None) };
-        let key_pair = match certificate {
-            Some(certificate) => Some((absolute(certificate)?, absolute(key.as_ref().unwrap_or(certificate))?)),
-            None => None,
-        };
-        Ok(Some(GrpcFiles { ca: absolute(ca)?, key_pair }))
-    };
+
     let access = &global.tls;
     let has_identity = identity(&args.xds, &args.group, global)?.is_some();
-    let control = files(&access.tls_ca, &access.tls_cert, &access.tls_key)?.filter(|_| has_identity);
-    let backends = files(&args.backend_ca, &args.backend_cert, &args.backend_key)?;
+    let own_files = grpc_files(access.tls_ca.as_deref(), access.tls_cert.as_deref(), access.tls_key.as_deref())?;
+    let control = if has_identity { own_files } else { None };
+    let backends = grpc_files(args.backend_ca.as_deref(), args.backend_cert.as_deref(), args.backend_key.as_deref())?;
     print_json(&bootstrap::grpc(&args.node, &args.group, &args.xds, control.as_ref(), backends.as_ref()))
 }
 

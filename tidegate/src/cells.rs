@@ -173,7 +173,8 @@ async fn wait(client: &Client, deny: &mut DenyLine, status: Option<&StatusLine>)
         let progress = match client.get::<Cells>("/v1/cells").await {
             Ok(found) => match found.denies.into_iter().find(|listed| listed.id == deny.id) {
                 Some(listed) => {
-                    (*deny, was_listed) = (listed, true);
+                    *deny = listed;
+                    was_listed = true;
                     format!("waiting for {}", deny.enforcement.waiting_for.join(", "))
                 }
                 None if was_listed => {
@@ -186,7 +187,9 @@ async fn wait(client: &Client, deny: &mut DenyLine, status: Option<&StatusLine>)
             Err(failure) if failure.after == RetryAdvice::Retry => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
-        if let Some(status) = status.filter(|_| !deny.enforcement.enforced) {
+        if let Some(status) = status
+            && !deny.enforcement.enforced
+        {
             status.set_message(&deny.enforcement.summary);
             status.above(|| print_if_changed(&mut printed, progress));
         }

@@ -260,7 +260,8 @@ mod tests {
             let configured: Vec<String> = configured.iter().map(|s| (*s).to_owned()).collect();
             leader_url(&configured, follower, leader).map(str::to_owned).map_err(|failure| failure.message)
         };
-        let (a, b) = ("https://10.0.1.5:8400", "https://10.0.2.5:8400");
+        let a = "https://10.0.1.5:8400";
+        let b = "https://10.0.2.5:8400";
         assert_eq!(redirect(&[a], a, b), Ok(b.to_owned()));
         assert_eq!(redirect(&[a, b], a, "http://10.0.2.5:8400"), Ok(b.to_owned()), "the configured URL wins");
         for plain in ["http://10.0.2.5:8400", "HTTP://10.0.2.5:8400", "http://127.0.0.1:8400"] {

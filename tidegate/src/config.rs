@@ -166,7 +166,8 @@ async fn check(
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
     {
-        (failed, loaded) = (databases, Err(diagnostics));
+        failed = databases;
+        loaded = Err(diagnostics);
     }
     let loaded = match (loaded, out) {
         (Ok(loaded), _) => loaded,

@@ -88,7 +88,7 @@ fn fill(global: &mut Global, context: &Context) -> Result<(), Failure> {
         global.server.clone_from(&context.servers);
     }
     if is_flag("context") {
-        // The shell's credentials belong to another installation.
+        // Credentials from the environment belong to another installation, and must not go to this context's servers.
         let Global { token_file, tls, .. } = global;
         for (id, file) in [
             ("token_file", token_file),
@@ -96,7 +96,9 @@ fn fill(global: &mut Global, context: &Context) -> Result<(), Failure> {
             ("tls_key", &mut tls.tls_key),
             ("tls_ca", &mut tls.tls_ca),
         ] {
-            file.take_if(|_| !is_flag(id));
+            if file.is_some() && !is_flag(id) {
+                *file = None;
+            }
         }
     }
     global.token_file = global.token_file.take().or_else(|| path(&context.token_file));
@@ -179,7 +181,9 @@ fn set(context: &mut Context, global: &Global) -> Result<(), Failure> {
     if is_flag("server") {
         let held = [("token_file", "--token-file", &context.token_file), ("tls_cert", "--tls-cert", &context.tls_cert)];
         let omitted = held.into_iter().find(|(id, _, path)| path.is_some() && !is_flag(id));
-        if let Some((_, flag, _)) = omitted.filter(|_| !context.has_servers(&global.server)) {
+        if let Some((_, flag, _)) = omitted
+            && !context.has_servers(&global.server)
+        {
             let what = "the context's credentials would go to a new server; nothing was changed";
             return Err(Failure::usage(what, format!("give {flag} again, or delete the context first")));
         }
@@ -196,7 +200,10 @@ fn set(context: &mut Context, global: &Global) -> Result<(), Failure> {
         ("tls_key", &global.tls.tls_key, &mut context.tls_key),
         ("tls_ca", &global.tls.tls_ca, &mut context.tls_ca),
     ] {
-        let Some(path) = given.as_ref().filter(|_| is_flag(id)) else { continue };
+        let Some(path) = given else { continue };
+        if !is_flag(id) {
+            continue;
+        }
         if !path.is_file() {
             eprintln!("warning: {} is not a file", path.display());
         }

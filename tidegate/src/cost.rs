@@ -54,7 +54,7 @@ pub(crate) async fn cost(
         CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds),
         CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs),
         CostVerb::Tariffs { shipped: true, .. } => tariffs::print(out, &tidegate_config::shipped_tariffs()),
-        CostVerb::Tariffs { .. } => tariffs::print(out, &crate::rollout::live(&client()?).await?.1.tariffs),
+        CostVerb::Tariffs { .. } => tariffs::print(out, &crate::rollout::live(&client()?).await?.loaded.tariffs),
         CostVerb::Export { dir, last } => export::export(&client()?, out, dir, *last).await,
     }
 }
@@ -84,26 +84,34 @@ fn footnote(accounting: &Accounting) {
     }
 }
 
+/// The sum of `accounts`, as a row of the report.
+fn account_row(class: &str, clients: &str, accounts: &[AccountLine]) -> Vec<String> {
+    let sum = |part: fn(&AccountLine) -> i64| accounts.iter().map(part).fold(0, i64::saturating_add);
+    let paid = sum(|a| a.paid_micros);
+    let best = sum(|a| a.best_micros);
+    vec![
+        class.to_owned(),
+        clients.to_owned(),
+        or_dash(accounts.iter().map(|a| a.booked_ms).max(), age),
+        dollars(paid),
+        dollars(best),
+        or_dash((best > 0).then(|| paid as f64 / best as f64), |ratio| format!("{ratio:.3}")),
+        dollars(sum(|a| a.bound_micros)),
+        format!("{}, costing {}", sum(|a| a.moves.into()), dollars(sum(|a| a.moving_micros))),
+        dollars(sum(|a| a.forgone_micros)),
+        mass(accounts.iter().map(|a| a.carbon_mg).fold(0, u64::saturating_add)),
+    ]
+}
+
 fn report(all: &CostReport) {
-    let row = |labels: [String; 2], accounts: &[AccountLine]| {
-        let sum = |part: fn(&AccountLine) -> i64| accounts.iter().map(part).fold(0, i64::saturating_add);
-        let paid = sum(|a| a.paid_micros);
-        let best = sum(|a| a.best_micros);
-        let figures = [
-            or_dash(accounts.iter().map(|a| a.booked_ms).max(), age),
-            dollars(paid),
-            dollars(best),
-            or_dash((best > 0).then(|| paid as f64 / best as f64), |ratio| format!("{ratio:.3}")),
-            dollars(sum(|a| a.bound_micros)),
-            format!("{}, costing {}", sum(|a| a.moves.into()), dollars(sum(|a| a.moving_micros))),
-            dollars(sum(|a| a.forgone_micros)),
-            mass(accounts.iter().map(|a| a.carbon_mg).fold(0, u64::saturating_add)),
-        ];
-        labels.into_iter().chain(figures).collect()
-    };
-    let labels = |a: &AccountLine| [a.class.clone(), a.group.as_deref().unwrap_or("all").to_owned()];
-    let mut rows: Vec<Vec<String>> = all.accounts.chunks(1).map(|a| row(labels(&a[0]), a)).collect();
-    rows.extend((rows.len() > 1).then(|| row(["total".to_owned(), String::new()], &all.accounts)));
+    let mut rows = Vec::new();
+    for account in &all.accounts {
+        let clients = account.group.as_deref().unwrap_or("all");
+        rows.push(account_row(&account.class, clients, std::slice::from_ref(account)));
+    }
+    if rows.len() > 1 {
+        rows.push(account_row("total", "", &all.accounts));
+    }
     let header = ["CLASS", "CLIENTS", "PERIOD", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"];
     out!("{}", table(&header, rows));
     out!("BOUND: the limit on PAID if all forecasts were wrong, under the assumptions in docs/concepts/cost.md");

@@ -143,7 +143,9 @@ impl Session<'_> {
             outcome => Ok(outcome),
         };
         let next = format!("correct the fleet, or remove {} to start afresh", self.state.dir.display());
-        if wait_until(children, attempt).await?.map_err(|failure| Failure { next, ..failure })?.changed {
+        let answer = wait_until(children, attempt).await?;
+        let done = answer.map_err(|failure| Failure { next, ..failure })?;
+        if done.changed {
             eprintln!("Applied the changes made to the fleet since the last run.");
         }
         Ok(())

@@ -97,11 +97,14 @@ pub(crate) fn print(diff: &Diff) {
     if diff.same {
         return out!("no change");
     }
-    for line in diff.change.to_string().lines().filter(|_| !diff.change.same) {
-        match line.strip_prefix("WIDENS") {
-            // Use a distinct marker, so that it is visible in a long list and without colour.
-            Some(rest) => out!("{}{rest}", state("WIDENS")),
-            None => out!("  {line}"),
+    // If only the policy changes, the fleet's comparison would print "no change".
+    if !diff.change.same {
+        for line in diff.change.to_string().lines() {
+            match line.strip_prefix("WIDENS") {
+                // Use a distinct marker, so that it is visible in a long list and without colour.
+                Some(rest) => out!("{}{rest}", state("WIDENS")),
+                None => out!("  {line}"),
+            }
         }
     }
     print_each(&format!("{}  ", state("WIDENS")), &diff.widens[diff.change.widenings.len()..]);

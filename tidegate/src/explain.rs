@@ -80,10 +80,13 @@ fn explain_code(out: Output, text: &str) -> Result<u8, Failure> {
         return Err(Failure::usage(format!("there is no code {text}"), next));
     };
     let page = PAGES.iter().find(|(text, _)| *text == code.text()).map_or(code.title(), |(_, page)| *page);
-    let api_version = tidegate_api::VERSION;
-    let title = code.title();
-    let exit_code = code.exit();
-    let page = CodePage { api_version, code: code.text(), title, exit_code, page };
+    let page = CodePage {
+        api_version: tidegate_api::VERSION,
+        code: code.text(),
+        title: code.title(),
+        exit_code: code.exit(),
+        page,
+    };
     show(out, &page, |p| print_page(p.page))
 }
 

@@ -260,10 +260,12 @@ fn replay_archive(path: &Path, wanted: Option<u64>) -> Result<Vec<Replay>, Failu
             });
         }
     }
-    match wanted.filter(|_| replays.is_empty()) {
-        Some(id) => Err(Failure::usage(format!("the archive has no decision {id}"), "omit --archive to ask a server")),
-        None => Ok(replays),
+    if let Some(id) = wanted
+        && replays.is_empty()
+    {
+        return Err(Failure::usage(format!("the archive has no decision {id}"), "omit --archive to ask a server"));
     }
+    Ok(replays)
 }
 
 async fn replay_on_server(client: &Client, wanted: Option<u64>) -> Result<Vec<Replay>, Failure> {

@@ -61,12 +61,15 @@ pub(crate) enum Cloud {
 }
 
 /// One specific server, without failover to another.
-struct Server<'a>(&'a str, &'a Global);
+struct Server<'a> {
+    url: &'a str,
+    global: &'a Global,
+}
 
 pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Failure> {
     // Report an unreadable file once instead of once per server.
     Client::new(global)?;
-    let servers: Vec<Server> = global.server.iter().map(|url| Server(url, global)).collect();
+    let servers: Vec<Server> = global.server.iter().map(|url| Server { url, global }).collect();
     let (endpoint, for_ms, reason) = match verb {
         NoticeVerb::Watch { endpoint, cloud, metadata } => {
             let kind = match cloud {
@@ -85,7 +88,7 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
     let answers = join_all(servers.iter().map(|server| server.send(&request))).await;
     let mut all = Done { api_version: VERSION.to_owned(), changed: false, messages: Vec::new() };
     let mut code = 0;
-    for (Server(url, _), answer) in servers.iter().zip(answers) {
+    for (Server { url, .. }, answer) in servers.iter().zip(answers) {
         match answer {
             Ok(done) => {
                 all.changed |= done.changed;
@@ -128,11 +131,11 @@ impl Server<'_> {
         let timed_out =
             |_| Failure::new(format!("no answer within {REQUEST_TIMEOUT:?}"), "it is safe to retry").retryable();
         // Build a new client each time, because a watcher outlives its first token and certificate.
-        let client = Client::new(&Global { server: vec![self.0.to_owned()], ..self.1.clone() })?;
+        let client = Client::new(&Global { server: vec![self.url.to_owned()], ..self.global.clone() })?;
         timeout(REQUEST_TIMEOUT, client.post(path, body)).await.map_err(timed_out)?
     }
 
     fn describe(&self, answer: Result<Done, Failure>) -> String {
-        format!("{}: {}", self.0, answer.map_or_else(|failure| failure.message, |done| done.messages.join("; ")))
+        format!("{}: {}", self.url, answer.map_or_else(|failure| failure.message, |done| done.messages.join("; ")))
     }
 }

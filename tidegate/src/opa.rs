@@ -69,9 +69,11 @@ fn print_status(status: &BundleStatus, with_files: bool) {
     let Some(OfferedBundle { id, revision, state, reasons, files }) = &status.offered else { return };
     out!("{state:8} bundle {}, revision `{revision}`", short(id));
     print_each("  ", reasons);
-    for file in files.iter().filter(|_| with_files) {
-        out!("\n==> {} <==", file.name);
-        print_page(&file.text);
+    if with_files {
+        for file in files {
+            out!("\n==> {} <==", file.name);
+            print_page(&file.text);
+        }
     }
     if state == "waiting" {
         out!("\nan admin can run: tidegate bundle approve {id} --reason WHY");

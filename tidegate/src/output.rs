@@ -17,36 +17,44 @@ macro_rules! eprintln {
 }
 
 /// Stand-ins for a line break and ESC that survive escaping. They are random, so that outside text cannot contain them.
-static MARKS: LazyLock<[String; 2]> = LazyLock::new(|| [(); 2].map(|()| format!("<{:032x}>", rand::random::<u128>())));
+static LINE_BREAK_MARK: LazyLock<String> = LazyLock::new(random_mark);
+static ESC_MARK: LazyLock<String> = LazyLock::new(random_mark);
+
+fn random_mark() -> String {
+    format!("<{:032x}>", rand::random::<u128>())
+}
 
 /// Lets the line breaks and colours of `text` through to the output. Any outside text in it must be escaped already.
 pub(crate) fn layout(text: &str) -> String {
-    text.replace('\n', &MARKS[0]).replace('\x1b', &MARKS[1])
+    text.replace('\n', LINE_BREAK_MARK.as_str()).replace('\x1b', ESC_MARK.as_str())
 }
 
 /// Joins items into a block with one line each.
 pub(crate) fn lines(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    items.into_iter().map(|item| escape(item.as_ref())).collect::<Vec<_>>().join(&MARKS[0])
+    items.into_iter().map(|item| escape(item.as_ref())).collect::<Vec<_>>().join(LINE_BREAK_MARK.as_str())
 }
 
 /// Escapes `text`, except for what `layout` and `lines` let through.
 pub(crate) fn resolve(text: &str) -> String {
-    escape(text).replace(&MARKS[0], "\n").replace(&MARKS[1], "\x1b")
+    escape(text).replace(LINE_BREAK_MARK.as_str(), "\n").replace(ESC_MARK.as_str(), "\x1b")
 }
 
 /// Formats `arguments`, escaping everything but the pieces of their `format` string.
 pub(crate) fn render(format: &str, arguments: fmt::Arguments<'_>) -> String {
-    struct Pieces<'a>(&'a str, String);
+    struct Pieces<'a> {
+        format: &'a str,
+        written: String,
+    }
     impl fmt::Write for Pieces<'_> {
         fn write_str(&mut self, piece: &str) -> fmt::Result {
-            let is_own = piece.contains('\n') && self.0.contains(piece);
-            self.1.write_str(&if is_own { layout(piece) } else { piece.to_owned() })
+            let is_own = piece.contains('\n') && self.format.contains(piece);
+            self.written.write_str(&if is_own { layout(piece) } else { piece.to_owned() })
         }
     }
-    let mut pieces = Pieces(format, String::new());
+    let mut pieces = Pieces { format, written: String::new() };
     // Only a `Display` implementation can fail here, and what it wrote is still printed.
     let _ = pieces.write_fmt(arguments);
-    resolve(&pieces.1)
+    resolve(&pieces.written)
 }
 
 /// Quotes an argument of a command that the user may paste into a shell.
@@ -94,7 +102,8 @@ mod tests {
 
     #[test]
     fn only_the_layout_breaks_lines_and_sets_colours() {
-        let (reason, block) = ("a\n\x1b[31mb", lines(["c\nd", "e"]) + &layout("\x1b[0m"));
+        let reason = "a\n\x1b[31mb";
+        let block = lines(["c\nd", "e"]) + &layout("\x1b[0m");
         let rendered = render("\n{reason}:\n{block}", format_args!("\n{reason}:\n{block}"));
         assert_eq!(rendered, "\na\\n\\u001b[31mb:\nc\\nd\ne\x1b[0m");
     }

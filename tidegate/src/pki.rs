@@ -144,11 +144,15 @@ fn rotate(out: Output, dir: &Path, files: &[PathBuf], all: bool, days: Option<u3
     } else {
         files.iter().map(|file| Ok((file.clone(), issued(file)?))).collect::<Result<Vec<_>, Failure>>()?
     };
-    let (due, rest): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|(_, certificate)| all || !files.is_empty() || is_due(certificate, now));
+    let renew_all = all || !files.is_empty();
     let mut renewed = Vec::new();
+    let mut rest = Vec::new();
     let mut last = None;
-    for (file, _) in &due {
+    for (file, certificate) in &found {
+        if !renew_all && !is_due(certificate, now) {
+            rest.push((file, certificate));
+            continue;
+        }
         let new_certificate = issuer.renew(file, now, days)?;
         renewed.push(line(file, &new_certificate));
         last = Some(new_certificate);

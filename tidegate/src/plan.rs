@@ -115,7 +115,8 @@ fn print_outlook(outlook: &CostOutlook) {
         out!("  no traffic would move to save cost");
     }
     print_each("  still blocked  ", &outlook.refused);
-    let [now, then, end] =
-        [outlook.hourly_now_micros, outlook.hourly_at_once_micros, outlook.hourly_end_micros].map(dollars);
+    let now = dollars(outlook.hourly_now_micros);
+    let then = dollars(outlook.hourly_at_once_micros);
+    let end = dollars(outlook.hourly_end_micros);
     out!("hourly cost: {now} now, {then} right after the change, {end} after a day");
 }

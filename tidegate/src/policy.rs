@@ -13,6 +13,7 @@ use tidegate_controller::policy::{Bundle, run_tests};
 struct PolicyCheckOutput {
     api_version: &'static str,
     bundle: String,
+    /// Name, whether it passed, and the failure. Each is an array in JSON.
     tests: Vec<(String, bool, String)>,
     denials: Vec<String>,
     /// Moves that the policy allows but the configuration forbids. The configuration wins.
@@ -55,7 +56,7 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         widenings_refused: widenings.collect(),
         errors: errors.collect(),
     };
-    let failed = checked.tests.iter().any(|t| !t.1) || !checked.errors.is_empty();
+    let failed = checked.tests.iter().any(|(_, passed, _)| !passed) || !checked.errors.is_empty();
     show(out, &checked, |c| {
         for (name, passed, what) in &c.tests {
             out!("{} {name} {what}", state(if *passed { "ok" } else { "failed" }));

@@ -75,7 +75,10 @@ fn words(command: &str) -> Vec<String> {
     for c in command.replace("\\\"", "\"").chars() {
         match (quote, c) {
             (Some(q), c) if c == q => quote = None,
-            (None, '"' | '\'') => (quote, open) = (Some(c), true),
+            (None, '"' | '\'') => {
+                quote = Some(c);
+                open = true;
+            }
             (None, c) if c.is_whitespace() => {
                 if open {
                     words.push(std::mem::take(&mut word));

@@ -32,14 +32,10 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
     let accepts_loss = matches!(command, DatabaseOrder::Promote { break_glass: Some(_), .. });
     let request = DatabaseRequest { command, reason, dry_run: args.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
-    let Some(epoch) = answer.epoch.filter(|_| !args.dry_run) else {
+    let epoch = match answer.epoch {
+        Some(epoch) if !args.dry_run => epoch,
         // Unlike other dry runs, this one exits with 0, which scripts rely on.
-        return show(out, &answer, |answer| {
-            if answer.epoch.is_some() {
-                out!("this would happen:");
-            }
-            out!("{}\nnothing was changed", lines(&answer.steps));
-        });
+        _ => return show(out, &answer, print_unchanged),
     };
     eprintln!("{}", lines(&answer.steps));
     let outcome = wait_for_outcome(client, name.as_str(), epoch);
@@ -64,6 +60,13 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         format!("run `tidegate explain database {name}` for the cause")
     };
     Err(Failure::new(why, next).with_code(Code::PromotionRefused.exit()))
+}
+
+fn print_unchanged(answer: &DatabaseAnswer) {
+    if answer.epoch.is_some() {
+        out!("this would happen:");
+    }
+    out!("{}\nnothing was changed", lines(&answer.steps));
 }
 
 /// Waits until the database is serving or blocked in `epoch` or later. Retries across a change of leader.

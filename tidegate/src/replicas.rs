@@ -89,8 +89,10 @@ pub(crate) fn print(database: &DatabaseLine) {
     if database.blockers.is_empty() {
         print_marked("outage", &database.outage);
     }
-    let [lease, held, not_held] =
-        if database.engine == "mysql" { ["WRITABLE", "yes", "no"] } else { ["LEASE", "held", "none"] };
+    let is_mysql = database.engine == "mysql";
+    let lease = if is_mysql { "WRITABLE" } else { "LEASE" };
+    let held = if is_mysql { "yes" } else { "held" };
+    let not_held = if is_mysql { "no" } else { "none" };
     let rows = database.members.iter().map(|member| {
         vec![
             format!("{} ({})", member.name, member.number),

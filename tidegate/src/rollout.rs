@@ -31,16 +31,23 @@ fn read(config: &Configuration) -> Result<Loaded, Failure> {
     })
 }
 
+/// The configuration that a server runs.
+pub(crate) struct ActiveConfig {
+    /// As the server reports it.
+    revision: String,
+    pub(crate) loaded: Loaded,
+}
+
 /// Fetches the active configuration.
-pub(crate) async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
+pub(crate) async fn live(client: &Client) -> Result<ActiveConfig, Failure> {
     let found: Configuration = client.get("/v1/config").await?;
-    Ok((found.revision.clone(), read(&found)?))
+    Ok(ActiveConfig { loaded: read(&found)?, revision: found.revision })
 }
 
 /// Compares `dir` with the active configuration.
 pub(crate) async fn diff(client: &Client, out: Output, dir: &Path) -> Result<u8, Failure> {
     let new = load(dir)?;
-    let (_, old) = live(client).await?;
+    let old = live(client).await?.loaded;
     diff::report(out, &between(&old, &new.or_bundle_of(&old.policy))?)
 }
 
@@ -57,23 +64,26 @@ pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &Ro
     let new = crate::config::load_to_apply(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
-    send(client, out, (new, documents), options, options.drop_bundle, progress).await
+    send(client, out, new, &documents, options, options.drop_bundle, progress).await
 }
 
 /// Shows the changes, asks for confirmation, starts the rollout and waits for it.
 async fn send(
     client: &Client,
     out: Output,
-    (new, documents): (Loaded, Vec<Document>),
+    new: Loaded,
+    documents: &[Document],
     options: &RolloutArgs,
     drop_bundle: bool,
     progress: Progress,
 ) -> Result<u8, Failure> {
-    let (from, old) = live(client).await?;
+    let ActiveConfig { revision: from, loaded: old } = live(client).await?;
     // Released servers refuse the field, and never have a bundle.
     let drop_bundle = drop_bundle && old.has_bundle();
     let mut diff = between(&old, &if drop_bundle { new } else { new.or_bundle_of(&old.policy) })?;
-    diff.refusals.retain(|_| !options.yes_remove);
+    if options.yes_remove {
+        diff.refusals.clear();
+    }
     if out == Output::Table {
         diff::print(&diff);
     }
@@ -88,7 +98,7 @@ async fn send(
         return ended(None);
     }
     let request = |dry_run| RolloutRequest {
-        documents: documents.clone(),
+        documents: documents.to_vec(),
         from: Some(from.clone()),
         edge: options.edge.clone(),
         at_once: options.at_once,
@@ -112,7 +122,7 @@ async fn send(
     if !options.yes {
         confirm()?;
         // The server only compares revisions, which a policy-only change does not affect.
-        if !between(&old, &live(client).await?.1)?.same {
+        if !between(&old, &live(client).await?.loaded)?.same {
             return Err(Failure::new(
                 "another configuration was applied concurrently; nothing was sent",
                 "review the new diff",
@@ -195,7 +205,9 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
         let rows = found.rollouts.iter().map(|r| {
             let more = r.changes.len().saturating_sub(CHANGES_SHOWN);
             let mut what: Vec<String> = r.changes.iter().take(CHANGES_SHOWN).cloned().collect();
-            what.extend((more > 0).then(|| format!("and {more} more")));
+            if more > 0 {
+                what.push(format!("and {more} more"));
+            }
             let stage = if r.active { "active" } else { &r.stage };
             let outcome = if r.why.is_empty() { state(stage) } else { format!("{} ({})", state(stage), r.why) };
             let id = r.id.to_string();
@@ -230,7 +242,7 @@ pub(crate) async fn rollback(
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
     // A revision is restored with the policy that it had.
-    send(client, out, (loaded, old.documents), options, true, progress).await
+    send(client, out, loaded, &old.documents, options, true, progress).await
 }
 
 /// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had

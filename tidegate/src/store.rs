@@ -78,11 +78,15 @@ fn read(file: &Path) -> Result<Contents, BackupError> {
             BackupPart::Blob(_) => blobs += 1,
         }
     }
-    let made_at_ms = reader.head().at.0;
-    let version = reader.head().version.clone();
-    let api_version = tidegate_api::VERSION;
-    let file = file.display().to_string();
-    Ok(Contents { api_version, file, made_at_ms, version, keys, blobs, bytes })
+    Ok(Contents {
+        api_version: tidegate_api::VERSION,
+        file: file.display().to_string(),
+        made_at_ms: reader.head().at.0,
+        version: reader.head().version.clone(),
+        keys,
+        blobs,
+        bytes,
+    })
 }
 
 fn print_contents(out: Output, contents: &Contents) -> Result<u8, Failure> {

@@ -8,39 +8,56 @@ use crate::ui::{now_ms, out, show};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const DAY_MS: i64 = 86_400_000;
-/// Length of the last, open-ended range. It ends by the server's clock, so it is short enough to stay under a day
-/// despite skew.
+/// Length of the last range. It has no end, so it runs until the server's present time. An hour leaves room for that
+/// clock to be ahead of ours before the range exceeds a day.
 const OPEN_MS: i64 = 3_600_000;
+
+/// One of the exported files.
+struct Download {
+    /// Its name in the API.
+    name: &'static str,
+    path: PathBuf,
+    /// Where it is written until both files are complete.
+    partial: PathBuf,
+    rows: usize,
+}
+
+impl Download {
+    fn new(dir: &Path, name: &'static str) -> Self {
+        Self { name, path: dir.join(format!("{name}.csv")), partial: dir.join(format!(".{name}.part")), rows: 0 }
+    }
+}
 
 pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u64) -> Result<u8, Failure> {
     let last = i64::try_from(last_ms).ok().filter(|ms| *ms <= 400 * DAY_MS);
     let last = last.ok_or_else(|| Failure::usage("--last is more than 400 days", "use 400d or less"))?;
-    let files =
-        ["costs", "readings"].map(|what| (what, dir.join(format!("{what}.csv")), dir.join(format!(".{what}.part"))));
-    if let Some((_, there, _)) = files.iter().find(|(_, file, _)| file.exists()) {
-        return Err(Failure::usage(format!("{} already exists", there.display()), "use another directory"));
+    let mut files = [Download::new(dir, "costs"), Download::new(dir, "readings")];
+    if let Some(existing) = files.iter().find(|file| file.path.exists()) {
+        return Err(Failure::usage(format!("{} already exists", existing.path.display()), "use another directory"));
     }
     let unwritten = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
     fs::create_dir_all(dir).map_err(unwritten)?;
     let spans = spans(now_ms(), last);
-    let mut rows = [0, 0];
-    for ((what, _, part), rows) in files.iter().zip(&mut rows) {
-        let mut file = File::create(part).map_err(unwritten)?;
+    for download in &mut files {
+        let mut file = File::create(&download.partial).map_err(unwritten)?;
         for (i, span) in spans.iter().enumerate() {
             let mut csv = Vec::new();
-            client.download(&format!("/v1/cost/export/{what}?{span}"), |piece| csv.write_all(piece)).await?;
+            client.download(&format!("/v1/cost/export/{}?{span}", download.name), |piece| csv.write_all(piece)).await?;
+            // Every response starts with the header, which the file needs only once.
             let mut lines = csv.split_inclusive(|byte| *byte == b'\n');
-            let header = lines.next().filter(|_| i > 0).map_or(0, <[u8]>::len);
-            file.write_all(&csv[header..]).map_err(unwritten)?;
-            *rows += lines.count();
+            let header = lines.next().unwrap_or_default();
+            let skipped = if i == 0 { 0 } else { header.len() };
+            file.write_all(&csv[skipped..]).map_err(unwritten)?;
+            download.rows += lines.count();
         }
     }
-    files.iter().try_for_each(|(_, file, part)| fs::rename(part, file)).map_err(unwritten)?;
-    show(out, &json!({"api_version": tidegate_api::VERSION, "costs": rows[0], "readings": rows[1]}), |_| {
-        files.iter().zip(rows).for_each(|((_, file, _), rows)| out!("{}: {rows} rows", file.display()));
+    files.iter().try_for_each(|file| fs::rename(&file.partial, &file.path)).map_err(unwritten)?;
+    let [costs, readings] = &files;
+    show(out, &json!({"api_version": tidegate_api::VERSION, "costs": costs.rows, "readings": readings.rows}), |_| {
+        files.iter().for_each(|file| out!("{}: {} rows", file.path.display(), file.rows));
     })
 }
 

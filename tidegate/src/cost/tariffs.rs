@@ -10,19 +10,29 @@ use tidegate_domain::PriceTier;
 /// Age in days after which a price should be reviewed.
 const REVIEW_AFTER_DAYS: i64 = 365;
 
+fn day(row: &TariffRow) -> String {
+    when(row.date.0)[..10].to_owned()
+}
+
+fn age_in_days(row: &TariffRow) -> i64 {
+    (now_ms() - row.date.0).max(0) / 86_400_000
+}
+
+fn json_line(row: &TariffRow) -> serde_json::Value {
+    let tiers: Vec<_> =
+        row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
+    let mut line = json!({"provider": row.provider, "item": row.item, "unit": row.unit, "tiers": tiers,
+        "source": row.source, "date": day(row), "unverified": row.unverified});
+    if let Some(region) = &row.region {
+        line["region"] = json!(region);
+    }
+    line
+}
+
 pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
-    let day = |row: &TariffRow| when(row.date.0)[..10].to_owned();
-    let days = |row: &TariffRow| (now_ms() - row.date.0).max(0) / 86_400_000;
-    let line = |row: &TariffRow| {
-        let tiers: Vec<_> =
-            row.tiers.iter().map(|t| json!({"from_gb": t.from_gb, "price": exact_dollars(t.per_gb)})).collect();
-        let mut line = json!({"provider": row.provider, "item": row.item, "unit": row.unit, "tiers": tiers,
-            "source": row.source, "date": day(row), "unverified": row.unverified});
-        row.region.iter().for_each(|region| line["region"] = json!(region));
-        line
-    };
-    // Scripts expect one entry for each provider and item in `tariffs`.
-    let (regional, general): (Vec<_>, Vec<_>) = rows.iter().map(line).partition(|line| line.get("region").is_some());
+    // Scripts expect one entry for each provider and item in `tariffs`, so regional prices get a list of their own.
+    let (regional, general): (Vec<_>, Vec<_>) =
+        rows.iter().map(json_line).partition(|line| line.get("region").is_some());
     show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": general, "regional_tariffs": regional}), |_| {
         if rows.is_empty() {
             return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows the built-in ones");
@@ -34,13 +44,13 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
         };
         let cells = rows.iter().map(|row| {
             let prices = ui::lines(row.tiers.iter().map(tier));
-            let dated = format!("{}, {} d ago", day(row), days(row));
+            let dated = format!("{}, {} d ago", day(row), age_in_days(row));
             let source = format!("{}{}", if row.unverified { "UNVERIFIED " } else { "" }, row.source);
             let location = row.region.as_ref().unwrap_or(&row.provider);
             vec![location.clone(), row.item.clone(), prices, row.unit.to_owned(), dated, source]
         });
         out!("{}", table(&["WHERE", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells));
-        let doubtful = rows.iter().filter(|row| row.unverified || days(row) > REVIEW_AFTER_DAYS).count();
+        let doubtful = rows.iter().filter(|row| row.unverified || age_in_days(row) > REVIEW_AFTER_DAYS).count();
         if doubtful > 0 {
             let advice = "declare your own prices in Tariff documents";
             out!("{} {doubtful} of {} are unverified or older than a year: {advice}", state("warning"), rows.len());

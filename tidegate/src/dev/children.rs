@@ -138,7 +138,8 @@ impl Children {
         eprintln!("{} {name} exited ({status}); restarting it. See {}", role.program(), log.display());
         sleep(RESTART_DELAY).await;
         child.process = child.command.spawn().map_err(failed)?;
-        (child.line.pid, child.started) = (child.process.id().unwrap_or_default(), Instant::now());
+        child.line.pid = child.process.id().unwrap_or_default();
+        child.started = Instant::now();
         Ok(())
     }
 

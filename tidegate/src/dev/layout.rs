@@ -67,8 +67,11 @@ impl Layout {
             let listeners = listeners(fleet, args.free_ports || i > 0, &mut ports)?;
             edges.push(Edge { group: group.name.to_string(), admin: ports.any()?, listeners });
         }
-        let endpoints = fleet.endpoints.iter().filter(|_| !args.no_backends);
-        let backends = endpoints.filter_map(|endpoint| backend(fleet, endpoint, &mut ports)).collect();
+        let backends = if args.no_backends {
+            Vec::new()
+        } else {
+            fleet.endpoints.iter().filter_map(|endpoint| backend(fleet, endpoint, &mut ports)).collect()
+        };
         let api = match args.api_port {
             Some(port) => ports.take((LOCALHOST, port).into()).map_err(|error| {
                 Failure::new(format!("cannot listen on port {port} for the API: {error}"), "pass another --api-port")
@@ -101,16 +104,17 @@ fn listeners(fleet: &Fleet, on_free_ports: bool, ports: &mut Reservations) -> Re
             configured.insert(format!("{}/redirect", listener.name), (ip, port));
         }
     }
-    let choose = |(name, (ip, port)): (String, (Option<IpAddr>, u16))| {
+    let mut listeners = Vec::new();
+    for (name, (ip, port)) in configured {
         let wanted = SocketAddr::new(ip.unwrap_or(LOCALHOST), port);
         let taken = |error| {
             let what = format!("cannot listen on {wanted} for listener `{name}`: {error}");
             Failure::new(what, "pass --free-ports, or change the listener's `port`")
         };
         let address = if on_free_ports { ports.any()? } else { ports.take(wanted).map_err(taken)? };
-        Ok(Listener { name, address, is_moved: on_free_ports || ip.is_none() })
-    };
-    configured.into_iter().map(choose).collect()
+        listeners.push(Listener { name, address, is_moved: on_free_ports || ip.is_none() });
+    }
+    Ok(listeners)
 }
 
 /// The sample backend for a loopback endpoint at which nothing listens.

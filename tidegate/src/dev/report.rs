@@ -12,8 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use tidegate_api::Splits;
-use tidegate_domain::{ClassIx, Service};
+use tidegate_api::{SplitLine, Splits};
+use tidegate_domain::{ClassIx, Fleet, Service};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -67,42 +67,33 @@ impl Report {
         out!("\n{}", table(&["PROGRAM", "NAME", "ADDRESS", "PID"], rows));
         out!("\nReady. Open the console:\n\n  {}\n\nIn another terminal, try:\n", self.console);
         let (command, note) = self.command(session, context);
-        // The class with the most regions to choose from makes the best example of a failover.
         let fleet = session.fleet();
-        let choices = |name: &str| {
-            let class = (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == name)?;
-            let own = fleet.endpoints.iter().filter(|endpoint| endpoint.service == fleet.classes[class.at()].service);
-            Some(own.filter(|endpoint| fleet.permits(class, endpoint.region)).count())
-        };
-        let served = splits.splits.iter().filter(|split| split.weights.iter().any(|weight| weight.share_bps > 0));
-        let served = served.min_by_key(|split| Reverse(choices(&split.class)));
-        let region = served.and_then(|split| split.weights.iter().max_by_key(|weight| weight.share_bps));
-        let service = served.and_then(|split| {
-            let name = split.class.split('/').next()?;
-            Some((session.fleet().services.iter().find(|service| service.name.as_str() == name)?, &split.group))
-        });
-        if let Some(curl) = service.and_then(|(service, group)| self.curl(service, group)) {
+        let split = example_split(fleet, splits);
+        let service = split.and_then(|split| service_of(fleet, split));
+        if let Some(split) = split
+            && let Some(service) = service
+            && let Some(curl) = self.curl(service, &split.group)
+        {
             out!("  {curl}");
         }
         out!("  {command} status");
-        if let Some(region) = region.map(|weight| &weight.region) {
-            let only = service.filter(|_| fleet.services.len() > 1).map(|(s, _)| format!(" --service {}", s.name));
-            let what = format!("{region}{} --reason test", only.unwrap_or_default());
-            out!("  {command} drain {what} --wait\n  {command} restore {what}");
-            let serves = |address: SocketAddr| {
-                let mut endpoints = fleet.endpoints.iter().filter(|endpoint| endpoint.port == address.port());
-                endpoints.any(|e| service.is_some_and(|(own, _)| own.name == fleet.services[e.service.at()].name))
+        if let Some(busiest) = split.and_then(|split| split.weights.iter().max_by_key(|weight| weight.share_bps)) {
+            let region = &busiest.region;
+            let only = match service {
+                Some(service) if fleet.services.len() > 1 => format!(" --service {}", service.name),
+                _ => String::new(),
             };
-            let mut backends = self.processes.iter().filter(|p| p.role == Role::Backend && p.name == *region);
-            if let Some(backend) = backends.find(|backend| backend.address.is_some_and(serves)) {
+            let what = format!("{region}{only} --reason test");
+            out!("  {command} drain {what} --wait\n  {command} restore {what}");
+            if let Some(backend) = service.and_then(|service| self.backend(fleet, service, region)) {
                 out!("  kill {}   # the backend in {region}; traffic fails over", backend.pid);
             }
         }
         let dir = shell_word(&session.args.dir.display().to_string());
         out!("  {command} config apply {dir} --reason test   # after you edit the fleet\n");
-        if !session.fleet().kubernetes.clusters.is_empty() {
+        if !fleet.kubernetes.clusters.is_empty() {
             out!("Pods get traffic once their cluster's agent runs:\n");
-            for cluster in &session.fleet().kubernetes.clusters {
+            for cluster in &fleet.kubernetes.clusters {
                 out!("  cluster-agent --cluster {} --context KUBE_CONTEXT --server {}", cluster.name, self.xds);
             }
             out!("");
@@ -110,18 +101,30 @@ impl Report {
         out!("{note}\nTokens and logs are in {}. Press Ctrl-C to stop.", self.state_dir.display());
     }
 
+    /// The sample backend in `region` that listens on a port of the service's endpoints.
+    fn backend(&self, fleet: &Fleet, service: &Service, region: &str) -> Option<&ProcessLine> {
+        let serves = |address: SocketAddr| {
+            let mut endpoints = fleet.endpoints.iter().filter(|endpoint| endpoint.port == address.port());
+            endpoints.any(|endpoint| fleet.services[endpoint.service.at()].name == service.name)
+        };
+        let mut backends = self.processes.iter().filter(|p| p.role == Role::Backend && p.name == region);
+        backends.find(|backend| backend.address.is_some_and(serves))
+    }
+
     /// The start of a command that reaches this fleet from the user's shell, and the reason for its flags.
     fn command(&self, session: &Session<'_>, context: Option<&DevContext>) -> (String, String) {
         let global = session.global;
         let is_overridden = !global.server.is_empty() || global.token_file.is_some();
-        let Some(DevContext { name, current }) = context.filter(|_| !is_overridden) else {
+        let with_flags = |note: &str| {
             let token = shell_word(&self.admin_token_file.display().to_string());
-            let note = match context {
-                Some(_) => "The flags are needed while TIDEGATE_SERVER or TIDEGATE_TOKEN_FILE is set.",
-                None => "The flags are needed because no context could be saved.",
-            };
-            return (format!("tidegate --server {} --token-file {token}", self.api), note.to_owned());
+            (format!("tidegate --server {} --token-file {token}", self.api), note.to_owned())
         };
+        let Some(DevContext { name, current }) = context else {
+            return with_flags("The flags are needed because no context could be saved.");
+        };
+        if is_overridden {
+            return with_flags("The flags are needed while TIDEGATE_SERVER or TIDEGATE_TOKEN_FILE is set.");
+        }
         let note = match crate::context::named(global) {
             Some(other) if other != name => format!("TIDEGATE_CONTEXT selects `{other}`, so --context is needed."),
             None if current != name => {
@@ -139,4 +142,20 @@ impl Report {
         let host = domain.map(|domain| format!("-H 'Host: {}' ", domain.replace('*', "www"))).unwrap_or_default();
         (!service.listener.settings.tcp).then(|| format!("curl {host}{url}://{address}/"))
     }
+}
+
+/// The served split whose class has the most endpoints to choose from, which makes the best example of a failover.
+fn example_split<'a>(fleet: &Fleet, splits: &'a Splits) -> Option<&'a SplitLine> {
+    let choices = |name: &str| {
+        let class = (0..fleet.classes.len()).map(ClassIx::from).find(|class| fleet.class_name(*class) == name)?;
+        let own = fleet.endpoints.iter().filter(|endpoint| endpoint.service == fleet.classes[class.at()].service);
+        Some(own.filter(|endpoint| fleet.permits(class, endpoint.region)).count())
+    };
+    let served = splits.splits.iter().filter(|split| split.weights.iter().any(|weight| weight.share_bps > 0));
+    served.min_by_key(|split| Reverse(choices(&split.class)))
+}
+
+fn service_of<'a>(fleet: &'a Fleet, split: &SplitLine) -> Option<&'a Service> {
+    let name = split.class.split('/').next()?;
+    fleet.services.iter().find(|service| service.name.as_str() == name)
 }

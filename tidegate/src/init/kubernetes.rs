@@ -150,7 +150,9 @@ fn workload(deployment: &Deployment, services: &[Service]) -> Option<Workload> {
     let candidates = in_namespace.filter_map(|service| {
         let spec = service.spec.as_ref()?;
         let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
-        selector.iter().all(|(key, value)| labels.get(key) == Some(value)).then_some(())?;
+        if !selector.iter().all(|(key, value)| labels.get(key) == Some(value)) {
+            return None;
+        }
         let all = spec.ports.as_ref()?;
         let tcp = all.iter().filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
         let checked = tcp.map(|port| (port, containers.iter().find_map(|container| check(container, port))));
@@ -209,10 +211,11 @@ fn region(survey: &Survey<'_>, given: Option<&RegionName>, prompt: &mut Prompt) 
     };
     let found = nodes.first().and_then(of_node);
     let found = found.filter(|first| nodes.iter().all(|node| of_node(node).as_ref() == Some(first)));
-    given.cloned().or(found).map(Ok).unwrap_or_else(|| {
-        let question = format!("PROVIDER/REGION of kube context `{context}`, whose nodes do not all name one");
-        prompt.ask(&question, None, "--region PROVIDER/REGION for each context, in the same order", region_name)
-    })
+    if let Some(region) = given.cloned().or(found) {
+        return Ok(region);
+    }
+    let question = format!("PROVIDER/REGION of kube context `{context}`, whose nodes do not all name one");
+    prompt.ask(&question, None, "--region PROVIDER/REGION for each context, in the same order", region_name)
 }
 
 fn pods_max(nodes: &[Node]) -> u32 {

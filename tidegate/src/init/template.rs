@@ -129,7 +129,9 @@ impl Cluster {
 
 impl Target {
     fn render(&self, owner: &Name) -> String {
-        let [namespace, deployment, service] = [&self.namespace, &self.deployment, &self.service].map(|n| scalar(n));
+        let namespace = scalar(&self.namespace);
+        let deployment = scalar(&self.deployment);
+        let service = scalar(&self.service);
         let port = self.port.map(|port| format!(", port: {port}")).unwrap_or_default();
         let target =
             format!("target: {{ namespace: {namespace}, deployment: {deployment}, service: {service}{port} }}");

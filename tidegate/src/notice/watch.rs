@@ -106,12 +106,15 @@ impl Watcher {
         loop {
             match timeout(STATUS_INTERVAL, batches.recv()).await {
                 Ok(Some(batch)) => {
-                    (received, has_notice) = (received + batch.readings.len() as u64, !self.adopt(&batch))
+                    received += batch.readings.len() as u64;
+                    let is_withdrawal = self.adopt(&batch);
+                    has_notice = !is_withdrawal;
                 }
                 Ok(None) => return,
                 Err(_) => {}
             }
-            // The status is updated before its readings arrive.
+            // The poller updates its status before its readings arrive here. A status with readings that are still on
+            // their way is skipped, or the report could be `clear` despite a notice.
             for status in feeds.status().iter().filter(|status| status.polls > 0 && status.readings == received) {
                 let error = status.failing.values().next().map(ToString::to_string);
                 let state = error.as_ref().map_or("answers".to_owned(), |why| format!("fails: {why}"));

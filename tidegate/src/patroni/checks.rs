@@ -88,7 +88,9 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
     let mut all: Vec<PromotionCheckError> = misplaced.collect();
     let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
     all.extend(paused.map(|(which, _)| PromotionCheckError::Paused(which)));
-    all.extend(leader.xlog.paused.then(|| PromotionCheckError::ReplayPaused(leader.patroni.name.clone())));
+    if leader.xlog.paused {
+        all.push(PromotionCheckError::ReplayPaused(leader.patroni.name.clone()));
+    }
     let is_foreign =
         |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
     let foreign = old.answers.iter().filter(is_foreign);
@@ -100,7 +102,9 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
     };
     // An interrupted run may have left it following the standby cluster.
-    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(PromotionCheckError::FollowsAnother));
+    if old.is_standby() && !new.listed.iter().any(is_source) {
+        all.push(PromotionCheckError::FollowsAnother);
+    }
     if !new.is_standby() {
         all.extend(old.writer().map(|writer| PromotionCheckError::TwoPrimaries(writer.patroni.name.clone())));
     } else if !wal_end_known(old) {
@@ -111,14 +115,18 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
 
 /// Returns the reasons that a demotion would not fence the primary cluster.
 fn fence(old: &ClusterView, request: &PromoteRequest) -> Vec<PromotionCheckError> {
-    let mut all: Vec<PromotionCheckError> =
-        unproven(old).into_iter().filter(|_| !request.fenced).map(PromotionCheckError::Unfenced).collect();
+    let mut all = Vec::new();
+    if !request.fenced {
+        all.extend(unproven(old).into_iter().map(PromotionCheckError::Unfenced));
+    }
     let unqueried: Vec<_> =
         old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
     if unqueried.len() > old.silent.len() {
         all.extend(unqueried.iter().map(|member| PromotionCheckError::NotQueried(member.name.clone())));
     }
-    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(PromotionCheckError::NoStore));
+    if old.config.is_none() && !old.answers.is_empty() {
+        all.push(PromotionCheckError::NoStore);
+    }
     all
 }
 
@@ -162,6 +170,8 @@ pub(crate) fn missing_demotion_proof(
     if let Some(away) = before.answers.iter().find(|was| was.lsn().is_some() && !is_back(was)) {
         return Some(format!("{} is not back in recovery", away.patroni.name));
     }
-    let unset = (!now.is_standby()).then(|| "its configuration has no `standby_cluster`".to_owned());
-    unset.or_else(|| fence(now, request).first().map(ToString::to_string))
+    if !now.is_standby() {
+        return Some("its configuration has no `standby_cluster`".to_owned());
+    }
+    fence(now, request).first().map(ToString::to_string)
 }

@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn dry_run_claims_no_demotion() {
-        let (leader, fence_proof) = ("b".to_owned(), Some(Fence::Demoted));
+        let leader = "b".to_owned();
+        let fence_proof = Some(Fence::Demoted);
         let promotion = Promotion { leader, fence_proof, bound_bytes: Some(0), safe_until_ms: None };
         let mut output = PromotionOutput { api_version: tidegate_api::VERSION, dry_run: true, promotion };
         let preview = describe(&output);

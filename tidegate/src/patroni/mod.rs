@@ -131,7 +131,7 @@ pub(crate) async fn promote(
         leader,
         fence_proof: new.is_standby().then_some(fence),
         bound_bytes: lossless.then_some(0),
-        safe_until_ms: checked.filter(|_| !lossless).and_then(checks::newest_commit).map(|at| at.0),
+        safe_until_ms: if lossless { None } else { checked.and_then(checks::newest_commit).map(|at| at.0) },
     })
 }
 

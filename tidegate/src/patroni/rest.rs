@@ -144,7 +144,8 @@ impl Cluster {
             if let (Ok(Members { members }), Ok(config)) =
                 tokio::join!(self.get(url, "cluster"), self.get(url, "config"))
             {
-                (view.listed, view.config) = (members, Some((url.clone(), config)));
+                view.listed = members;
+                view.config = Some((url.clone(), config));
                 break;
             }
         }
