@@ -21,7 +21,8 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     let mut out = CanonicalEncoder(Vec::with_capacity(4096));
     out.number(VERSION);
     fleet_into(fleet, &mut out);
-    // An object without text keys adds nothing, so a new key leaves the revisions of fleets that do not set it unchanged.
+    // An object without text keys adds nothing, so a new key leaves the revisions of fleets that do not set it
+    // unchanged.
     for object in objects(fleet).iter().filter(|object| !object.text_keys.is_empty()) {
         text_keys_into(object, &mut out);
     }

@@ -2,8 +2,8 @@
 //! and the revision are derived from this description.
 //!
 //! Every struct is destructured exhaustively, so a new field does not compile until it is described here. Add it to its
-//! object's [`Object::text_keys`], and only if it is set: it then shows in diffs and changes the revision, while a fleet
-//! that does not use it keeps its revision.
+//! object's [`Object::text_keys`], and only if it is set: it then shows in diffs and changes the revision, while a
+//! fleet that does not use it keeps its revision.
 
 mod economics;
 mod kubernetes;
@@ -89,7 +89,8 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     all
 }
 
-/// All objects of a fleet. The revision hashes their text keys in this order, so add new kinds without reordering these.
+/// All objects of a fleet. The revision hashes their text keys in this order, so add new kinds without reordering
+/// these.
 pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
     let Fleet {
         revision: _,

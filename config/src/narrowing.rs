@@ -73,8 +73,8 @@ impl Narrowing {
     /// for example because the remaining countries have only new endpoints.
     #[must_use]
     pub fn apply(&self, old: Sources, new: Sources) -> Option<Loaded> {
-        // A class normally keeps only the countries that both fleets permit. If it trades all of its usable countries for
-        // others, that would leave it unserved, so a second attempt gives it the new countries at once.
+        // A class normally keeps only the countries that both fleets permit. If it trades all of its usable countries
+        // for others, that would leave it unserved, so a second attempt gives it the new countries at once.
         [false, true].into_iter().find_map(|may_widen| {
             let loaded = load_documents(self.rewrite(old, new, may_widen)?).ok()?;
             Self::between(&loaded.fleet, new.0, false).is_none().then_some(loaded)

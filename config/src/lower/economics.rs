@@ -100,7 +100,8 @@ pub(super) fn lower(
     }
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, fleet, &economics.pools, sink);
     economics.tariffs = tariffs;
-    // `tidegate init` writes a payback window before the fleet has any prices. Until it has, the document has no effect.
+    // `tidegate init` writes a payback window before the fleet has any prices. Until it has, the document has no
+    // effect.
     if economics.payback_window.is_some() && raw.pools.is_empty() && raw.workloads.is_empty() && raw.tariffs.is_empty()
     {
         return None;

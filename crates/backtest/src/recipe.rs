@@ -221,8 +221,8 @@ impl<'a> TraceSlice<'a> {
         with_measured_rtts(Self { columns, ..self.clone() }.with_readings(fleet, &zones), self.traces)
     }
 
-    /// The recorded grid of a zone or country, or else a generated one. Files hold average intensities, which must not be
-    /// used as marginal ones, so a fleet with the marginal method always gets a generated grid.
+    /// The recorded grid of a zone or country, or else a generated one. Files hold average intensities, which must not
+    /// be used as marginal ones, so a fleet with the marginal method always gets a generated grid.
     fn grid(&self, zone: &str, method: CarbonMethod) -> Grid {
         let grids = &self.traces.grids;
         let exact = grids.iter().find(|grid| grid.zone == zone);

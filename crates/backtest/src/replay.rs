@@ -222,8 +222,8 @@ impl<'a> ReplayRunner<'a> {
             }
             let reported =
                 model.iter().flat_map(|m| &m.report.moves).find(|m| (m.class, m.group) == (split.class, split.group));
-            // A move without a recorded reason counts as economic. That kind is held to the strictest rules, so a missing
-            // reason cannot hide a violation.
+            // A move without a recorded reason counts as economic. That kind is held to the strictest rules, so a
+            // missing reason cannot hide a violation.
             let kind = reported.map_or(MoveKind::Economic, |m| m.kind);
             path.push(Step {
                 at: Millis(self.clock.saturating_sub(self.lead)),

@@ -146,8 +146,8 @@ impl PathScorer<'_> {
             let to = until.min(next_rate).min(next_day);
             let rate = &rates[at].1;
             let ticks = fraction(weight.share) * (to - from) as f64 / tick as f64;
-            // Players cut the same stay at different times, and rounding each piece would give them different bills. The
-            // difference of two rounded totals since the start adds up to the same, wherever the cuts are.
+            // Players cut the same stay at different times, and rounding each piece would give them different bills.
+            // The difference of two rounded totals since the start adds up to the same, wherever the cuts are.
             let upto = |time: u64| rate.cost.share(weight.share).mul_div(time, tick);
             score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
             score.carbon_kg += rate.kilograms * ticks;

@@ -244,8 +244,8 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
         }
     }
     let market = Market::of(case, |r| r.at);
-    // A reading may arrive after the time that it describes. Everyone is billed from that time, but a baseline could not
-    // have acted on it before its arrival, so baselines play on a second market.
+    // A reading may arrive after the time that it describes. Everyone is billed from that time, but a baseline could
+    // not have acted on it before its arrival, so baselines play on a second market.
     let has_late_readings = case.readings.iter().any(|r| r.at != r.available_at);
     let known = has_late_readings.then(|| Market::of(case, |r| r.available_at));
     let served = |subject: &MoveUnit| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());

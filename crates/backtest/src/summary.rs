@@ -170,8 +170,8 @@ fn resampled(cells: &[Cell], draws: &BTreeMap<&str, Vec<Vec<f64>>>, player: &str
         let Some(resamples) = draws.get(cell.origin.trace.as_str()) else { continue };
         let score = &cell.scores[player];
         let optimum = cell.optimum();
-        // A resample may draw few of a short run's days, or none, so the cell has no reliable ratio of its own. Dividing
-        // by the optimum's cost over all its days weights the cell by how much of it was drawn.
+        // A resample may draw few of a short run's days, or none, so the cell has no reliable ratio of its own.
+        // Dividing by the optimum's cost over all its days weights the cell by how much of it was drawn.
         let whole = dollars(optimum.cost).max(1e-12);
         for (i, counts) in resamples.iter().enumerate() {
             let counts = &counts[cell.origin.first_day..];

@@ -31,8 +31,8 @@ fn json_line(row: &TariffRow) -> serde_json::Value {
 
 pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<u8, Failure> {
     // Scripts expect one entry for each provider and item in `tariffs`, so regional prices get a list of their own.
-    let (regional, general): (Vec<_>, Vec<_>) =
-        rows.iter().map(json_line).partition(|line| line.get("region").is_some());
+    let regional: Vec<_> = rows.iter().filter(|row| row.region.is_some()).map(json_line).collect();
+    let general: Vec<_> = rows.iter().filter(|row| row.region.is_none()).map(json_line).collect();
     show(out, &json!({"api_version": tidegate_api::VERSION, "tariffs": general, "regional_tariffs": regional}), |_| {
         if rows.is_empty() {
             return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows the built-in ones");

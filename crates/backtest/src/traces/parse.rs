@@ -133,8 +133,8 @@ fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, Backte
             table.rows.push(row);
         }
     }
-    // If the starting line is itself a row, the file has no header. A line before it may then be a damaged row and not a
-    // title, so such lines are counted for a note.
+    // If the starting line is itself a row, the file has no header. A line before it may then be a damaged row and not
+    // a title, so such lines are counted for a note.
     if table.rows.first().is_some_and(|row| row.number == skipped as u64 + 1) {
         table.unread_lines = text.lines().take(skipped).filter(|line| !line.trim().is_empty()).count();
     }
