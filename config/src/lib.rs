@@ -4,6 +4,10 @@
 //! the shipped examples. Unknown keys and values that would need rounding are rejected. Policy files are passed on
 //! without being evaluated.
 
+// The fuzz target includes `tests/corpus/invariants.rs` too, so that file names this crate as an outsider would.
+#[cfg(test)]
+extern crate self as tidegate_config;
+
 mod bundle;
 mod canon;
 mod compare;
@@ -94,7 +98,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         }
     }
     let mut exposures = Sink::default();
-    let (mut fleet, policy, tariffs) = lower::lower(raw, &mut sink, &mut exposures);
+    let lower::Lowered { mut fleet, policy, tariffs } = lower::lower(raw, &mut sink, &mut exposures);
     let tls_files = std::mem::take(&mut sink.tls_files);
     let warnings = sink.finish()?;
     let exposures = exposures.finish()?;

@@ -13,6 +13,7 @@ use tidegate_controller::policy::{Bundle, run_tests};
 struct PolicyCheckOutput {
     api_version: &'static str,
     bundle: String,
+    /// Name, whether it passed, and the failure. Each is an array in JSON.
     tests: Vec<(String, bool, String)>,
     denials: Vec<String>,
     /// Moves that the policy allows but the configuration forbids. The configuration wins.
@@ -32,9 +33,9 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let dir = match verb {
         PolicyVerb::Check { dir } => dir,
         PolicyVerb::Test { path, run } => {
-            return crate::backtest::command::test(out, path, run.as_deref().unwrap_or_default());
+            return crate::backtest::test(out, path, run.as_deref().unwrap_or_default());
         }
-        PolicyVerb::Diff(args) => return crate::backtest::command::diff(out, args),
+        PolicyVerb::Diff(args) => return crate::backtest::diff(out, args),
     };
     let loaded = load(dir)?;
     let bundle = Bundle::compile(loaded.policy.clone()).map_err(Failure::invalid_policy)?;
@@ -55,7 +56,7 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         widenings_refused: widenings.collect(),
         errors: errors.collect(),
     };
-    let failed = checked.tests.iter().any(|t| !t.1) || !checked.errors.is_empty();
+    let failed = checked.tests.iter().any(|(_, passed, _)| !passed) || !checked.errors.is_empty();
     show(out, &checked, |c| {
         for (name, passed, what) in &c.tests {
             out!("{} {name} {what}", state(if *passed { "ok" } else { "failed" }));

@@ -1,0 +1,391 @@
+//! Builds cases from traces: which sites and days to combine, and synthetic prices where the traces have none.
+
+use crate::case::{Case, Origin};
+use crate::fleets::{self, MIGRATIONS, SPOT};
+use crate::traces::{Availability, Grid, SiteCounts, Traces};
+use crate::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
+use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+use tidegate_domain::{
+    Bps, CarbonMethod, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload,
+};
+use tidegate_process::timestamp::format_millis;
+
+/// Lengths in days of a sweep's short runs, used in rotation.
+const SHORT_RUN_DAYS: [u64; 4] = [2, 4, 8, 16];
+/// Short runs per set of sites.
+const SHORT_RUNS_PER_SET: usize = 17;
+/// A leap year of minutes, and a week to spare.
+const TICKS_MAX: u64 = (366 + 7) * 1_440;
+
+/// Options for building cases.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The user's fleet. `None` uses synthetic ones.
+    pub fleet: Option<Fleet>,
+    /// Run every price model, and short runs too.
+    pub sweep: bool,
+    /// Spot is available where a trace counts at least this many instances.
+    pub need: u32,
+    /// Seed for synthetic prices and short runs.
+    pub seed: u64,
+}
+impl Default for Options {
+    fn default() -> Self {
+        Self { fleet: None, sweep: false, need: 1, seed: 1 }
+    }
+}
+
+/// Synthetic prices: spot at three tenths of the list price, and up to 12 % more by the site's column.
+#[derive(Debug, Clone, Copy)]
+struct Prices {
+    name: &'static str,
+    /// Sites differ by up to ±30 % instead.
+    widely_spread: bool,
+    /// Interval between steps of a random walk.
+    drift: Option<Millis>,
+    /// Carbon costs a dollar a kilogram.
+    carbon: bool,
+}
+const BASE: Prices = Prices { name: "base", widely_spread: false, drift: None, carbon: false };
+const PRICES: [Prices; 7] = [
+    BASE,
+    Prices { name: "apart-1", widely_spread: true, ..BASE },
+    Prices { name: "apart-2", widely_spread: true, ..BASE },
+    Prices { name: "drift", drift: Some(Millis::HOUR), ..BASE },
+    Prices { name: "fast-drift", drift: Some(Millis(300_000)), ..BASE },
+    Prices { name: "carbon", carbon: true, ..BASE },
+    Prices { name: "all", widely_spread: true, drift: Some(Millis::HOUR), carbon: true },
+];
+
+/// Builds a case on demand. A whole sweep at once would take gigabytes.
+pub type Recipe<'a> = Box<dyn Fn() -> Case + Sync + 'a>;
+
+/// Cases that are summed up together, and their title.
+#[derive(Default)]
+pub struct Series<'a> {
+    pub title: &'static str,
+    pub recipes: Vec<Recipe<'a>>,
+}
+
+impl fmt::Debug for Series<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Series").field("title", &self.title).field("cases", &self.recipes.len()).finish()
+    }
+}
+
+/// All series that these traces support.
+pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, BacktestError> {
+    if options.fleet.iter().flat_map(|f| &f.economics).any(|e| e.hour != Millis::HOUR) {
+        let what = "it uses a shortened pricing hour, as in a rehearsal";
+        return Err(input_error("--fleet", what, "remove `hour` from its Economics document"));
+    }
+    let mut all = vec![price_history::series(traces, options)?];
+    if !traces.readings.is_empty() {
+        let case = recorded(traces, "readings", traces.readings.clone(), options.fleet.as_ref())?;
+        let title = match options.fleet {
+            Some(_) => "Your fleet on its recorded history",
+            None => "A synthetic fleet on recorded history",
+        };
+        all.push(Series { title, recipes: vec![Box::new(move || case.clone())] });
+    }
+    let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
+    if let Some(fleet) = &options.fleet {
+        let title = match fleet.economics {
+            Some(_) => "Your fleet on availability traces",
+            None => "Your fleet with synthetic instances",
+        };
+        let recipes = wholes.map(|slice| Box::new(move || slice.own(fleet)) as Recipe).collect();
+        all.push(Series { title, recipes });
+    } else {
+        all.push(Series { title: "Spot instances", recipes: spot(traces, options, &MIGRATIONS) });
+        let worlds = wholes.map(|slice| Box::new(move || slice.world()) as Recipe);
+        all.push(Series { title: "Full cost of a synthetic fleet", recipes: worlds.collect() });
+    }
+    all.retain(|series| !series.recipes.is_empty());
+    Ok(all)
+}
+
+/// Cases with only instance and migration costs, and one service for each of `migrations` (dollars). The first case has
+/// all sites of the first file.
+#[must_use]
+pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
+    let mut rng = seeded(options.seed);
+    let mut slices = Vec::new();
+    let mut turn = 0;
+    for file in &traces.availability {
+        let run_lengths: Vec<usize> =
+            SHORT_RUN_DAYS.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
+        for (name, columns) in sets(file) {
+            let whole = TraceSlice { name, columns, ..TraceSlice::whole(traces, file, options) };
+            for prices in PRICES.into_iter().take(if options.sweep { PRICES.len() } else { 1 }) {
+                slices.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
+            }
+            for run_length in run_lengths.iter().cycle().take(if options.sweep { SHORT_RUNS_PER_SET } else { 0 }) {
+                let first = rng.random_range(0..=file.ticks() - run_length);
+                let home = rng.random_range(0..whole.columns.len());
+                let prices = PRICES[turn % PRICES.len()];
+                let rows = first..first + run_length;
+                slices.push(TraceSlice { rows, home, prices, seed: rng.random(), ..whole.clone() });
+                turn += 1;
+            }
+        }
+    }
+    slices.into_iter().map(|slice| Box::new(move || slice.spot(migrations)) as Recipe).collect()
+}
+
+/// Site sets: all columns, then those of each instance type. With only one type, those of each region and every second
+/// column.
+fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
+    let mut regions = BTreeMap::<&str, Vec<usize>>::new();
+    let mut types = BTreeMap::<&str, Vec<usize>>::new();
+    for (column, SiteCounts { name, .. }) in file.sites.iter().enumerate() {
+        // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
+        let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
+        regions.entry(region).or_default().push(column);
+        let instance_type = rest.trim_start_matches('-').split_once(['-', '_']).map_or("", |parts| parts.1);
+        types.entry(instance_type).or_default().push(column);
+    }
+    regions.insert("every second", (1..file.sites.len()).step_by(2).collect());
+    let mut sets = vec![("all".to_owned(), (0..file.sites.len()).collect())];
+    for (name, columns) in if types.len() > 1 { types } else { regions } {
+        if columns.len() > 1 && sets.iter().all(|(_, known)| *known != columns) {
+            sets.push((name.to_owned(), columns));
+        }
+    }
+    sets
+}
+
+/// Some rows and columns of a file.
+#[derive(Debug, Clone)]
+struct TraceSlice<'a> {
+    traces: &'a Traces,
+    file: &'a Availability,
+    name: String,
+    columns: Vec<usize>,
+    rows: Range<usize>,
+    home: usize,
+    prices: Prices,
+    need: u32,
+    seed: u64,
+}
+
+impl<'a> TraceSlice<'a> {
+    fn whole(traces: &'a Traces, file: &'a Availability, options: &Options) -> Self {
+        let name = "all".to_owned();
+        let columns = (0..file.sites.len()).collect();
+        let Options { need, seed, .. } = *options;
+        Self { traces, file, name, columns, rows: 0..file.ticks(), home: 0, prices: BASE, need, seed }
+    }
+
+    fn spot(&self, migrations: &[f64]) -> Case {
+        let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
+        let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].name)).collect();
+        let mut fleet = fleets::synthetic(&sites, self.home, migrations, self.file.tick);
+        let carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 });
+        fleet.economics.iter_mut().for_each(|e| e.carbon_price = carbon_price);
+        let grid =
+            |at: usize| self.traces.grids.iter().cycle().nth(at).map_or_else(|| at.to_string(), |g| g.zone.clone());
+        self.with_readings(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
+    }
+
+    fn world(&self) -> Case {
+        let mut zones = ["DE", "NL", "BE", "US-CAL-CISO"].map(str::to_owned).to_vec();
+        let more: BTreeSet<_> =
+            self.traces.grids.iter().map(|g| g.zone.clone()).filter(|zone| !zones.contains(zone)).collect();
+        zones.extend(more.into_iter().take(8));
+        let mut case = self.with_readings(fleets::synthetic_world(&zones, self.file.tick), &zones);
+        for (rtt, zone) in case.rtts.iter_mut().flat_map(|row| row.iter_mut().zip(&zones)) {
+            *rtt = self.traces.rtt(&zones[0], zone).unwrap_or(Millis(if zone.starts_with("US") { 150 } else { 25 }));
+        }
+        case
+    }
+
+    /// Each pool uses the column named after its region, or else the next one in rotation.
+    fn own(&self, fleet: &Fleet) -> Case {
+        let mut economics =
+            fleet.economics.clone().unwrap_or_else(|| fleets::synthetic_economics(fleet, self.file.tick));
+        economics.tick = self.file.tick;
+        let column_named_after = |pool: &InstancePool| {
+            self.file
+                .sites
+                .iter()
+                .position(|s| s.name.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
+        };
+        let pools = economics.pools.iter().zip(self.columns.iter().cycle());
+        let columns = pools.map(|(pool, next)| column_named_after(pool).unwrap_or(*next)).collect();
+        let zones: Vec<String> = fleet.regions.iter().map(|r| r.jurisdiction.to_string()).collect();
+        let fleet = Fleet { economics: Some(economics), ..fleet.clone() };
+        with_measured_rtts(Self { columns, ..self.clone() }.with_readings(fleet, &zones), self.traces)
+    }
+
+    /// The recorded grid of a zone or country, or else a generated one. Files hold average intensities, which must not
+    /// be used as marginal ones, so a fleet with the marginal method always gets a generated grid.
+    fn grid(&self, zone: &str, method: CarbonMethod) -> Grid {
+        let grids = &self.traces.grids;
+        let exact = grids.iter().find(|grid| grid.zone == zone);
+        match exact.or_else(|| grids.iter().find(|grid| fleets::country(&grid.zone).as_str() == zone)) {
+            Some(recorded) if method != CarbonMethod::Marginal => recorded.clone(),
+            _ => Grid::generated(zone),
+        }
+    }
+
+    /// Builds the case with readings for every pool. `zones` gives each region's grid or country.
+    fn with_readings(&self, fleet: Fleet, zones: &[String]) -> Case {
+        let mut case = Case::new(fleet, self.rows.len());
+        let mut readings = Vec::new();
+        let mut generated = BTreeSet::new();
+        let mut rng = seeded(self.seed);
+        let economics = case.economics();
+
+        for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
+            let grid = self.grid(&zones[pool.region.at()], economics.carbon_method);
+            generated.insert(grid.recorded_hours == 0);
+            let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
+            let factor = if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
+            let mut spot = dollars(pool.list_price) * SPOT * factor;
+            let mut observed = [None; 3];
+            for (tick, row) in self.rows.clone().enumerate() {
+                let hour = (case.time(row).0 / Millis::HOUR.0) as usize;
+                let carbon = grid.hours[hour % grid.hours.len()].reading(economics.carbon_method);
+                let available = FeedValue::Available(self.file.sites[*column].counts[row] >= self.need);
+                let now = [FeedValue::Spot(from_dollars(spot)), available, carbon];
+                for (observed, signal) in observed.iter_mut().zip(now) {
+                    if observed.replace(signal) != Some(signal) {
+                        readings.push(case.reading(tick, pool.region, signal));
+                    }
+                }
+                let drift_steps = |step: Millis| case.time(tick + 1).0 / step.0 - case.time(tick).0 / step.0;
+                for _ in 0..self.prices.drift.map_or(0, drift_steps) {
+                    // The sum of three uniform values is nearly normal. Half of the steps are below 0.24 %.
+                    spot *= 1.0 + (0..3).map(|_| rng.random_range(-0.0034..0.0034)).sum::<f64>();
+                }
+            }
+        }
+        readings.sort_by_cached_key(|r| r.available_at);
+        let source = |generated| if generated { "generated" } else { "recorded" };
+        case.origin = Origin {
+            trace: self.file.name.clone(),
+            sites: format!("{} ({})", self.name, economics.pools.len()),
+            first_day: (case.time(self.rows.start).0 / DAY.0) as usize,
+            source: source(self.file.generated),
+            prices: format!("synthetic {}", self.prices.name),
+            carbon: if generated.len() > 1 { "partly generated" } else { source(generated.contains(&true)) },
+        };
+        Case { readings, caveats: self.need_caveat().into_iter().collect(), ..case }
+    }
+
+    /// A caveat about the effect of `need` on this file, if that is not obvious.
+    fn need_caveat(&self) -> Option<String> {
+        let name = &self.file.name;
+        let need = self.need;
+        match self.file.sites.iter().flat_map(|site| &site.counts).max() {
+            Some(most) if *most < need => Some(format!(
+                "{name}: NO SPOT AT ANY TIME: it has at most {most} instances but {need} are needed, so all ratios look better than they are."
+            )),
+            _ => (need > 1).then(|| format!("Spot is available where a trace has at least {need} instances.")),
+        }
+    }
+}
+
+/// Applies the traces' round-trip times between countries, where available.
+fn with_measured_rtts(mut case: Case, traces: &Traces) -> Case {
+    let latency_sensitive = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
+    if case.economics().workloads.iter().any(latency_sensitive) {
+        let caveat = "Round-trip times are not from your probers: they come from a trace file, or default to 10 ms within an area and 100 ms between areas.";
+        case.caveats.push(caveat.to_owned());
+    }
+    for (row, vantage) in case.rtts.iter_mut().zip(&case.fleet.vantages) {
+        let from = case.fleet.regions[vantage.region.at()].jurisdiction;
+        for (rtt, region) in row.iter_mut().zip(&case.fleet.regions) {
+            *rtt = traces.rtt(from.as_str(), region.jurisdiction.as_str()).unwrap_or(*rtt);
+        }
+    }
+    case
+}
+
+/// A case named `name` from recorded readings, from the first arrival to the last. They must be sorted, and not empty.
+pub(crate) fn recorded(
+    traces: &Traces,
+    name: &str,
+    readings: Vec<FeedReading>,
+    own: Option<&Fleet>,
+) -> Result<Case, BacktestError> {
+    let mut observed: BTreeMap<&RegionName, Vec<FeedValue>> = BTreeMap::new();
+    for reading in &readings {
+        if let FeedFact::Region(name, signal) = &reading.fact {
+            observed.entry(name).or_default().push(*signal);
+        }
+    }
+    if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
+        let hint = "pass the configuration they were recorded under with --fleet";
+        return Err(input_error(name, "no reading is for a region of the fleet", hint));
+    }
+    let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
+    let Some(economics) = &fleet.economics else {
+        let hint = "declare pools and workloads (docs/concepts/cost.md)";
+        return Err(input_error("--fleet", "it has no Economics document, so readings have no effect", hint));
+    };
+    let start = readings[0].available_at;
+    let end = readings[readings.len() - 1].available_at;
+    let ticks = (end - start).0 / economics.tick.0 + 1;
+    if ticks > TICKS_MAX {
+        let start = format_millis(start.0);
+        let end = format_millis(end.0);
+        let what = format!("the range {start} to {end} has {ticks} ticks, more than {TICKS_MAX}");
+        let hint = "replay a shorter period, or lengthen the fleet's tick";
+        return Err(input_error(name, what, hint));
+    }
+
+    let is_carbon =
+        |signal: &FeedValue| matches!(signal, FeedValue::Carbon(_, method) if *method == economics.carbon_method);
+    let has_carbon = |pool: &&InstancePool| {
+        observed.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(is_carbon))
+    };
+    let carbon = match economics.pools.iter().filter(has_carbon).count() {
+        0 => "not recorded",
+        pools if pools < economics.pools.len() => "partly recorded",
+        _ => "recorded",
+    };
+    let origin = Origin {
+        trace: name.to_owned(),
+        sites: format!("all ({})", economics.pools.len()),
+        first_day: 0,
+        source: "recorded",
+        prices: "recorded".to_owned(),
+        carbon,
+    };
+    let mut case = Case { origin, start, readings, ..Case::new(fleet, ticks as usize) };
+    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
+        case.caveats.push("Demand is as configured: a history records demand from feeds, not from edges.".to_owned());
+    }
+    Ok(with_measured_rtts(case, traces))
+}
+
+/// A synthetic fleet of the regions in the readings. A list price is the median of the on-demand readings, or derived
+/// from spot. It determines which readings are accepted, so no single reading may set it.
+fn fleet_from_readings(observed: &BTreeMap<&RegionName, Vec<FeedValue>>) -> Fleet {
+    let sites: Vec<_> =
+        observed.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
+    let mut fleet = fleets::synthetic(&sites, 0, &MIGRATIONS, Millis(300_000));
+    let economics = fleet.economics.get_or_insert_default();
+    for (pool, signals) in economics.pools.iter_mut().zip(observed.values()) {
+        let mut list = Vec::new();
+        let mut by_spot = Vec::new();
+        for signal in signals.iter().rev() {
+            match *signal {
+                FeedValue::OnDemand(price) if price.0 > 0 => list.push(price),
+                FeedValue::Spot(price) if price.0 > 0 => by_spot.push(from_dollars(dollars(price) / SPOT)),
+                FeedValue::Carbon(_, method) => economics.carbon_method = method,
+                FeedValue::OnDemand(_) | FeedValue::Spot(_) | FeedValue::Available(_) => {}
+            }
+        }
+        let list = median(list);
+        let by_spot = median(by_spot);
+        pool.list_price = list.or(by_spot).unwrap_or(pool.list_price);
+        pool.spot_share = by_spot.map_or(Bps::ZERO, |_| Bps::FULL);
+    }
+    fleet
+}

@@ -1,0 +1,161 @@
+//! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
+
+use crate::args::Output;
+use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
+use crate::ui::progress::{Progress, StatusLine};
+use crate::ui::{out, print_page, show, state};
+use clap::Args;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use tidegate_backtest::recipe::series;
+use tidegate_backtest::study::{Observer, backtest_series};
+use tidegate_backtest::traces::PriceFilter;
+use tidegate_backtest::{Against, BacktestError, Options, Policy, Traces};
+
+/// Selects from a price history that has several instance types or products.
+#[derive(Debug, Args)]
+struct PriceArgs {
+    /// Use only this instance type of an AWS spot price history. By default, each type is a separate case.
+    #[arg(long, value_name = "TYPE", requires = "traces")]
+    instance_type: Option<String>,
+    /// Use only this product of an AWS spot price history, such as `Windows`. Defaults to Linux/UNIX if there are several.
+    #[arg(long, value_name = "NAME", requires = "traces")]
+    product: Option<String>,
+}
+
+#[derive(Debug, Args)]
+struct ReplayArgs {
+    /// A trace file or a directory of them: AWS spot price history, Electricity Maps exports, spot availability or a
+    /// server's exported readings (docs/reference/traces.md). By default, a month of data is generated.
+    #[arg(long, value_name = "DIR")]
+    traces: Option<PathBuf>,
+    #[command(flatten)]
+    prices: PriceArgs,
+    /// Use this configuration directory instead of synthetic fleets.
+    #[arg(long, value_name = "DIR")]
+    fleet: Option<PathBuf>,
+    /// Treat spot capacity as available where a trace has at least this many instances.
+    #[arg(long, value_name = "INSTANCES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    need: u32,
+    /// Random seed for generated traces, synthetic prices and the choice of short runs in a sweep.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Backtest {
+    #[command(flatten)]
+    replayed: ReplayArgs,
+    /// A Rego file or directory. Defaults to the fleet's policy, or the built-in one.
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// Comma-separated baselines: Rego files, or static-home, static-best, greedy, greedy-20, greedy-20-dwell,
+    /// four-hour, rent-or-buy, work-function. Defaults to all built-in baselines.
+    #[arg(long, value_name = "BASELINE", value_delimiter = ',', num_args = 1..)]
+    against: Vec<String>,
+    /// Run all seven price models, and add short runs of 2 to 16 days. Takes about ten times as long.
+    #[arg(long, conflicts_with = "fleet")]
+    sweep: bool,
+    /// Also write an HTML report with plots.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PolicyDiff {
+    /// The old policy: a Rego file, a directory of them, or a configuration directory.
+    old: PathBuf,
+    /// The new policy, in the same forms.
+    new: PathBuf,
+    #[command(flatten)]
+    replayed: ReplayArgs,
+}
+
+impl From<BacktestError> for Failure {
+    fn from(error: BacktestError) -> Self {
+        match &error {
+            BacktestError::Input { hint, .. } => Self::usage(error.to_string(), hint),
+            BacktestError::Policy(_) => Self::invalid_policy(error),
+        }
+    }
+}
+
+impl Observer for StatusLine {
+    fn study_started(&self, title: &str) {
+        self.set_message(&format!("cases: {title}"));
+    }
+
+    fn case_finished(&self) {
+        self.advance();
+    }
+}
+
+impl PriceArgs {
+    fn filter(&self) -> PriceFilter {
+        PriceFilter { instance_type: self.instance_type.clone(), product: self.product.clone() }
+    }
+}
+
+impl ReplayArgs {
+    fn load(&self) -> Result<(Traces, Options), Failure> {
+        let traces = match &self.traces {
+            Some(path) => Traces::read_filtered(path, &self.prices.filter())?,
+            None => Traces::generated(self.seed),
+        };
+        let fleet = self.fleet.as_deref().map(crate::config::load).transpose()?.map(|loaded| loaded.fleet);
+        Ok((traces, Options { fleet, sweep: false, need: self.need, seed: self.seed }))
+    }
+}
+
+pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
+    let progress = Progress::new(out);
+    let (traces, options) = args.replayed.load()?;
+    let policy =
+        args.policy.as_deref().or(args.replayed.fleet.as_deref()).map_or_else(Policy::shipped, Policy::read)?;
+    let named: Vec<Against> = args.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
+    let against = if named.is_empty() { Against::baselines() } else { named };
+    let options = Options { sweep: args.sweep, ..options };
+    let all_series = series(&traces, &options)?;
+    let status = progress.bar(all_series.iter().map(|series| series.recipes.len()).sum(), "cases");
+    let report = backtest_series(&traces, &all_series, &policy, &against, &status)?;
+    // Clears the status line before the report is printed.
+    drop(status);
+    // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
+    // the results are not lost.
+    let written = args.html.iter().try_for_each(|file| {
+        let unwritten = |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
+        std::fs::write(file, report.html(&[])).map_err(unwritten)
+    });
+    show(out, &report, |report| print_page(&report.to_string()))?;
+    written?;
+    if report.is_disqualified() {
+        return Ok(UNSAFE);
+    }
+    Ok(if report.studies.iter().all(|study| study.unserved.is_empty()) { 0 } else { DENIED })
+}
+
+pub(crate) fn diff(out: Output, args: &PolicyDiff) -> Result<u8, Failure> {
+    let (traces, options) = args.replayed.load()?;
+    let diff = tidegate_backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
+    show(out, &diff, |diff| print_page(&diff.to_string()))?;
+    Ok(if diff.is_empty() { 0 } else { PENDING })
+}
+
+pub(crate) fn test(out: Output, path: &Path, run: &str) -> Result<u8, Failure> {
+    let mut tests = Policy::read(path)?.test()?;
+    tests.retain(|test| test.name.contains(run));
+    if tests.is_empty() {
+        let next =
+            if run.is_empty() { "add rules named test_… to NAME_test.rego next to NAME.rego" } else { "omit --run" };
+        return Err(Failure::usage(format!("{}: no test to run", path.display()), next));
+    }
+    let failed = tests.iter().filter(|test| !test.passed).count();
+    let rows: Vec<_> = tests.iter().map(|t| json!({ "name": t.name, "passed": t.passed, "what": t.failure })).collect();
+    show(out, &json!({ "api_version": tidegate_api::VERSION, "tests": rows }), |_| {
+        for test in &tests {
+            out!("{} {} {}", state(if test.passed { "ok" } else { "failed" }), test.name, test.failure);
+        }
+        eprintln!("{} passed · {failed} failed", tests.len() - failed);
+    })?;
+    Ok(if failed > 0 { DENIED } else { 0 })
+}
