@@ -3,6 +3,7 @@
 //! Depends on no workspace crate, so it builds on a bare machine and can install what the others need.
 
 mod ci;
+mod install;
 mod package;
 mod prober;
 mod run;
@@ -60,6 +61,8 @@ enum Verb {
     Schemas,
     /// Rebuilds the web console's bundle in `console/dist`.
     Console,
+    /// Builds optimised programs and installs them in ~/.cargo/bin.
+    Install(install::Options),
     /// Builds a tarball, a Debian package and an OCI image archive in `target/package`.
     Package(package::Options),
 }
@@ -86,6 +89,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::VerifyRun { dir } => run::verify_run(&dir),
         Verb::Schemas => run::schemas(),
         Verb::Console => run::console(),
+        Verb::Install(options) => install::install(&options),
         Verb::Package(options) => package::package(options),
     }
 }
