@@ -132,7 +132,8 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     if name == "economics" {
         // Needs nothing but Rust. An incremental build would not inline small functions across crates, as a release build does.
         let bench = ["bench", "--profile", "simulate", "--package", "tidegate-benches", "--bench", name, "--"];
-        return run("cargo", &[&["--config", "build.incremental=false"][..], &bench, &rest].concat());
+        let like_release = ["--config", "build.incremental=false", "--config", "profile.simulate.codegen-units=1"];
+        return run("cargo", &[&like_release[..], &bench, &rest].concat());
     }
     setup::setup(Purpose::Tests, false)?;
     match name {
