@@ -1,7 +1,7 @@
 //! Polls the PromQL health query and passes its results to the controller. A query that fails delays nothing.
 
 use crate::app::App;
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::{Result, ensure};
 use reqwest::Url;
 use std::path::PathBuf;

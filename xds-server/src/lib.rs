@@ -8,7 +8,6 @@ mod alerting;
 mod app;
 pub mod backup;
 mod cells;
-mod clock;
 pub mod cluster;
 mod cost;
 mod databases;
@@ -21,10 +20,10 @@ mod metrics;
 mod observations;
 mod opa;
 mod outages;
-mod outbound;
 mod preflight;
 mod retention;
 mod run;
+mod runtime;
 mod service_history;
 mod shares;
 mod start;
@@ -34,7 +33,7 @@ mod volumes;
 use anyhow::{Context, Result};
 use flags::{Cli, Verb};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use runtime::clock;
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
 
@@ -69,11 +68,6 @@ pub fn main() -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Locks a mutex even if a thread panicked while holding it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 mod kubernetes;
 
 use crate::cells::problems::ProblemKind;
+use crate::runtime::clock;
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
@@ -216,8 +217,8 @@ fn peer_metrics(make: &MetricBuilder<'_>, servers: &[ServerLine], components: &[
 
 /// Exports the server's own state.
 fn server_state(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
-    let wall = crate::clock::wall();
-    let cycle_age = int(crate::clock::mono().since(model.cycled).0);
+    let wall = clock::wall();
+    let cycle_age = int(clock::mono().since(model.cycled).0);
     make.gauge("generation", "Generation of the committed plan.", model.generation)?;
     make.gauge("term", "Term of this server.", model.term)?;
     make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", model.is_leader)?;
@@ -260,7 +261,7 @@ fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let help = "Unix time at which the next override of this kind expires; 0 if none will.";
     let ends = make.vec("override_ends_timestamp_seconds", help, &["kind"])?;
-    for (kind, end) in model.override_ends(crate::clock::wall()) {
+    for (kind, end) in model.override_ends(clock::wall()) {
         ends.with_label_values(&[kind]).set(end.map_or(0, |e| e.0 / 1000));
     }
     Ok(())
@@ -269,7 +270,7 @@ fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 /// Exports reports from vantages and edges, and the resulting verdicts.
 fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
-    let now = crate::clock::mono();
+    let now = clock::mono();
     let age_help = "Age of the newest report per vantage; -1 for none.";
     let report_age = make.vec("vantage_report_age_milliseconds", age_help, &["vantage"])?;
     for (vantage, report) in fleet.vantages.iter().zip(model.reports.iter()) {

@@ -2,6 +2,7 @@
 
 use crate::app::App;
 use crate::cluster::Peers;
+use crate::runtime::clock;
 use anyhow::Result;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
@@ -26,7 +27,7 @@ pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketA
     let advertise = app.flags.advertise;
     let store = Arc::clone(&app.store);
     let server = app.flags.name.clone();
-    let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
+    let wall_ms = u64::try_from(clock::wall().0).unwrap_or(0);
     let number =
         move || persist::number_start(&*store, &server, |last| tidegate_detector::gossip::next_start(last, wall_ms));
     let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {

@@ -3,8 +3,8 @@
 //! A canary cannot find a wrong health path, or a wrong address in a standby region, because no request uses them.
 
 use crate::app::App;
+use crate::runtime::{clock, lock};
 use crate::targets::authenticate;
-use crate::{clock, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

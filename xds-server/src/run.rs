@@ -7,7 +7,8 @@ use crate::cluster::{self as peers, ServerContext};
 use crate::databases::DatabaseDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::{cells, clock, discovery, http, observations, retention, start, targets};
+use crate::runtime::{clock, lock};
+use crate::{cells, discovery, http, observations, retention, start, targets};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
@@ -144,7 +145,7 @@ async fn begin_shutdown(app: &Arc<App>) -> Duration {
 fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
     let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
     let alert_inputs = move || {
-        let global_store = crate::lock(&for_alerts.global_problem).clone();
+        let global_store = lock(&for_alerts.global_problem).clone();
         let model = for_alerts.model.load_full()?;
         let database_outages = for_alerts.databases.outages();
         let cells = cells::problems::all(&for_alerts, &model);

@@ -1,8 +1,8 @@
 //! Keeps the recent changes of each service's shares and pods in memory, for charts.
 
 use crate::app::App;
+use crate::runtime::{clock, lock};
 use crate::shares::Shares;
-use crate::{clock, lock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

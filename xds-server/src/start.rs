@@ -1,8 +1,8 @@
 //! Startup: opens the store and turns configurations into candidates for the controller.
 
 use crate::backup::layout::{self, MigrationOutcome};
-use crate::clock;
 use crate::flags::Serve;
+use crate::runtime::clock;
 use anyhow::{Context, Result, bail};
 use prometheus::IntCounter;
 use std::fmt::Display;

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::cluster::ProberHandshakes;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use anyhow::Context;
 use futures::Stream;
 use ring::rand::{SecureRandom, SystemRandom};

@@ -4,8 +4,8 @@
 use crate::alerting::active::{OtherProblems, active_alerts};
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
-use crate::lock;
-use crate::outbound::{self, ProxySettings};
+use crate::runtime::lock;
+use crate::runtime::outbound::{self, ProxySettings};
 use anyhow::{Context, Result, ensure};
 use backon::BackoffBuilder;
 use reqwest::Url;

@@ -2,7 +2,7 @@
 
 use super::send;
 use crate::app::App;
-use crate::clock;
+use crate::runtime::clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 use super::send;
 use crate::app::App;
 use crate::cluster::status_message;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};

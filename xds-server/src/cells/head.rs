@@ -3,7 +3,7 @@
 use super::send;
 use crate::app::App;
 use crate::cluster::ServerContext;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

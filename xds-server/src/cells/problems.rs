@@ -2,7 +2,7 @@
 
 use super::render::{self, Snapshot};
 use crate::app::App;
-use crate::lock;
+use crate::runtime::lock;
 use tidegate_cells::{DRAINS_MAX, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, Model};
 use tidegate_domain::{Backends, ClassIx, Drain, Fleet, RegionIx};

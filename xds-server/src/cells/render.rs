@@ -2,7 +2,7 @@
 
 use super::problems;
 use crate::app::App;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use std::sync::atomic::Ordering;
 use tidegate_api as api;
 use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};

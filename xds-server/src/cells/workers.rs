@@ -2,7 +2,7 @@
 
 use super::send;
 use crate::app::App;
-use crate::databases::boot_time;
+use crate::runtime::clock::boot_time;
 use anyhow::Result;
 use std::sync::Arc;
 use tidegate_cells::workers::LOCK;

@@ -2,7 +2,7 @@
 //!
 //! The leader emits its controller's events and a follower emits the journal's. No event is emitted twice.
 
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use tidegate_api::tokens::hex;

@@ -2,7 +2,7 @@
 
 use crate::cluster::names::HostResolver;
 use crate::cluster::service::Peers;
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::Result;
 use prost::Message;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Tracks the version and clock offset that each prober reports in its handshake.
 
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use tidegate_api::MemberLine;

@@ -11,7 +11,7 @@ use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::{Result, anyhow, bail};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};

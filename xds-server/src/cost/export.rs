@@ -1,7 +1,7 @@
 //! Exports history as CSV: cost records in FOCUS columns, and readings in the backtest's input format.
 
 use crate::cost::Market;
-use crate::lock;
+use crate::runtime::lock;
 use std::sync::Arc;
 use tidegate_api::{ApiError, Code};
 use tidegate_domain::Wall;

@@ -3,7 +3,7 @@
 
 use crate::cost::Market;
 use crate::cost::render::{is_blocked, micros, month};
-use crate::lock;
+use crate::runtime::lock;
 use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, render::counted};
 use tidegate_controller::Model;
 use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, InstancePool, ReadingRejection, Wall};

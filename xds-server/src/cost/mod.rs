@@ -18,7 +18,7 @@ pub(crate) use notices::{instance_role, role_for};
 pub(crate) use render::{explain, report};
 pub(crate) use what_if::WhatIfQuery;
 
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::{Context, Result, ensure};
 use meter::Meter;
 use std::collections::{BTreeMap, BTreeSet};

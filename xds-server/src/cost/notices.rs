@@ -1,7 +1,7 @@
 //! Eviction notices: authorization, journaling each notice once however often it is repeated, and withdrawals.
 
 use crate::cost::Market;
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeSet;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code, Done, METADATA_NOTICE_REASON, NoticeRequest, VERSION};

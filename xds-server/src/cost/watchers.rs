@@ -3,7 +3,7 @@
 
 use crate::cost::Market;
 use crate::cost::notices::{matching_endpoints, unknown_endpoint};
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeMap;
 use tidegate_api::{ApiError, Done, FeedLine, VERSION, WatcherReport};
 use tidegate_controller::Model;

@@ -1,7 +1,7 @@
 //! Describes a MySQL group to operators, where it differs from PostgreSQL.
 
-use crate::databases::boot_time;
 use crate::databases::render::name;
+use crate::runtime::clock::boot_time;
 use anyhow::bail;
 use tidegate_api::ReplicaLine;
 use tidegate_api::render::counted;

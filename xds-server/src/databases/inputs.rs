@@ -1,5 +1,6 @@
 //! Derives from the fleet whether each database member may become primary, and the health of its region.
 
+use crate::runtime::clock;
 use tidegate_config::Database;
 use tidegate_controller::Model;
 use tidegate_domain::{Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict};
@@ -10,7 +11,7 @@ const NOWHERE: &str = "ZZ";
 
 /// Derives a database's planning inputs from the latest snapshot.
 pub(crate) fn current_input(database: &Database, model: &Model) -> CoordinatorInput {
-    let paused = !model.intents.automation.safety.is_on(crate::clock::wall());
+    let paused = !model.intents.automation.safety.is_on(clock::wall());
     let mut input = coordinator_input(database, &model.fleet, &model.mask, &model.verdicts);
     for (info, member) in input.members.iter_mut().zip(&database.members) {
         let region = member.region.as_ref().and_then(|name| model.fleet.region(name));

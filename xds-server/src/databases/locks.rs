@@ -1,6 +1,7 @@
 //! The lock that a leader must hold to coordinate a database whose record is in a separate global store.
 
-use super::{DatabaseDependencies, boot_time};
+use super::DatabaseDependencies;
+use crate::runtime::clock::boot_time;
 use std::fmt;
 use std::sync::Arc;
 use tidegate_global::lock::{Guard, HEARTBEAT_INTERVAL, Lock, LockRecord, LockState};

@@ -25,11 +25,11 @@ pub(crate) use locks::LOCK_PREFIX;
 pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
-use crate::lock;
+use crate::runtime::clock::boot_time;
+use crate::runtime::lock;
 use anyhow::{Result, ensure};
 use inputs::current_input;
 use locks::LockStatus;
-use nix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +38,7 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, DatabaseEngine, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{DatabaseRecord, FailoverPhase, Fleet, Mono};
+use tidegate_domain::{DatabaseRecord, FailoverPhase, Fleet};
 use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput};
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
@@ -473,12 +473,4 @@ fn phase(phase: &FailoverPhase) -> &'static str {
         FailoverPhase::Rebuilding => "rebuilding",
         FailoverPhase::Blocked(_) => "blocked",
     }
-}
-
-/// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
-/// ends.
-pub(crate) fn boot_time() -> Mono {
-    let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
-    let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));
-    Mono(nanos.map_or(0, |(seconds, nanos)| seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))
 }

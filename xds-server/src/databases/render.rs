@@ -1,6 +1,7 @@
 //! Converts database state to API types. Only the leader knows the state of the members.
 
-use crate::databases::{boot_time, group, phase, risks};
+use crate::databases::{group, phase, risks};
+use crate::runtime::clock::boot_time;
 use tidegate_api as api;
 use tidegate_config::{Database, DatabaseEngine, DatabaseMember};
 use tidegate_domain::{

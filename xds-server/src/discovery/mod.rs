@@ -13,8 +13,7 @@ mod wire;
 pub(crate) use saved::{restore, sync_saved};
 pub(crate) use service::Agents;
 
-use crate::clock;
-use crate::lock;
+use crate::runtime::{clock, lock};
 use anyhow::anyhow;
 use dashmap::DashMap;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,7 @@
 
 use super::{Discovery, wire};
 use crate::app::App;
+use crate::runtime::clock;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<In
         // intervals, a stored row that differs from this server's copy is newer.
         let key = (cluster.clone(), workload.0.clone());
         if encode(discovery, &key).as_ref() != Some(&row.value) {
-            discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), crate::clock::mono());
+            discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), clock::mono());
         }
         let pools = vec![discovery.set(&cluster, workload, false)?];
         Some(Input::Cluster(ClusterUpdate { cluster, first: false, api_age: None, api_error: String::new(), pools }))

@@ -3,6 +3,7 @@
 use super::Discovery;
 use super::desired::desired_state;
 use super::wire::{ReportError, printable};
+use crate::runtime::clock;
 use crate::volumes::Records;
 use futures::Stream;
 use std::pin::Pin;
@@ -54,7 +55,7 @@ impl ClusterAgents for Agents {
         desired_state(&current, &Records::new(), &cluster).ok_or_else(|| unknown(&current, &cluster))?;
         model.mark_changed();
         self.discovery
-            .identify(&cluster, &id.unwrap_or_default(), crate::clock::mono())
+            .identify(&cluster, &id.unwrap_or_default(), clock::mono())
             .map_err(|e| Status::already_exists(e.to_string()))?;
         let stream = self.discovery.open(&cluster, &current);
         tracing::info!(%cluster, "cluster agent connected");

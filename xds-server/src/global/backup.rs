@@ -1,6 +1,6 @@
 //! `--backup-global` and `--restore-global`.
 
-use crate::clock;
+use crate::runtime::clock;
 use anyhow::{Context, Result};
 use std::fs::File;
 use std::path::Path;

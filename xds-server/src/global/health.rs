@@ -1,7 +1,7 @@
 //! Finds out whether a separate global store can be used, for `status`, alerts and metrics.
 
 use crate::app::App;
-use crate::lock;
+use crate::runtime::lock;
 use std::sync::Arc;
 use std::time::Duration;
 

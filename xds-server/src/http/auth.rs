@@ -1,8 +1,8 @@
 //! Authenticates API requests by token, or by an operator certificate listed in the token file.
 
 use crate::app::App;
-use crate::clock;
 use crate::http::HttpError;
+use crate::runtime::clock;
 use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
 use std::sync::Arc;

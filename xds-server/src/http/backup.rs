@@ -2,7 +2,7 @@
 
 use super::auth::Caller;
 use super::{HttpError, Shared};
-use crate::clock;
+use crate::runtime::clock;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};

@@ -3,7 +3,8 @@
 use super::auth::Caller;
 use super::{JsonResult, Shared, render};
 use crate::app::App;
-use crate::{clock, outages, start};
+use crate::runtime::clock;
+use crate::{outages, start};
 use axum::Json;
 use tidegate_api as api;
 use tidegate_controller::Model;

@@ -2,8 +2,8 @@
 
 use super::extract::{JsonBody, PathParams, QueryParams};
 use super::{HttpError, JsonResult, Shared, auth::Caller, task_failed, writes::AuditedWrite};
-use crate::clock;
 use crate::cost::{self as market, Span};
+use crate::runtime::clock;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use tidegate_api as api;

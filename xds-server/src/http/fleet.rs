@@ -3,8 +3,9 @@
 use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
 use super::{HttpError, JsonResult, Shared};
+use crate::outages;
+use crate::runtime::clock;
 use crate::shares::Shares;
-use crate::{clock, outages};
 use axum::Json;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

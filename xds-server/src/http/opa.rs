@@ -8,7 +8,7 @@ use super::writes::AuditedWrite;
 use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
 use crate::opa::{ActivePolicy, DecisionEvent, VerifiedBundle, needs_approval, revision_in};
-use crate::{lock, outbound};
+use crate::runtime::{lock, outbound};
 use axum::Json;
 use serde::Deserialize;
 use std::sync::Arc;

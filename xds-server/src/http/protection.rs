@@ -4,7 +4,7 @@
 //! is cached.
 
 use crate::app::App;
-use crate::clock;
+use crate::runtime::clock;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_api::WhatIf;

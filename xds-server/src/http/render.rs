@@ -2,7 +2,8 @@
 
 use crate::app::App;
 use crate::cells::render::Snapshot;
-use crate::{clock, outages};
+use crate::outages;
+use crate::runtime::{clock, lock};
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render;
@@ -41,7 +42,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.misplaced.load().iter().cloned());
-    alarms.extend(crate::lock(&app.global_problem).clone());
+    alarms.extend(lock(&app.global_problem).clone());
     alarms.extend(app.databases.alarms(model));
     alarms.extend(app.opa.problems(model).messages());
     alarms.extend(crate::volumes::render::problems(app, model).concat());

@@ -1,7 +1,7 @@
 //! Flags for the bundle server and the decision-log service.
 
 use super::signature::{ALGORITHMS, KeyFile, Verifier};
-use crate::outbound::Service;
+use crate::runtime::outbound::Service;
 use anyhow::{Result, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use jsonwebtoken::Algorithm;

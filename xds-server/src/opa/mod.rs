@@ -20,7 +20,7 @@ pub(crate) use poller::Poller;
 pub(crate) use upload::export;
 
 use crate::app::App;
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::Result;
 use backon::BackoffBuilder;
 use futures::FutureExt;

@@ -4,8 +4,9 @@
 use super::bundle::{SIZE_MAX, VerifiedBundle};
 use super::{Basis, Refusal, backoff};
 use crate::app::App;
-use crate::outbound::{self, Service};
-use crate::{clock, http, lock};
+use crate::http;
+use crate::runtime::outbound::{self, Service};
+use crate::runtime::{clock, lock};
 use anyhow::{Context, Result, anyhow, ensure};
 use reqwest::StatusCode;
 use reqwest::header::{ETAG, HeaderValue, IF_NONE_MATCH};

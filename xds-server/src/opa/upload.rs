@@ -4,8 +4,8 @@
 use super::decision_log::{ActivePolicy, DecisionEvent};
 use super::{Basis, backoff};
 use crate::app::App;
-use crate::lock;
-use crate::outbound::{self, Service, StatusError};
+use crate::runtime::lock;
+use crate::runtime::outbound::{self, Service, StatusError};
 use anyhow::Result;
 use flate2::write::GzEncoder;
 use reqwest::StatusCode;

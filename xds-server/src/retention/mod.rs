@@ -21,7 +21,7 @@ pub(crate) use state::cut;
 
 use crate::app::App;
 use crate::cluster::ServerContext;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use anyhow::Result;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -4,7 +4,7 @@
 //! delete it between the two steps. So every commit pins its blobs, and a collection skips all that were pinned since
 //! it began. Commits by other servers need a new term, which fences the collection in the store.
 
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use tidegate_store::BlobHash;

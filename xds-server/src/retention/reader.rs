@@ -1,7 +1,7 @@
 //! Reads history across the cut: older entries from this server's archive, and newer ones from the store.
 
 use super::{Retention, state};
-use crate::lock;
+use crate::runtime::lock;
 use anyhow::Result;
 use std::sync::Arc;
 use std::time::SystemTime;

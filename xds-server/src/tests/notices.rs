@@ -1,7 +1,7 @@
 //! Tests of eviction notices from feeds that the server polls.
 
 use super::TestServer;
-use crate::clock;
+use crate::runtime::clock;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::sync::Arc;

@@ -3,7 +3,8 @@
 use super::TestServer;
 use crate::opa::tests::{SECRET, secret_file, signed};
 use crate::opa::{self, Poller};
-use crate::{lock, start};
+use crate::runtime::lock;
+use crate::start;
 use anyhow::{Context, Result, ensure};
 use axum::body::Bytes;
 use axum::extract::State;

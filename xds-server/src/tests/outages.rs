@@ -2,7 +2,8 @@
 
 use super::TestServer;
 use crate::alerting::active_alerts;
-use crate::{clock, start};
+use crate::runtime::clock;
+use crate::start;
 use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use tidegate_api::{Checks, Status};

@@ -1,7 +1,8 @@
 //! Tests of write requests through the handler and controller, and of the resulting state and audit log.
 
 use super::{TestServer, status_and_text};
-use crate::{clock, http};
+use crate::http;
+use crate::runtime::clock;
 use anyhow::{Context, Result};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};

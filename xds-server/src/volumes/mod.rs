@@ -9,7 +9,7 @@ mod worker;
 pub(crate) use leases::service;
 
 use crate::app::App;
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

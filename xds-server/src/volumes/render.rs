@@ -2,7 +2,7 @@
 
 use super::worker::facts;
 use crate::app::App;
-use crate::{clock, lock};
+use crate::runtime::{clock, lock};
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Fleet, Placement, RegionIx, VolumeSettings, Wall};

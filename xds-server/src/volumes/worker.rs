@@ -2,8 +2,9 @@
 
 use super::Status;
 use crate::app::App;
-use crate::databases::{boot_time, require_leader};
-use crate::{clock, lock};
+use crate::databases::require_leader;
+use crate::runtime::clock::boot_time;
+use crate::runtime::{clock, lock};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_api::{ApiError, Code};

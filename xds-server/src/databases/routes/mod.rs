@@ -9,8 +9,9 @@ mod target;
 pub(crate) mod tests;
 
 use crate::databases::inputs::coordinator_input;
-use crate::databases::{DatabaseDependencies, boot_time, finding_input};
-use crate::lock;
+use crate::databases::{DatabaseDependencies, finding_input};
+use crate::runtime::clock::boot_time;
+use crate::runtime::lock;
 use acks::{Acks, LATE_NAMES_MAX};
 use anyhow::{Context, Result};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,5 +1,6 @@
 //! The only place where the server reads the wall and monotonic clocks.
 
+use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_controller::Now;
 use tidegate_domain::{Mono, Wall};
@@ -11,8 +12,7 @@ pub(crate) fn wall() -> Wall {
 
 /// `CLOCK_MONOTONIC`, which all processes on a host share, so tests can compare their timestamps.
 pub(crate) fn mono() -> Mono {
-    let now =
-        nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC).unwrap_or(nix::sys::time::TimeSpec::new(0, 0));
+    let now = clock_gettime(ClockId::CLOCK_MONOTONIC).unwrap_or(nix::sys::time::TimeSpec::new(0, 0));
     let seconds = u64::try_from(now.tv_sec()).unwrap_or(0);
     let nanos = u64::try_from(now.tv_nsec()).unwrap_or(0);
     Mono(seconds * 1_000_000_000 + nanos)
@@ -21,4 +21,12 @@ pub(crate) fn mono() -> Mono {
 /// Reads both clocks.
 pub(crate) fn now() -> Now {
     Now { mono: mono(), wall: wall() }
+}
+
+/// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
+/// ends.
+pub(crate) fn boot_time() -> Mono {
+    let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
+    let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));
+    Mono(nanos.map_or(0, |(seconds, nanos)| seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))
 }
