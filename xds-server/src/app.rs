@@ -1,22 +1,28 @@
-//! State shared by the main loop and the API: immutable snapshots, channels and pending operator requests.
+//! Constructs the subsystems, and holds them for the main loop and the operator API. No subsystem imports this module.
 
 use crate::alerting::Paging;
-use crate::cells::Cells;
+use crate::cells::{CellDependencies, Cells};
 use crate::cluster::{Events, HostResolver, Peers, ServerContext, refusal};
 use crate::cost::Market;
-use crate::databases::Databases;
+use crate::databases::{DatabaseDependencies, Databases};
 use crate::discovery::Discovery;
 use crate::flags::Serve;
+use crate::global::GlobalStoreHealth;
+use crate::health_query::HealthQueryStatus;
 use crate::metrics::Metrics;
+use crate::opa::{Opa, OpaDependencies};
 use crate::preflight::Preflight;
-use crate::retention::Retention;
-use crate::runtime::{clock, lock};
+use crate::protection::Protection;
+use crate::retention::{Retention, RetentionGauges, RetentionTask};
+use crate::runtime::server_client::ServerDialer;
+use crate::runtime::{InputSender, ModelWatch, Problem, clock, lock};
 use crate::service_history::ServiceHistory;
 use crate::start;
+use crate::volumes::{VolumeDependencies, Volumes};
 use anyhow::bail;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, Code};
@@ -28,34 +34,41 @@ use tidegate_store::Store;
 use tidegate_store::record::Entry;
 use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_xds::server::Engine;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{oneshot, watch};
 
 type Waiter = oneshot::Sender<Result<CommandReply, Denial>>;
 
-/// State shared by all tasks.
+/// The stores that a server uses.
+pub(crate) struct Stores {
+    pub(crate) own: Arc<dyn Store>,
+    /// The store that `--global-store` names, if it is given.
+    pub(crate) global: Option<Arc<dyn GlobalStore>>,
+}
+
+/// The server's subsystems, and the handles that they share.
 pub(crate) struct App {
     pub(crate) flags: Serve,
     /// This server's certificates; `None` for plaintext.
     pub(crate) identity: Option<Arc<Identity>>,
-    pub(crate) model: ArcSwapOption<Model>,
-    pub(crate) gossip: ArcSwap<tidegate_detector::gossip::task::Snapshot>,
+    pub(crate) model: ModelWatch,
+    model_out: watch::Sender<Option<Arc<Model>>>,
+    pub(crate) gossip: Arc<ArcSwap<tidegate_detector::gossip::task::Snapshot>>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
     /// Holds database records and locks. Without `--global-store`, it is `store`.
     pub(crate) global: Arc<dyn GlobalStore>,
-    /// The alarm while a separate global store cannot be used.
-    pub(crate) global_problem: Mutex<Option<String>>,
-    pub(crate) cells: Cells,
+    pub(crate) global_health: Arc<GlobalStoreHealth>,
+    pub(crate) cells: Arc<Cells>,
     pub(crate) retention: Arc<Retention>,
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
     /// Resolved host names, including those not published yet.
     pub(crate) names: Arc<HostResolver>,
-    pub(crate) inputs: mpsc::Sender<Input>,
+    pub(crate) inputs: InputSender,
     /// Current contents of the token file.
     pub(crate) tokens: ArcSwap<Tokens>,
     pub(crate) events: Events,
-    pub(crate) service_history: ServiceHistory,
+    pub(crate) service_history: Arc<ServiceHistory>,
     pub(crate) metrics: Metrics,
     /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
@@ -63,24 +76,21 @@ pub(crate) struct App {
     pub(crate) misplaced: ArcSwap<Vec<String>>,
     /// Maps addresses in load reports to endpoints.
     pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
-    /// Why the last run of the health query was of no use.
-    pub(crate) health_query_problem: std::sync::Mutex<Option<String>>,
+    pub(crate) health_query: Arc<HealthQueryStatus>,
     /// Sends active alerts to Alertmanagers.
     pub(crate) paging: Arc<Paging>,
     /// The state of the policy bundle and the decision log.
-    pub(crate) opa: crate::opa::Opa,
+    pub(crate) opa: Arc<Opa>,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
-    pub(crate) volumes: crate::volumes::Volumes,
+    pub(crate) volumes: Arc<Volumes>,
     pub(crate) market: Arc<Market>,
     /// The losses that the live state could not absorb.
-    pub(crate) protection: crate::http::Protection,
+    pub(crate) protection: Protection,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
     /// The probers that try new targets before a configuration is committed.
-    pub(crate) preflight: Preflight,
-    /// Set when another server has taken over this standalone server's store.
-    pub(crate) stopped: AtomicBool,
+    pub(crate) preflight: Arc<Preflight>,
     /// Unredeemed join tokens issued by this server.
     pub(crate) join_tokens: Arc<Mutex<JoinTokens>>,
     tickets: Mutex<BTreeMap<Ticket, Waiter>>,
@@ -92,57 +102,123 @@ impl App {
         flags: Serve,
         identity: Option<Arc<Identity>>,
         engine: Engine,
-        (store, global): (Arc<dyn Store>, Option<Arc<dyn GlobalStore>>),
-        inputs: mpsc::Sender<Input>,
+        stores: Stores,
+        inputs: InputSender,
         tokens: Tokens,
         metrics: Metrics,
     ) -> Self {
-        let peers = Arc::new(Peers::new(flags.me(identity.clone()), Arc::clone(&store), engine.clone(), clock::now));
-        let paging = Arc::new(Paging::new(&flags.name, &flags.paging, clock::now));
-        let names = Arc::new(HostResolver::new(Arc::clone(&store), clock::now));
+        let store = stores.own;
+        let global = stores.global.unwrap_or_else(|| tidegate_global::over(Arc::clone(&store)));
+        let model_out = watch::Sender::new(None);
+        let model = ModelWatch::new(&model_out);
+        let discovery = Arc::new(Discovery::default());
+        let cells = Cells::new(CellDependencies {
+            server_name: flags.name.clone(),
+            is_in_cell: flags.cell.is_some(),
+            store: Arc::clone(&store),
+            global: Arc::clone(&global),
+            model: model.clone(),
+            inputs: inputs.clone(),
+            dialer: ServerDialer { identity: identity.clone(), insecure_plaintext: flags.insecure_plaintext },
+        });
+        let volumes = Volumes::new(VolumeDependencies {
+            global: Arc::clone(&global),
+            server_name: flags.name.clone(),
+            model: model.clone(),
+            inputs: inputs.clone(),
+            reports: Arc::clone(&discovery) as _,
+        });
+        let opa = Opa::new(OpaDependencies {
+            server_name: flags.name.clone(),
+            cell: flags.cell.clone(),
+            store: Arc::clone(&store),
+            model: model.clone(),
+        });
         Self {
+            peers: Arc::new(Peers::new(flags.me(identity.clone()), Arc::clone(&store), engine.clone(), clock::now)),
+            paging: Arc::new(Paging::new(&flags.name, &flags.paging, clock::now)),
+            names: Arc::new(HostResolver::new(Arc::clone(&store), clock::now)),
             retention: Arc::new(Retention::new(flags.archive_dir())),
+            market: Arc::new(Market::new(inputs.clone(), clock::now)),
+            global_health: Arc::new(GlobalStoreHealth::new(metrics.global_store_unreachable.clone())),
+            cells: Arc::new(cells),
+            volumes: Arc::new(volumes),
+            opa: Arc::new(opa),
+            tokens: ArcSwap::from_pointee(tokens),
             flags,
             identity,
-            model: ArcSwapOption::empty(),
-            gossip: ArcSwap::default(),
+            model,
+            model_out,
             engine,
-            peers,
-            names,
-            global: global.unwrap_or_else(|| tidegate_global::over(Arc::clone(&store))),
-            global_problem: Mutex::default(),
-            cells: Cells::default(),
             store,
-            market: Arc::new(Market::new(inputs.clone(), clock::now)),
+            global,
             inputs,
-            tokens: ArcSwap::from_pointee(tokens),
-            events: Events::default(),
-            service_history: ServiceHistory::default(),
             metrics,
+            discovery,
+            gossip: Arc::default(),
+            events: Events::default(),
+            service_history: Arc::default(),
             unresolved: ArcSwap::default(),
             misplaced: ArcSwap::default(),
             addresses: Arc::default(),
-            health_query_problem: std::sync::Mutex::default(),
-            paging,
-            opa: crate::opa::Opa::default(),
+            health_query: Arc::default(),
             databases: Arc::default(),
-            volumes: crate::volumes::Volumes::default(),
-            protection: crate::http::Protection::default(),
-            discovery: Arc::default(),
-            preflight: Preflight::default(),
-            stopped: AtomicBool::new(false),
+            protection: Protection::default(),
+            preflight: Arc::default(),
             join_tokens: Arc::default(),
             tickets: Mutex::default(),
             next_ticket: AtomicU64::new(1),
         }
     }
 
+    pub(crate) fn database_dependencies(&self) -> DatabaseDependencies {
+        DatabaseDependencies {
+            store: Arc::clone(&self.store),
+            global: Arc::clone(&self.global),
+            is_global_separate: self.flags.global.is_given(),
+            server_name: self.flags.name.clone(),
+            identity: self.identity.clone(),
+            insecure_plaintext: self.flags.insecure_plaintext,
+            inputs: self.inputs.clone(),
+            model: self.model.clone(),
+            engine: self.engine.clone(),
+            peers: Arc::clone(&self.peers) as _,
+        }
+    }
+
+    pub(crate) fn retention_task(&self) -> RetentionTask {
+        RetentionTask {
+            retention: Arc::clone(&self.retention),
+            server_name: self.flags.name.clone(),
+            flags: self.flags.history.clone(),
+            store: Arc::clone(&self.store),
+            model: self.model.clone(),
+            gauges: RetentionGauges {
+                failing: self.metrics.retention_failing.clone(),
+                limit_bytes: self.metrics.retention_limit.clone(),
+                sealed_bytes: self.metrics.retention_sealed.clone(),
+            },
+        }
+    }
+
     /// The latest snapshot, or a not-ready error.
     pub(crate) fn model(&self) -> Result<Arc<Model>, Box<ApiError>> {
-        self.model.load_full().ok_or_else(|| {
-            let why = "the store or the configuration is not loaded yet";
-            Box::new(ApiError::new(Code::NotReady, why, "try again in a moment").retryable())
-        })
+        self.model.require()
+    }
+
+    /// Replaces the snapshot that every [`ModelWatch`] returns.
+    pub(crate) fn publish_model(&self, model: Option<Arc<Model>>) {
+        self.model_out.send_replace(model);
+    }
+
+    /// The problems of all subsystems, for Alertmanagers.
+    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+        let mut all = Vec::from_iter(self.global_health.problem());
+        all.extend(self.databases.problems());
+        all.extend(self.cells.problems(model));
+        all.extend(self.volumes.problems(model));
+        all.extend(self.opa.problems(model));
+        all
     }
 
     /// Replaces the accepted tokens with those in `lines`. On error, nothing changes.
@@ -189,16 +265,13 @@ impl ServerContext for App {
         &self.names
     }
     fn term(&self) -> Option<u64> {
-        self.model.load().as_ref().filter(|m| m.is_leader).map(|m| m.term)
+        self.model.leader_term()
     }
     fn routes_are_current(&self) -> bool {
         self.databases.routes.are_current(&self.store, self.flags.global.is_given())
     }
     fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
-        let loaded = tidegate_config::load_documents(documents)
-            .map_err(|errors| anyhow::anyhow!("the committed configuration cannot be read: {errors}"))?;
-        start::candidate(loaded, &self.metrics.widenings_refused)
-            .map_err(|errors| anyhow::anyhow!("the committed policy cannot be used: {}", errors.join("; ")))
+        start::committed_candidate(documents, &self.metrics.widenings_refused)
     }
     fn on_journal_entries(&self, entries: &[Entry]) {
         self.events.fill(entries);

@@ -1,11 +1,10 @@
 //! Polls the PromQL health query and passes its results to the controller. A query that fails delays nothing.
 
-use crate::app::App;
-use crate::runtime::lock;
+use crate::runtime::{InputSender, ModelWatch, lock};
 use anyhow::{Result, ensure};
 use reqwest::Url;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tidegate_api::CheckLine;
 use tidegate_controller::{Input, QueriedFailure};
 use tidegate_domain::Fleet;
@@ -42,22 +41,43 @@ impl HealthQueryFlags {
     }
 }
 
-pub(crate) async fn run(app: Arc<App>, query: HealthQuery) {
-    loop {
-        let result = query.poll().await;
-        let problem = match (&result, app.model.load().as_ref()) {
-            (Err(error), _) => Some(error.to_string()),
-            (Ok(series), model) => model.and_then(|model| unknown_label(&model.fleet, series)),
+/// The outcome of the last run of the health query.
+#[derive(Debug, Default)]
+pub(crate) struct HealthQueryStatus {
+    /// Why that run was of no use.
+    problem: Mutex<Option<String>>,
+}
+
+impl HealthQueryStatus {
+    /// Polls `query` until the server stops.
+    pub(crate) async fn run(self: Arc<Self>, query: HealthQuery, models: ModelWatch, inputs: InputSender) {
+        loop {
+            let result = query.poll().await;
+            let problem = match &result {
+                Ok(series) => models.latest().and_then(|model| unknown_label(&model.fleet, series)),
+                Err(error) => Some(error.to_string()),
+            };
+            let before = std::mem::replace(&mut *lock(&self.problem), problem.clone());
+            if let Some(problem) = problem.filter(|problem| before.as_ref() != Some(problem)) {
+                tracing::warn!("health query: {problem}");
+            }
+            if let Ok(series) = result {
+                let failing = |FailingSeries { region, service }| QueriedFailure { region, service };
+                // The queue closes only when the server stops, which ends this task too.
+                let _ = inputs.send(Input::HealthQuery(series.into_iter().map(failing).collect())).await;
+            }
+        }
+    }
+
+    /// The line for `tidegate check`, if `flags` have a query.
+    pub(crate) fn check(&self, flags: &HealthQueryFlags) -> Option<CheckLine> {
+        flags.health_query.as_ref()?;
+        let (grade, found, hint) = match lock(&self.problem).clone() {
+            None => ("ok", "yes".to_owned(), ""),
+            Some(problem) => ("warning", problem, "run --health-query against Prometheus by hand"),
         };
-        let before = std::mem::replace(&mut *lock(&app.health_query_problem), problem.clone());
-        if let Some(problem) = problem.filter(|problem| before.as_ref() != Some(problem)) {
-            tracing::warn!("health query: {problem}");
-        }
-        let failing = |FailingSeries { region, service }| QueriedFailure { region, service };
-        if let Ok(series) = result {
-            // The queue closes only when the server stops, which ends this task too.
-            let _ = app.inputs.send(Input::HealthQuery(series.into_iter().map(failing).collect())).await;
-        }
+        let name = "the health query works".to_owned();
+        Some(CheckLine { name, grade: grade.to_owned(), found, hint: hint.to_owned() })
     }
 }
 
@@ -70,14 +90,4 @@ fn unknown_label(fleet: &Fleet, all: &[FailingSeries]) -> Option<String> {
         let unknown = service.as_ref().filter(|name| !fleet.services.iter().any(|s| s.name.as_str() == *name));
         unknown.map(|name| format!("a series has the label service={name:?}: it must name a service, or be absent"))
     })
-}
-
-/// The line for `tidegate check`, if there is a query.
-pub(crate) fn check(app: &App) -> Option<CheckLine> {
-    app.flags.health_query.health_query.as_ref()?;
-    let (grade, found, hint) = match lock(&app.health_query_problem).clone() {
-        None => ("ok", "yes".to_owned(), ""),
-        Some(problem) => ("warning", problem, "run --health-query against Prometheus by hand"),
-    };
-    Some(CheckLine { name: "the health query works".to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() })
 }

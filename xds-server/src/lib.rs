@@ -2,7 +2,16 @@
 //!
 //! This crate holds the sockets, flags and wiring. Its main loop turns events into inputs for `tidegate-controller` and
 //! runs the resulting effects.
+//!
+//! The modules form layers, and none imports a later one:
+//!
+//! 1. `runtime` has the handles that all others share.
+//! 2. The subsystems are `alerting`, `cells`, `cluster`, `cost`, `databases`, `discovery`, `opa`, `retention` and
+//!    `volumes`. Each takes the handles that it needs, and returns its tasks, its gRPC service and its problems. They
+//!    do not import each other: `adapters` connects them.
+//! 3. `app` constructs them, `http` serves the operator API from them, and `run` starts their tasks.
 
+mod adapters;
 mod admission;
 mod alerting;
 mod app;
@@ -21,6 +30,7 @@ mod observations;
 mod opa;
 mod outages;
 mod preflight;
+mod protection;
 mod retention;
 mod run;
 mod runtime;

@@ -6,7 +6,7 @@
 mod kubernetes;
 
 use crate::cells::problems::ProblemKind;
-use crate::runtime::clock;
+use crate::runtime::{Problem, clock};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
@@ -57,7 +57,7 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) servers: &'a [ServerLine],
     /// All live servers and probers.
     pub(crate) components: &'a [ComponentInfo],
-    pub(crate) cell_problems: &'a [(ProblemKind, String)],
+    pub(crate) cell_problems: &'a [Problem],
 }
 
 fn registry() -> anyhow::Result<Registry> {
@@ -163,8 +163,8 @@ impl Metrics {
         make.gauge("store_reserve_wanted_bytes", "Target size of the store's reserve in bytes.", store.reserve_wanted)?;
         let cell_problems = make.vec("cell_problems", "Active alarms about cells, by kind.", &["kind"])?;
         for kind in ProblemKind::ALL {
-            let count = inputs.cell_problems.iter().filter(|(of, _)| *of == kind).count();
-            cell_problems.with_label_values(&[kind.names().0]).set(int(count));
+            let count = inputs.cell_problems.iter().filter(|problem| problem.alert == kind.alert()).count();
+            cell_problems.with_label_values(&[kind.label()]).set(int(count));
         }
         gossip(&make, inputs.gossip)?;
         peer_metrics(&make, inputs.servers, inputs.components)?;

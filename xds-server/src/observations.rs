@@ -1,13 +1,13 @@
 //! Turns gossip, load reports and xDS client events into controller inputs.
 
-use crate::app::App;
 use crate::cluster::Peers;
-use crate::runtime::clock;
+use crate::flags::Serve;
+use crate::runtime::{InputSender, ModelWatch, clock, progress_interval};
 use anyhow::Result;
 use arc_swap::ArcSwap;
+use prometheus::IntCounter;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use tidegate_controller::{
     ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
 };
@@ -15,18 +15,23 @@ use tidegate_detector::gossip::task::{self, Clock, GossipOptions, RunningGossip,
 use tidegate_detector::gossip::{GossipOutput, KeyFile, Keyring, Role};
 use tidegate_domain::{Millis, Name};
 use tidegate_proto::load::RESPONSE_MS;
+use tidegate_store::Store;
 use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricLoad};
 use tidegate_xds::server::{Event, NodeInfo};
 use tokio::sync::{mpsc, watch};
 
 /// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
-pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, RunningGossip)> {
-    let name = Name::new(&app.flags.name)?;
-    let bind = app.flags.gossip;
-    let advertise = app.flags.advertise;
-    let store = Arc::clone(&app.store);
-    let server = app.flags.name.clone();
+pub(crate) async fn join(
+    flags: &Serve,
+    store: Arc<dyn Store>,
+    keys: (KeyFile, Keyring),
+    seeds: Vec<SocketAddr>,
+) -> Result<(u64, RunningGossip)> {
+    let name = Name::new(&flags.name)?;
+    let bind = flags.gossip;
+    let advertise = flags.advertise;
+    let server = flags.name.clone();
     let wall_ms = u64::try_from(clock::wall().0).unwrap_or(0);
     let number =
         move || persist::number_start(&*store, &server, |last| tidegate_detector::gossip::next_start(last, wall_ms));
@@ -40,9 +45,10 @@ pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketA
     Ok((incarnation, task::start(start, Clock::start()).await?))
 }
 
-/// Forwards reports to the main loop and publishes the member list.
+/// Forwards reports to the main loop and keeps the gossip member's latest state in `published`.
 pub(crate) async fn listen(
-    app: Arc<App>,
+    inputs: InputSender,
+    published: Arc<ArcSwap<Snapshot>>,
     mut outputs: mpsc::Receiver<GossipOutput>,
     mut snapshot: watch::Receiver<Snapshot>,
 ) {
@@ -51,7 +57,7 @@ pub(crate) async fn listen(
         tokio::select! {
             output = outputs.recv() => match output {
                 Some(GossipOutput::Report(report)) => {
-                    if app.inputs.send(Input::Report(to_controller_report(report))).await.is_err() {
+                    if inputs.send(Input::Report(to_controller_report(report))).await.is_err() {
                         return;
                     }
                 }
@@ -65,11 +71,11 @@ pub(crate) async fn listen(
                 }
                 let now = snapshot.borrow_and_update().clone();
                 let members: Vec<String> = now.members.iter().map(|m| m.name.to_string()).collect();
-                app.gossip.store(Arc::new(now));
+                published.store(Arc::new(now));
                 // The counters change constantly, so send an input only when membership changes.
                 let is_new = last_sent.as_ref() != Some(&members);
                 last_sent = Some(members.clone());
-                if is_new && app.inputs.send(Input::Members(members)).await.is_err() {
+                if is_new && inputs.send(Input::Members(members)).await.is_err() {
                     return;
                 }
             }
@@ -170,7 +176,13 @@ impl LoadObserver for LoadForwarder {
 }
 
 /// Turns ACKs into one progress input per burst, and NACKs into inputs.
-pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>) {
+pub(crate) async fn subscribers(
+    mut events: mpsc::Receiver<Event>,
+    peers: Arc<Peers>,
+    models: ModelWatch,
+    inputs: InputSender,
+    nacks: IntCounter,
+) {
     loop {
         let mut burst = Vec::new();
         if events.recv_many(&mut burst, usize::MAX).await == 0 {
@@ -181,15 +193,15 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Acked(_) => {}
                 Event::Nacked(nack) => {
                     // A NACK from the canary edge is expected, so it must not trigger an alert.
-                    let is_canary = app.model.load().as_ref().is_some_and(|m| m.is_canary(&nack.answer.node.id));
-                    app.metrics.nacks.inc_by(u64::from(!is_canary));
+                    let is_canary = models.latest().is_some_and(|m| m.is_canary(&nack.answer.node.id));
+                    nacks.inc_by(u64::from(!is_canary));
                     let input = Input::Nacked {
                         node: nack.answer.node.id.clone(),
                         resource_type: nack.answer.type_url.short().to_owned(),
                         generation: nack.answer.tag,
                         message: nack.message,
                     };
-                    if app.inputs.send(input).await.is_err() {
+                    if inputs.send(input).await.is_err() {
                         return;
                     }
                 }
@@ -199,29 +211,23 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Disconnected(node, _) => tracing::info!(node = node.id, "edge disconnected"),
             }
         }
-        if let Some(progress) = progress(&app)
-            && app.inputs.send(progress).await.is_err()
+        if let Some(progress) = progress(&peers)
+            && inputs.send(progress).await.is_err()
         {
             return;
         }
-        let pause = progress_interval(&app);
+        let pause = progress_interval(&peers.engine);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
 }
 
-/// Minimum time between calls of [`progress`]: 1 ms for every 50 streams. Each call visits every stream, so calling it
-/// for each ACK would make a publication's cost quadratic.
-pub(crate) fn progress_interval(app: &App) -> Duration {
-    Duration::from_millis(app.engine.connected() as u64 / 50)
-}
-
 /// An input for the controller once all servers' edges have acknowledged the published generation. It acts on nothing
 /// less.
-pub(crate) fn progress(app: &App) -> Option<Input> {
-    let generation = app.engine.tag()?;
-    let progress = app.peers.progress(generation);
+pub(crate) fn progress(peers: &Peers) -> Option<Input> {
+    let generation = peers.engine.tag()?;
+    let progress = peers.progress(generation);
     let acked = u32::try_from(progress.acked).unwrap_or(u32::MAX);
     progress.is_complete().then_some(Input::Progress { generation, acked, outstanding: progress.outstanding })
 }

@@ -2,8 +2,7 @@
 //!
 //! A canary cannot find a wrong health path, or a wrong address in a standby region, because no request uses them.
 
-use crate::app::App;
-use crate::runtime::{clock, lock};
+use crate::runtime::{ModelWatch, clock, lock};
 use crate::targets::authenticate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -12,7 +11,7 @@ use tidegate_api::render::counted;
 use tidegate_controller::Model;
 use tidegate_detector::probe::{Assignment, build_target_list};
 use tidegate_domain::{Discovered, Fleet};
-use tidegate_proto::v1::prober_preflight_server::{ProberPreflight, ProberPreflightServer};
+use tidegate_proto::v1::prober_preflight_server::ProberPreflight;
 use tidegate_proto::v1::{
     PreflightReceipt, PreflightReport, PreflightRequest, PreflightResult, Target, WatchPreflights, check,
 };
@@ -193,10 +192,9 @@ fn describe(target: &Target) -> String {
 }
 
 /// The gRPC service that probers connect to.
-pub(crate) struct PreflightService(pub(crate) Arc<App>);
-
-pub(crate) fn service(app: &Arc<App>) -> ProberPreflightServer<PreflightService> {
-    ProberPreflightServer::new(PreflightService(Arc::clone(app)))
+pub(crate) struct PreflightService {
+    pub(crate) preflight: Arc<Preflight>,
+    pub(crate) model: ModelWatch,
 }
 
 #[tonic::async_trait]
@@ -206,13 +204,13 @@ impl ProberPreflight for PreflightService {
     async fn watch(&self, request: Request<WatchPreflights>) -> Result<Response<Self::WatchStream>, Status> {
         authenticate(&request, &request.get_ref().vantage)?;
         let vantage = request.into_inner().vantage;
-        let model = self.0.model().map_err(|error| Status::unavailable(error.message))?;
+        let model = self.model.require().map_err(|error| Status::unavailable(error.message))?;
         let is_configured = |name: &str| model.fleet.vantages.iter().any(|vantage| vantage.name.as_str() == name);
         if !is_configured(&vantage) {
             return Err(Status::permission_denied(format!("the fleet has no vantage `{vantage}`")));
         }
         let (sender, receiver) = mpsc::channel(2);
-        let probers = &mut lock(&self.0.preflight.0).probers;
+        let probers = &mut lock(&self.preflight.0).probers;
         probers.retain(|name, _| is_configured(name));
         probers.insert(vantage, sender);
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -220,7 +218,7 @@ impl ProberPreflight for PreflightService {
 
     async fn report(&self, request: Request<PreflightReport>) -> Result<Response<PreflightReceipt>, Status> {
         authenticate(&request, &request.get_ref().vantage)?;
-        let waiting = lock(&self.0.preflight.0).waiting.get(&request.get_ref().id).cloned();
+        let waiting = lock(&self.preflight.0).waiting.get(&request.get_ref().id).cloned();
         if let Some(waiting) = waiting {
             // The request may have timed out.
             let _ = waiting.send(request.into_inner()).await;

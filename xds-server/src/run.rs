@@ -1,18 +1,17 @@
 //! The main loop, which feeds inputs to the controller and runs its effects, plus startup, listeners and shutdown.
 
+use crate::adapters::HeadLoader;
 use crate::admission::Groups;
-use crate::alerting::OtherProblems;
-use crate::app::App;
-use crate::cluster::{self as peers, ServerContext};
-use crate::databases::DatabaseDependencies;
+use crate::app::{App, Stores};
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::runtime::{clock, lock};
-use crate::{cells, discovery, http, observations, retention, start, targets};
+use crate::observations::LoadForwarder;
+use crate::preflight::PreflightService;
+use crate::runtime::{clock, progress_interval};
+use crate::{cells, cluster, databases, discovery, http, observations, retention, service_history, start, targets};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, Controller, DetectionLatency, Effect, HeadRead, Input, Model, persist,
@@ -22,6 +21,7 @@ use tidegate_domain::{Fleet, Mono, Name, Plan};
 use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
+use tidegate_proto::v1::prober_preflight_server::ProberPreflightServer;
 use tidegate_store::Store;
 use tidegate_translate::addresses::{misplaced_pools, without_misplaced};
 use tidegate_translate::hosts::{hosts, known, unresolved_locations};
@@ -82,27 +82,35 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
         admission: Arc::clone(&groups) as _,
         observer,
     });
-    let app = Arc::new(App::new(flags, identity, engine, (Arc::clone(&store), global), inputs, tokens, metrics));
-    peers::emit_journal(&*app)?;
+    let stores = Stores { own: Arc::clone(&store), global };
+    let app = Arc::new(App::new(flags, identity, engine, stores, inputs, tokens, metrics));
+    cluster::emit_journal(&*app)?;
     app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
-    let (incarnation, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
-        observations::join(&app, keys, seeds).await?;
+    let (incarnation, running_gossip) = observations::join(&app.flags, Arc::clone(&store), keys, seeds).await?;
+    let RunningGossip { handle: gossip, outputs, task: gossip_task, .. } = running_gossip;
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);
     let addresses = Arc::clone(&app.addresses);
     let peers = Arc::clone(&app.peers);
-    let forwarder = observations::LoadForwarder { loads: load_out.clone(), addresses, peers };
-    tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), forwarder), fleet_in, ending.clone()));
-    tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
-    tasks.spawn(observations::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
+    let forwarder = LoadForwarder { loads: load_out.clone(), addresses, peers };
+    tasks.spawn(grpc(Arc::clone(&app), Arc::clone(&groups), forwarder, fleet_in, ending.clone()));
+    tasks.spawn(observations::listen(app.inputs.clone(), Arc::clone(&app.gossip), outputs, gossip.snapshot()).map(Ok));
+    let subscribers = observations::subscribers(
+        subscriber_events,
+        Arc::clone(&app.peers),
+        app.model.clone(),
+        app.inputs.clone(),
+        app.metrics.nacks.clone(),
+    );
+    tasks.spawn(subscribers.map(Ok));
     spawn_peer_tasks(&app, incarnation, load_out, &mut tasks);
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
     let for_tokens = Arc::clone(&app);
     tasks.spawn(tidegate_identity::follow(token_file, move |lines| for_tokens.replace_tokens(lines)).map(Ok));
-    let cost_state = spawn_observers(&app, &mut tasks)?;
+    let cost_state = spawn_subsystems(&app, &mut tasks)?;
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
-    cells::check_start(&app.flags, &loaded)?;
+    cells::check_start(app.flags.cell.as_ref().map(Name::as_str), &loaded)?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
     let mut main_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
@@ -118,15 +126,15 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     ending.cancel();
     let _ = gossip_task.await;
     tasks.shutdown().await;
-    app.market.close(app.model.load_full()).await;
+    app.market.close(app.model.latest()).await;
     ended
 }
 
 /// Starts the tasks that follow the other servers, if the store is shared.
 fn spawn_peer_tasks(app: &Arc<App>, incarnation: u64, loads: mpsc::Sender<Input>, tasks: &mut JoinSet<Result<()>>) {
     if app.store.is_shared() {
-        tasks.spawn(peers::watch(Arc::clone(app), app.inputs.clone()).map(Ok));
-        tasks.spawn(peers::confirm_freshness(Arc::clone(app)).map(Ok));
+        tasks.spawn(cluster::watch(Arc::clone(app), app.inputs.clone()).map(Ok));
+        tasks.spawn(cluster::confirm_freshness(Arc::clone(app)).map(Ok));
         tasks.spawn(Arc::clone(&app.peers).run(incarnation, loads, app.inputs.clone()));
     }
 }
@@ -134,58 +142,51 @@ fn spawn_peer_tasks(app: &Arc<App>, incarnation: u64, loads: mpsc::Sender<Input>
 /// Resigns leadership and starts to disconnect edges. Returns the time over which the disconnects are spread.
 async fn begin_shutdown(app: &Arc<App>) -> Duration {
     tracing::info!("shutting down: disconnecting edges over {} ms", app.flags.shutdown_spread_ms);
-    peers::resign(Arc::clone(app)).await;
+    cluster::resign(Arc::clone(app)).await;
     let spread = Duration::from_millis(app.flags.shutdown_spread_ms);
     app.engine.shutdown(spread);
     spread
 }
 
-/// Starts the tasks that act on the latest snapshot: alerts, database failover, retention and feeds. Returns the
-/// saved cost state.
-fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
-    let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
-    let alert_inputs = move || {
-        let global_store = lock(&for_alerts.global_problem).clone();
-        let model = for_alerts.model.load_full()?;
-        let database_outages = for_alerts.databases.outages();
-        let cells = cells::problems::all(&for_alerts, &model);
-        let volumes = crate::volumes::render::problems(&for_alerts, &model);
-        let opa = for_alerts.opa.problems(&model);
-        Some((model, OtherProblems { database_outages, global_store, cells, volumes, opa }))
-    };
-    tasks.spawn(Arc::clone(&app.paging).run(alert_inputs));
-    let App { flags, databases, .. } = &**app;
-    let dependencies = DatabaseDependencies {
-        store: Arc::clone(&app.store),
-        global: Arc::clone(&app.global),
-        is_global_separate: flags.global.is_given(),
-        server_name: flags.name.clone(),
-        identity: app.identity.clone(),
-        insecure_plaintext: flags.insecure_plaintext,
-        inputs: app.inputs.clone(),
-        engine: app.engine.clone(),
-        peers: Arc::clone(&app.peers),
-    };
+/// Starts the subsystems' tasks. Returns the saved cost state.
+fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
+    let App { flags, model, inputs, store, .. } = &**app;
+
+    let for_alerts = Arc::clone(app);
+    tasks.spawn(Arc::clone(&app.paging).run(model.clone(), move |model| for_alerts.problems(model)));
+
     let dir = flags.databases.as_deref();
-    let model = move || for_databases.model.load_full();
-    tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
+    tasks.spawn(databases::run_coordinators(dir, app.database_dependencies(), Arc::clone(&app.databases))?.map(Ok));
+
     if flags.global.is_given() {
-        tasks.spawn(crate::global::watch(Arc::clone(app)).map(Ok));
+        let databases = Arc::clone(&app.databases);
+        let lock_error = move || databases.lock_error();
+        let health = Arc::clone(&app.global_health);
+        tasks.spawn(health.watch(Arc::clone(&app.global), flags.cell.is_some(), lock_error).map(Ok));
     }
-    if flags.cell.is_some() {
-        cells::spawn(app, tasks);
+
+    let loader = HeadLoader { names: Arc::clone(&app.names), widenings_refused: app.metrics.widenings_refused.clone() };
+    for task in app.cells.tasks(app.engine.clone(), Arc::clone(&app.peers) as _, Arc::new(loader)) {
+        tasks.spawn(task);
     }
-    tasks.spawn(crate::volumes::run(Arc::clone(app)));
-    tasks.spawn(discovery::sync_saved(Arc::clone(app)));
+
+    tasks.spawn(Arc::clone(&app.volumes).run());
+    tasks.spawn(discovery::sync_saved(Arc::clone(&app.discovery), Arc::clone(store), model.clone(), inputs.clone()));
+
     if let Some(query) = flags.health_query.client(flags.insecure_plaintext)? {
-        tasks.spawn(crate::health_query::run(Arc::clone(app), query).map(Ok));
+        tasks.spawn(Arc::clone(&app.health_query).run(query, model.clone(), inputs.clone()).map(Ok));
     }
-    crate::opa::spawn(app, tasks);
-    tasks.spawn(retention::run(Arc::clone(app)));
-    tasks.spawn(crate::service_history::run(Arc::clone(app)).map(Ok));
-    let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
-    let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
-    tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));
+
+    for task in app.opa.tasks(&flags.opa, Arc::new(http::BundleRollout(Arc::clone(app)))) {
+        tasks.spawn(task);
+    }
+
+    tasks.spawn(app.retention_task().run());
+    tasks.spawn(service_history::run(Arc::clone(&app.service_history), model.clone()).map(Ok));
+
+    let store_dir = if store.is_shared() { None } else { flags.store.as_deref() };
+    let (cost_state, readings) = app.market.open(&flags.market, &flags.name, store_dir)?;
+    tasks.spawn(Arc::clone(&app.market).run(readings, model.clone()).map(Ok));
     Ok(cost_state)
 }
 
@@ -201,16 +202,22 @@ async fn wait_for_disconnects(engine: &Engine, limit: Duration) {
     }
 }
 
+/// Serves every gRPC service on the xDS port until `ending` is cancelled.
 async fn grpc(
     app: Arc<App>,
-    (groups, loads): (Arc<Groups>, observations::LoadForwarder),
+    groups: Arc<Groups>,
+    loads: LoadForwarder,
     fleet: watch::Receiver<Option<Arc<Fleet>>>,
     ending: CancellationToken,
 ) -> Result<()> {
     let servers = vec![app.flags.advertise.unwrap_or(app.flags.gossip).to_string()];
     let at = app.flags.xds;
     let plain_too = app.flags.tls_optional;
-    let joins = targets::JoinHandler::of(&app);
+    let joins = targets::JoinHandler {
+        join_tokens: Arc::clone(&app.join_tokens),
+        keyring: app.flags.keyring.clone(),
+        inputs: app.inputs.clone(),
+    };
     let handshakes = Arc::clone(&app.peers.handshakes);
     let behind = app.peers.is_behind();
     let listener = Listener::bind(at, PortProtocol::Grpc, app.identity.as_ref(), plain_too).await;
@@ -224,17 +231,18 @@ async fn grpc(
     };
     let probers =
         targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
+    let preflight = PreflightService { preflight: Arc::clone(&app.preflight), model: app.model.clone() };
     app.engine
         .transport()
         .add_service(app.engine.service())
         .add_service(app.engine.status_service())
         .add_service(lrs::service(LoadConfig::new(groups, Arc::new(loads))))
         .add_service(app.peers.service())
-        .add_service(cells::service(&app))
+        .add_service(app.cells.service())
         .add_service(ClusterAgentsServer::new(agents))
-        .add_service(crate::volumes::service(&app))
+        .add_service(app.volumes.service())
         .add_service(ProberFeedServer::new(probers))
-        .add_service(crate::preflight::service(&app))
+        .add_service(ProberPreflightServer::new(preflight))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
         .await
         .context("the gRPC server ended")
@@ -275,6 +283,8 @@ struct Loop {
     lookups: JoinSet<()>,
     /// Writes of resolved addresses in flight.
     address_writes: JoinSet<()>,
+    /// Set when another server has taken over this standalone server's store.
+    stopped: bool,
 }
 
 impl Loop {
@@ -298,6 +308,7 @@ impl Loop {
             writes: JoinSet::new(),
             lookups: JoinSet::new(),
             address_writes: JoinSet::new(),
+            stopped: false,
         }
     }
 
@@ -324,7 +335,7 @@ impl Loop {
                 () = sleep_until(deadline) => batch.push(Input::Tick),
             }
             self.process(std::mem::take(&mut batch));
-            if self.app.stopped.load(Ordering::Relaxed) {
+            if self.stopped {
                 bail!("another server has taken over the store; exiting, and edges keep their current configuration");
             }
         }
@@ -371,7 +382,7 @@ impl Loop {
         if let Some(model) = model {
             self.unacked = model.decision.as_ref().is_some_and(|d| d.acked.is_none());
             let model = Arc::new(model);
-            self.app.model.store(Some(Arc::clone(&model)));
+            self.app.publish_model(Some(Arc::clone(&model)));
             self.app.discovery.announce(&model);
             self.app.cells.announce(&model);
         }
@@ -384,7 +395,7 @@ impl Loop {
     /// Passes discovered pod addresses to the publisher if they may have changed. Returns whether they did.
     fn rediscover(&mut self, model: &Model, publishes: bool) -> bool {
         // A cycle may have found a pool idle.
-        let cycled = self.app.model.load().as_ref().is_none_or(|last| last.cycles != model.cycles);
+        let cycled = self.app.model.latest().is_none_or(|last| last.cycles != model.cycles);
         let due = self.app.discovery.is_dirty() && Instant::now() >= self.rediscover_at;
         (publishes || cycled || due) && self.publisher.discover(&self.app.discovery.addresses(model))
     }
@@ -431,7 +442,7 @@ impl Loop {
             }
             Effect::Campaign { claim, me } => {
                 let app = Arc::clone(&self.app);
-                self.writes.spawn_blocking(move || Input::CampaignResult(peers::lead(&*app, claim, &me)));
+                self.writes.spawn_blocking(move || Input::CampaignResult(cluster::lead(&*app, claim, &me)));
             }
             Effect::Heartbeat { number, row } => {
                 self.spawn_store_call(move |store| Input::HeartbeatResult {
@@ -440,8 +451,8 @@ impl Loop {
                 });
             }
             Effect::CommitHead(proposal) => {
-                let app = Arc::clone(&self.app);
-                self.writes.spawn_blocking(move || cells::commit(&app, *proposal));
+                let cells = Arc::clone(&self.app.cells);
+                self.writes.spawn_blocking(move || cells.commit(*proposal));
             }
             Effect::Follow => {
                 tracing::warn!("another server is the leader; now following");
@@ -451,7 +462,7 @@ impl Loop {
             Effect::Reply { ticket, answer } => self.app.reply(ticket, answer),
             Effect::Stop { why } => {
                 tracing::error!("{why}");
-                self.app.stopped.store(true, Ordering::Relaxed);
+                self.stopped = true;
             }
         }
     }
@@ -519,8 +530,8 @@ impl Loop {
         if !self.unacked || Instant::now() < self.progress_at {
             return None;
         }
-        self.progress_at = Instant::now() + observations::progress_interval(&self.app);
-        observations::progress(&self.app)
+        self.progress_at = Instant::now() + progress_interval(&self.app.engine);
+        observations::progress(&self.app.peers)
     }
 
     /// Reports the canary edge's status when a check is due.
@@ -552,7 +563,9 @@ impl Loop {
         if self.refresh_addresses() {
             self.publish();
         }
-        if let Some(term) = self.app.term().filter(|_| self.address_writes.is_empty()) {
+        if self.address_writes.is_empty()
+            && let Some(term) = self.app.model.leader_term()
+        {
             let names = Arc::clone(&self.app.names);
             self.address_writes.spawn(async move { names.persist(term).await });
         }

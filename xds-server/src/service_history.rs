@@ -1,7 +1,6 @@
 //! Keeps the recent changes of each service's shares and pods in memory, for charts.
 
-use crate::app::App;
-use crate::runtime::{clock, lock};
+use crate::runtime::{ModelWatch, clock, lock};
 use crate::shares::Shares;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -44,16 +43,16 @@ impl ServiceHistory {
 }
 
 /// Samples the snapshot whenever the plan or the ready pods have changed.
-pub(crate) async fn run(app: Arc<App>) {
+pub(crate) async fn run(history: Arc<ServiceHistory>, models: ModelWatch) {
     let mut sampled = None;
     loop {
-        if let Some(model) = app.model.load_full().filter(|model| model.plan.is_some()) {
+        if let Some(model) = models.latest().filter(|model| model.plan.is_some()) {
             let ready: Vec<u32> = model.pods.pools.iter().map(|pool| pool.ready).collect();
             let state = Some((model.fleet.revision, model.generation, ready));
             if sampled != state {
                 sampled = state;
-                let app = Arc::clone(&app);
-                let _ = tokio::task::spawn_blocking(move || app.service_history.record(samples(&model))).await;
+                let history = Arc::clone(&history);
+                let _ = tokio::task::spawn_blocking(move || history.record(samples(&model))).await;
             }
         }
         tokio::time::sleep(INTERVAL).await;

@@ -115,6 +115,17 @@ pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Resul
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
+/// Builds a candidate from the file names and contents of a configuration that some server has committed.
+pub(crate) fn committed_candidate(
+    documents: Vec<(String, String)>,
+    widenings_refused: &IntCounter,
+) -> Result<Candidate> {
+    let loaded = tidegate_config::load_documents(documents)
+        .map_err(|errors| anyhow::anyhow!("the committed configuration cannot be read: {errors}"))?;
+    candidate(loaded, widenings_refused)
+        .map_err(|errors| anyhow::anyhow!("the committed policy cannot be used: {}", errors.join("; ")))
+}
+
 /// Evaluates the policy for every query of this fleet, or returns all evaluation errors.
 fn evaluate_policy(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<String>> {
     let outcome = bundle.mask(fleet, None);

@@ -1,8 +1,7 @@
 //! Streams target lists to probers: the full list on connect, and again whenever the fleet changes.
 
-use crate::app::App;
 use crate::cluster::ProberHandshakes;
-use crate::runtime::{clock, lock};
+use crate::runtime::{InputSender, clock, lock};
 use anyhow::Context;
 use futures::Stream;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -20,7 +19,7 @@ use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
 use tidegate_proto::v1::{HandshakeReply, HandshakeRequest, JoinReply, JoinRequest, TargetList, WatchTargets};
 use tidegate_xds::server::PeerInfo;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
@@ -47,17 +46,9 @@ pub(crate) struct TargetFeed {
 /// Join tokens, the keyring they unlock, and the channel that notifies the controller.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinHandler {
-    join_tokens: Arc<Mutex<JoinTokens>>,
-    keyring: Option<PathBuf>,
-    inputs: mpsc::Sender<Input>,
-}
-
-impl JoinHandler {
-    pub(crate) fn of(app: &App) -> Self {
-        let join_tokens = Arc::clone(&app.join_tokens);
-        let inputs = app.inputs.clone();
-        Self { join_tokens, keyring: app.flags.keyring.clone(), inputs }
-    }
+    pub(crate) join_tokens: Arc<Mutex<JoinTokens>>,
+    pub(crate) keyring: Option<PathBuf>,
+    pub(crate) inputs: InputSender,
 }
 
 /// Checks that the client certificate matches `vantage`, and returns the remote address.
@@ -160,6 +151,7 @@ fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovere
 mod tests {
     use super::*;
     use tidegate_domain::Revision;
+    use tokio::sync::mpsc;
 
     /// Returns a feed controlled by `behind`, a sender for fleet changes, and the initial fleet.
     fn feed(behind: watch::Receiver<bool>) -> (TargetFeed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {

@@ -10,7 +10,7 @@ mod volumes;
 mod writes;
 
 use crate::admission::Groups;
-use crate::app::App;
+use crate::app::{App, Stores};
 use crate::flags::Cli;
 use crate::metrics::Metrics;
 use crate::runtime::clock;
@@ -93,7 +93,15 @@ impl TestServer {
         let (flags, tokens) =
             (Cli::parse_from(["xds-server"]).serve, Tokens::parse(&format!("{line}\n{more_tokens}"))?);
         let (sender, inputs) = mpsc::channel(16);
-        let app = Arc::new(App::new(flags, None, engine(), (store, None), sender, tokens, Metrics::new()?));
+        let app = Arc::new(App::new(
+            flags,
+            None,
+            engine(),
+            Stores { own: store, global: None },
+            sender,
+            tokens,
+            Metrics::new()?,
+        ));
         Ok(Self { dir, app, inputs, token, controller: Controller::new(), answer: None })
     }
 
@@ -128,7 +136,7 @@ impl TestServer {
                 }
             }
         }
-        self.app.model.store(self.controller.model().map(Arc::new));
+        self.app.publish_model(self.controller.model().map(Arc::new));
         Ok(())
     }
 
@@ -147,7 +155,7 @@ impl TestServer {
     /// A server newly started on the same store, with no events in memory.
     fn restarted(&self) -> Result<Self> {
         let server = Self::on(Arc::clone(&self.app.store), Arc::clone(&self.dir), "")?;
-        server.app.model.store(self.app.model.load_full());
+        server.app.publish_model(self.app.model.latest());
         Ok(server)
     }
 
@@ -180,7 +188,7 @@ impl TestServer {
 /// Journals copies of the first decision with IDs up to `newest`.
 fn more_decisions(server: &TestServer, newest: u64) -> Result<()> {
     let store = &*server.app.store;
-    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
+    let mut model = (*server.app.model.latest().context("a snapshot")?).clone();
     let first = history::decision(store, 1)?.context("the first decision")?;
     let mut end = history::end(store)?;
     for id in 2..=newest {
@@ -194,7 +202,7 @@ fn more_decisions(server: &TestServer, newest: u64) -> Result<()> {
         ]))?;
     }
     model.decision.as_mut().context("the newest decision")?.id = newest;
-    server.app.model.store(Some(Arc::new(model)));
+    server.app.publish_model(Some(Arc::new(model)));
     Ok(())
 }
 
@@ -501,7 +509,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
     let app = &server.app;
     let counts: Vec<usize> = std::thread::scope(|scope| {
         let scrape = || -> Vec<usize> {
-            let (model, store) = (app.model.load_full(), app.store.health());
+            let (model, store) = (app.model.latest(), app.store.health());
             let (engine, gossip) = (&app.engine, &app.gossip.load_full());
             let (model, store, servers, components) = (model.as_deref(), &store, &[], &[]);
             let inputs = crate::metrics::ScrapeInputs {
@@ -516,7 +524,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 cell_problems: &[],
             };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
-            let others = others + &crate::volumes::metrics::page(app, model) + &app.opa.page(model);
+            let others = others + &app.volumes.page(model) + &app.opa.page(model);
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();
             let page = |_| app.metrics.page(&inputs).map_or(0, |p| count(p + &others));
             (0..50).map(page).collect()
@@ -531,7 +539,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
 #[tokio::test]
 async fn metrics_report_store_state_and_last_backup() -> Result<()> {
     let server = TestServer::new()?;
-    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
+    let mut model = (*server.app.model.latest().context("a snapshot")?).clone();
     let message = "no space, no leader".to_owned();
     for (store, away, healthy) in [
         (StoreState::Healthy, 0, 1),
@@ -539,7 +547,7 @@ async fn metrics_report_store_state_and_last_backup() -> Result<()> {
         (StoreState::Unavailable { message }, 1, 0),
     ] {
         model.store = store;
-        server.app.model.store(Some(Arc::new(model.clone())));
+        server.app.publish_model(Some(Arc::new(model.clone())));
         let (_, page) = server.text("/metrics").await?;
         for line in [format!("tidegate_store_away {away}"), format!("tidegate_store_well {healthy}")] {
             assert!(page.lines().any(|l| l == line), "{line}, {:?}: {page}", model.store);

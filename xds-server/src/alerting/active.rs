@@ -1,5 +1,7 @@
 //! Derives the active alerts from the controller's latest snapshot.
 
+use crate::outages::unreachable_regions;
+use crate::runtime::Problem;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use tidegate_controller::{Model, Now, StoreState};
@@ -16,19 +18,8 @@ pub(crate) struct Key {
     pub(crate) labels: BTreeMap<&'static str, String>,
 }
 
-/// Problems that the controller's snapshot does not show.
-#[derive(Debug, Default)]
-pub(crate) struct OtherProblems {
-    pub(crate) database_outages: Vec<String>,
-    pub(crate) global_store: Option<String>,
-    pub(crate) cells: Vec<(crate::cells::problems::ProblemKind, String)>,
-    /// The volumes that are blocked, and those at risk.
-    pub(crate) volumes: [Vec<String>; 2],
-    pub(crate) opa: crate::opa::Problems,
-}
-
-/// All active alerts, each with its message.
-pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> BTreeMap<Key, String> {
+/// All active alerts, each with its message. `problems` are those of the server's subsystems.
+pub(crate) fn active_alerts(model: &Model, problems: &[Problem], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
     let mut add = |rule, labels: Vec<(&'static str, String)>, message: String| {
         all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
@@ -51,29 +42,12 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
             add("TidegateStoreNotWell", vec![], format!("the store was rolled back: {message}"));
         }
     }
-    if !other.database_outages.is_empty() {
-        add("TidegateDatabaseDown", vec![], other.database_outages.join("; "));
+    let mut messages_by_rule = BTreeMap::<_, Vec<&str>>::new();
+    for problem in problems {
+        messages_by_rule.entry(problem.alert).or_default().push(&problem.message);
     }
-    for (rule, messages) in ["TidegateVolumeBlocked", "TidegateVolumeAtRisk"].into_iter().zip(&other.volumes) {
-        if !messages.is_empty() {
-            add(rule, vec![], messages.join("; "));
-        }
-    }
-    for (rule, problem) in [
-        ("TidegateGlobalStoreUnreachable", &other.global_store),
-        ("TidegateBundleFailing", &other.opa.bundle_failing),
-        ("TidegateBundleWaiting", &other.opa.bundle_waiting),
-        ("TidegateDecisionLogFailing", &other.opa.decision_log_failing),
-        ("TidegateEconomicsPolicyFailing", &other.opa.economics_failing),
-    ] {
-        problem.iter().for_each(|message| add(rule, vec![], message.clone()));
-    }
-    for kind in crate::cells::problems::ProblemKind::ALL {
-        let messages: Vec<&str> =
-            other.cells.iter().filter(|(of, _)| *of == kind).map(|(_, text)| text.as_str()).collect();
-        if !messages.is_empty() {
-            add(kind.names().1, vec![], messages.join("; "));
-        }
+    for (rule, messages) in messages_by_rule {
+        add(rule, vec![], messages.join("; "));
     }
     if model.is_leaderless() {
         add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
@@ -115,7 +89,7 @@ fn down_locations(model: &Model) -> Vec<Line> {
 /// Alerts for failing paths. A region that no prober reaches gets a second one, which pages.
 fn failing_paths(model: &Model) -> Vec<Line> {
     let fleet = &model.fleet;
-    let lost = crate::outages::unreachable_regions(model);
+    let lost = unreachable_regions(model);
     let mut lines = Vec::new();
     for same in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
         let from = match same[0].from {

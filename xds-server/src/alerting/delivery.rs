@@ -1,11 +1,11 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::active::{OtherProblems, active_alerts};
+use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
-use crate::runtime::lock;
 use crate::runtime::outbound::{self, ProxySettings};
+use crate::runtime::{ModelWatch, Problem, lock};
 use anyhow::{Context, Result, ensure};
 use backon::BackoffBuilder;
 use reqwest::Url;
@@ -143,9 +143,13 @@ impl Paging {
         )
     }
 
-    /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
-    /// one message per database that is not accepting writes.
-    pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, OtherProblems)>) -> Result<()> {
+    /// Sends the active alerts to every Alertmanager until the program exits. `problems` returns those of the
+    /// server's subsystems under a snapshot.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        models: ModelWatch,
+        problems: impl Fn(&Model) -> Vec<Problem>,
+    ) -> Result<()> {
         if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
@@ -161,8 +165,8 @@ impl Paging {
         loop {
             ticks.tick().await;
             let now = (self.clock)();
-            if let Some((model, other)) = model() {
-                tracker.update(active_alerts(&model, &other, now), now);
+            if let Some(model) = models.latest() {
+                tracker.update(active_alerts(&model, &problems(&model), now), now);
             }
             let next = tracker.alerts(now.mono);
             out.send_if_modified(|held| {

@@ -11,7 +11,6 @@ mod rules;
 mod tests;
 mod tracker;
 
-pub(crate) use active::OtherProblems;
 #[cfg(test)]
 pub(crate) use active::active_alerts;
 pub(crate) use delivery::{AlertmanagerFlags, Paging};

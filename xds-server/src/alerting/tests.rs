@@ -39,7 +39,15 @@ fn update(tracker: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) 
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let sent: Vec<&str> = include_str!("active.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
+    let sources = [
+        include_str!("active.rs"),
+        include_str!("../databases/mod.rs"),
+        include_str!("../global/health.rs"),
+        include_str!("../opa/mod.rs"),
+        include_str!("../volumes/render.rs"),
+    ];
+    let sent: Vec<&str> =
+        sources.iter().flat_map(|source| source.split('"')).filter(|w| w.starts_with("Tidegate")).collect();
     assert!(sent.len() > 10, "{sent:?}");
     for name in sent {
         let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));

@@ -2,9 +2,8 @@
 //!
 //! Followers take part too. They store nothing, but know which cells are silent, and so does the next leader.
 
-use super::send;
-use crate::app::App;
-use crate::cluster::status_message;
+use super::Cells;
+use crate::runtime::server_client::status_message;
 use crate::runtime::{clock, lock};
 use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -64,10 +63,14 @@ impl Outgoing {
 }
 
 /// This server's half of an exchange with one that has the state `known`.
-fn outgoing(app: &App, known: &str) -> CellExchange {
-    let encoded = app.cells.outgoing.0.borrow().clone();
+fn outgoing(cells: &Cells, known: &str) -> CellExchange {
+    let encoded = cells.outgoing.0.borrow().clone();
     let state = encoded.map(|encoded| encoded.unless_known(known)).unwrap_or_default();
-    CellExchange { state, known: String::new(), ages_ms: app.model.load().as_deref().map(ages).unwrap_or_default() }
+    CellExchange {
+        state,
+        known: String::new(),
+        ages_ms: cells.deps.model.latest().as_deref().map(ages).unwrap_or_default(),
+    }
 }
 
 /// A cell without a leader or a store returns no quota, so it must count as silent although its servers answer.
@@ -81,28 +84,28 @@ fn ages(model: &Model) -> HashMap<String, u64> {
     others.chain(can_decide.then(|| (cell.state.name.clone(), 0))).collect()
 }
 
-async fn receive(app: &App, CellExchange { state, ages_ms, .. }: CellExchange) -> Result<()> {
+async fn receive(cells: &Cells, CellExchange { state, ages_ms, .. }: CellExchange) -> Result<()> {
     let decode = move || (!state.is_empty()).then(|| codec::decode::<Message>(&state).map(Box::new)).transpose();
     let message =
         tokio::task::spawn_blocking(decode).await?.map_err(|why| anyhow!("its state cannot be read: {why}"))?;
     // Each relay adds a delay, or two cells would keep a third one young by telling each other about it.
     let age = |(cell, age): (String, u64)| (cell, Millis(if age == 0 { 0 } else { age + INTERVAL.as_millis() as u64 }));
-    send(app, CellInput::Gossip { message, ages: ages_ms.into_iter().map(age).collect() }).await;
+    cells.send(CellInput::Gossip { message, ages: ages_ms.into_iter().map(age).collect() }).await;
     Ok(())
 }
 
 /// Keeps one link to every server of every other cell. Never returns.
-pub(super) async fn run(app: Arc<App>) {
+pub(super) async fn run(cells: Arc<Cells>) {
     let mut links = BTreeMap::<String, AbortHandle>::new();
     let mut tasks = JoinSet::new();
     loop {
-        let urls: BTreeSet<String> = app.model.load().as_deref().map_or_else(BTreeSet::new, |model| {
+        let urls: BTreeSet<String> = cells.deps.model.latest().as_deref().map_or_else(BTreeSet::new, |model| {
             let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
             others.flat_map(|cell| cell.servers.iter().cloned()).collect()
         });
         links.extract_if(.., |url, _| !urls.contains(url)).for_each(|(_, link)| link.abort());
         for url in urls {
-            links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&app), url.clone())));
+            links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&cells), url.clone())));
         }
         while tasks.try_join_next().is_some() {}
         sleep(INTERVAL / 2).await;
@@ -116,21 +119,21 @@ struct Connection {
     received: String,
 }
 
-async fn link(app: Arc<App>, url: String) {
+async fn link(cells: Arc<Cells>, url: String) {
     let mut connection = None;
-    let mut changes = app.cells.outgoing.0.subscribe();
+    let mut changes = cells.outgoing.0.subscribe();
     loop {
         changes.mark_unchanged();
-        let result = timeout(TIMEOUT, exchange(&app, &url, connection.take())).await;
+        let result = timeout(TIMEOUT, exchange(&cells, &url, connection.take())).await;
         match result.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}"))) {
             Ok(open) => {
                 connection = Some(open);
-                if lock(&app.cells.link_errors).remove(&url).is_some() {
+                if lock(&cells.link_errors).remove(&url).is_some() {
                     tracing::info!(url, "another cell's server is reachable");
                 }
             }
             Err(error) => {
-                if lock(&app.cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
+                if lock(&cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
                     tracing::warn!(url, "another cell's server is unreachable: {error}");
                 }
             }
@@ -139,15 +142,16 @@ async fn link(app: Arc<App>, url: String) {
     }
 }
 
-async fn exchange(app: &App, url: &str, open: Option<Connection>) -> Result<Connection> {
+async fn exchange(cells: &Cells, url: &str, open: Option<Connection>) -> Result<Connection> {
     let mut connection = match open {
         Some(connection) => connection,
         None => {
-            let client = CellGossipClient::new(app.peers.connect(url).await?);
+            let dialer = &cells.deps.dialer;
+            let client = CellGossipClient::new(dialer.connect(dialer.endpoint(url)?).await?);
             Connection { client, sent: String::new(), received: String::new() }
         }
     };
-    let request = CellExchange { known: connection.received.clone(), ..outgoing(app, &connection.sent) };
+    let request = CellExchange { known: connection.received.clone(), ..outgoing(cells, &connection.sent) };
     if !request.state.is_empty() {
         connection.sent = codec::digest(&request.state);
     }
@@ -156,13 +160,16 @@ async fn exchange(app: &App, url: &str, open: Option<Connection>) -> Result<Conn
     if !reply.state.is_empty() {
         connection.received = codec::digest(&reply.state);
     }
-    receive(app, reply).await.map(|()| connection)
+    receive(cells, reply).await.map(|()| connection)
 }
 
-pub(crate) struct Service(Arc<App>);
+pub(crate) struct Service(Arc<Cells>);
 
-pub(crate) fn service(app: &Arc<App>) -> CellGossipServer<Service> {
-    CellGossipServer::new(Service(Arc::clone(app)))
+impl Cells {
+    /// The gRPC service that the servers of other cells call.
+    pub(crate) fn service(self: &Arc<Self>) -> CellGossipServer<Service> {
+        CellGossipServer::new(Service(Arc::clone(self)))
+    }
 }
 
 #[tonic::async_trait]
@@ -170,7 +177,7 @@ impl CellGossip for Service {
     async fn exchange(&self, request: Request<CellExchange>) -> Result<Response<CellExchange>, Status> {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
         expect(proven, ComponentRole::Server, None).map_err(|e| Status::permission_denied(e.to_string()))?;
-        if self.0.flags.cell.is_none() {
+        if !self.0.deps.is_in_cell {
             return Err(Status::failed_precondition("this server belongs to no cell: start it with --cell"));
         }
         let request = request.into_inner();

@@ -8,42 +8,97 @@ pub(crate) mod problems;
 pub(crate) mod render;
 mod workers;
 
-pub(crate) use gossip::service;
-pub(crate) use head::commit;
+pub(crate) use acknowledgements::CellEdges;
+pub(crate) use head::ConfigurationLoader;
 
-use crate::app::App;
-use crate::flags::Serve;
+use crate::runtime::server_client::ServerDialer;
+use crate::runtime::{InputSender, ModelWatch, Task};
 use anyhow::{Result, bail};
 use futures::FutureExt;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use tidegate_controller::{CellInput, Input, LoadedState, Model};
-use tokio::task::JoinSet;
+use tidegate_global::GlobalStore;
+use tidegate_store::Store;
+use tidegate_xds::server::Engine;
+
+/// The server components that a cell's I/O depends on.
+#[derive(Debug, Clone)]
+pub(crate) struct CellDependencies {
+    pub(crate) server_name: String,
+    /// Whether `--cell` is given.
+    pub(crate) is_in_cell: bool,
+    /// The cell's own store.
+    pub(crate) store: Arc<dyn Store>,
+    /// Holds the head, and the layouts of workers with their lock.
+    pub(crate) global: Arc<dyn GlobalStore>,
+    pub(crate) model: ModelWatch,
+    pub(crate) inputs: InputSender,
+    /// Connects to the servers of other cells.
+    pub(crate) dialer: ServerDialer,
+}
 
 /// State shared by a server's cell tasks and its API.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Cells {
+    deps: CellDependencies,
     outgoing: gossip::Outgoing,
     /// Why the committed configuration cannot be used here.
     unusable: Mutex<Option<String>>,
     /// Whether the controller refuses changes of the head, because the last read of it failed.
     head_unreadable: AtomicBool,
     /// By URL: why the last exchange with that server failed.
-    link_errors: Mutex<std::collections::BTreeMap<String, String>>,
+    link_errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl Cells {
+    /// Starts nothing until [`Self::tasks`] are spawned.
+    pub(crate) fn new(deps: CellDependencies) -> Self {
+        Self {
+            deps,
+            outgoing: gossip::Outgoing::default(),
+            unusable: Mutex::default(),
+            head_unreadable: AtomicBool::default(),
+            link_errors: Mutex::default(),
+        }
+    }
+
+    /// The background work, of which a server outside a cell has none. `engine` serves this server's own edges.
+    pub(crate) fn tasks(
+        self: &Arc<Self>,
+        engine: Engine,
+        edges: Arc<dyn CellEdges>,
+        loader: Arc<dyn ConfigurationLoader>,
+    ) -> Vec<Task> {
+        if !self.deps.is_in_cell {
+            return Vec::new();
+        }
+        vec![
+            gossip::run(Arc::clone(self)).map(Ok).boxed(),
+            head::follow(Arc::clone(self), loader).boxed(),
+            acknowledgements::watch(Arc::clone(self), engine, edges).map(Ok).boxed(),
+            workers::run(self.deps.clone()).boxed(),
+        ]
+    }
+
     /// Wakes the gossip if `model` has a newly stored state.
     pub(crate) fn announce(&self, model: &Model) {
         self.outgoing.update(model);
     }
+
+    async fn send(&self, input: CellInput) {
+        // The main loop has ended if this fails, and the task is about to be aborted.
+        let _ = self.deps.inputs.send(Input::Cell(input)).await;
+    }
 }
 
 /// Refuses to start under a name that does not fit the store or the configuration.
-pub(crate) fn check_start(flags: &Serve, loaded: &LoadedState) -> Result<()> {
+pub(crate) fn check_start(given: Option<&str>, loaded: &LoadedState) -> Result<()> {
     let fleet = &loaded.candidate.fleet;
     let declared = || fleet.cells.iter().map(|cell| cell.name.as_str()).collect::<Vec<_>>().join(", ");
-    match (flags.cell.as_ref().map(|name| name.as_str()), loaded.cell.as_ref().map(|cell| cell.name.as_str())) {
+    let stored = loaded.cell.as_ref().map(|cell| cell.name.as_str());
+    match (given, stored) {
         (given, Some(stored)) if given != Some(stored) => {
             bail!("this store belongs to cell {stored}: pass --cell {stored} and --global-store, or use another store")
         }
@@ -58,16 +113,4 @@ pub(crate) fn check_start(flags: &Serve, loaded: &LoadedState) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-pub(crate) fn spawn(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) {
-    tasks.spawn(gossip::run(Arc::clone(app)).map(Ok));
-    tasks.spawn(head::follow(Arc::clone(app)));
-    tasks.spawn(acknowledgements::watch(Arc::clone(app)).map(Ok));
-    tasks.spawn(workers::run(Arc::clone(app)));
-}
-
-async fn send(app: &App, input: CellInput) {
-    // The main loop has ended if this fails, and the task is about to be aborted.
-    let _ = app.inputs.send(Input::Cell(input)).await;
 }

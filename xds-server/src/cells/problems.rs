@@ -1,8 +1,9 @@
 //! The alarms about cells, for `status`, metrics and alerts.
 
+use super::Cells;
 use super::render::{self, Snapshot};
-use crate::app::App;
-use crate::runtime::lock;
+use crate::runtime::{Problem, lock};
+use tidegate_api::QuotaLine;
 use tidegate_cells::{DRAINS_MAX, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, Model};
 use tidegate_domain::{Backends, ClassIx, Drain, Fleet, RegionIx};
@@ -20,68 +21,103 @@ impl ProblemKind {
     pub(crate) const ALL: [Self; 5] =
         [Self::Silent, Self::NotEnforced, Self::QuotaLent, Self::DrainConflict, Self::NotActive];
 
-    /// The metric's label, and the alert.
-    pub(crate) fn names(self) -> (&'static str, &'static str) {
+    /// The value of the metric's label `kind`.
+    pub(crate) fn label(self) -> &'static str {
         match self {
-            Self::Silent => ("silent", "TidegateCellSilent"),
-            Self::NotEnforced => ("not_enforced", "TidegateNotEnforced"),
-            Self::QuotaLent => ("quota_lent", "TidegateQuotaLent"),
-            Self::DrainConflict => ("drain_conflict", "TidegateDrainConflict"),
-            Self::NotActive => ("not_active", "TidegateCellNotActive"),
+            Self::Silent => "silent",
+            Self::NotEnforced => "not_enforced",
+            Self::QuotaLent => "quota_lent",
+            Self::DrainConflict => "drain_conflict",
+            Self::NotActive => "not_active",
+        }
+    }
+
+    pub(crate) fn alert(self) -> &'static str {
+        match self {
+            Self::Silent => "TidegateCellSilent",
+            Self::NotEnforced => "TidegateNotEnforced",
+            Self::QuotaLent => "TidegateQuotaLent",
+            Self::DrainConflict => "TidegateDrainConflict",
+            Self::NotActive => "TidegateCellNotActive",
         }
     }
 }
 
-pub(crate) fn all(app: &App, model: &Model) -> Vec<(ProblemKind, String)> {
-    let unusable = lock(&app.cells.unusable).clone();
-    let unusable =
-        unusable.map(|why| (ProblemKind::NotActive, format!("this cell cannot follow the global store: {why}")));
-    let Some(snapshot) = Snapshot::of(model) else { return unusable.into_iter().collect() };
-    let state = snapshot.state;
-    let mut problems = Vec::from_iter(unusable);
-    problems.extend(not_active(&snapshot).map(|why| (ProblemKind::NotActive, why)));
-    for (name, _) in state.others().filter(|(name, _)| snapshot.silence(name) >= CELL_REACHABLE_WITHIN) {
-        let errors = lock(&app.cells.link_errors);
-        let urls = model.fleet.cell(name).into_iter().flat_map(|cell| &cell.servers);
-        let cause = urls.filter_map(|url| Some(format!(" ({url}: {})", errors.get(url)?))).next().unwrap_or_default();
-        problems.push((ProblemKind::Silent, format!("cell {name} is silent{cause}")));
+impl Cells {
+    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind: ProblemKind, message: String| problems.push(Problem { alert: kind.alert(), message });
+        if let Some(why) = lock(&self.unusable).as_ref() {
+            add(ProblemKind::NotActive, format!("this cell cannot follow the global store: {why}"));
+        }
+        let Some(snapshot) = Snapshot::of(model) else { return problems };
+        let state = snapshot.state;
+        if let Some(why) = not_active(&snapshot) {
+            add(ProblemKind::NotActive, why);
+        }
+        for (name, _) in state.others().filter(|(name, _)| snapshot.silence(name) >= CELL_REACHABLE_WITHIN) {
+            let cause = self.link_error(&model.fleet, name).unwrap_or_default();
+            add(ProblemKind::Silent, format!("cell {name} is silent{cause}"));
+        }
+        for (name, report) in state.others() {
+            if report.is_some_and(|report| report.head > state.head.sequence) {
+                let message = format!("cell {name} has a newer change than this cell has read in the global store");
+                add(ProblemKind::NotEnforced, message);
+            }
+        }
+        if !state.may_publish() {
+            return problems;
+        }
+        for message in unenforced(&snapshot, &model.fleet) {
+            add(ProblemKind::NotEnforced, message);
+        }
+        for message in loans(&snapshot) {
+            add(ProblemKind::QuotaLent, message);
+        }
+        for message in conflicts(&model.fleet, &model.intents.drains) {
+            add(ProblemKind::DrainConflict, message);
+        }
+        if model.intents.drains.len() >= DRAINS_MAX {
+            let message =
+                format!("{DRAINS_MAX} drains are active; any more that other cells have made wait until one ends");
+            add(ProblemKind::DrainConflict, message);
+        }
+        problems
     }
-    let ahead = state.others().filter(|(_, report)| report.is_some_and(|report| report.head > state.head.sequence));
-    problems.extend(ahead.map(|(name, _)| {
-        (
-            ProblemKind::NotEnforced,
-            format!("cell {name} has a newer change than this cell has read in the global store"),
-        )
-    }));
-    if !state.may_publish() {
-        return problems;
+
+    /// The first failing link to a server of `cell`, as ` (URL: ERROR)`.
+    fn link_error(&self, fleet: &Fleet, cell: &str) -> Option<String> {
+        let errors = lock(&self.link_errors);
+        fleet.cell(cell)?.servers.iter().find_map(|url| Some(format!(" ({url}: {})", errors.get(url)?)))
     }
-    let revision = (format!("revision {}", model.fleet.revision), snapshot.revision());
-    let denies =
-        snapshot.denies().into_iter().map(|deny| (format!("deny {} of {}", deny.id, deny.country), deny.enforcement));
-    for (what, enforcement) in denies.chain([revision]).filter(|(_, enforcement)| !enforcement.enforced) {
-        let message = format!("{what} is not enforced: waiting for cell {}", enforcement.waiting_for.join(", "));
-        problems.push((ProblemKind::NotEnforced, message));
-    }
-    let mut lent: Vec<_> = snapshot.quotas().into_iter().filter(|quota| quota.lent_milli_rps > 0).collect();
-    lent.dedup_by(|a, b| a.region == b.region);
-    problems.extend(lent.into_iter().map(|quota| {
-        let message = format!(
-            "the quotas of {} exceed its safe utilisation by {}",
-            quota.region,
-            render::rps(quota.lent_milli_rps)
-        );
-        (ProblemKind::QuotaLent, message)
-    }));
-    problems.extend(conflicts(&model.fleet, &model.intents.drains).map(|why| (ProblemKind::DrainConflict, why)));
-    if model.intents.drains.len() >= DRAINS_MAX {
-        let message =
-            format!("{DRAINS_MAX} drains are active; any more that other cells have made wait until one ends");
-        problems.push((ProblemKind::DrainConflict, message));
-    }
-    problems
 }
 
+/// One message for each deny, and one for the revision, that some cell has not confirmed.
+fn unenforced(snapshot: &Snapshot, fleet: &Fleet) -> Vec<String> {
+    let revision = (format!("revision {}", fleet.revision), snapshot.revision());
+    let denies =
+        snapshot.denies().into_iter().map(|deny| (format!("deny {} of {}", deny.id, deny.country), deny.enforcement));
+    let mut messages = Vec::new();
+    for (what, enforcement) in denies.chain([revision]) {
+        if !enforcement.enforced {
+            messages.push(format!("{what} is not enforced: waiting for cell {}", enforcement.waiting_for.join(", ")));
+        }
+    }
+    messages
+}
+
+/// One message for each region whose owner has lent out capacity above its safe utilisation.
+fn loans(snapshot: &Snapshot) -> Vec<String> {
+    let mut lent: Vec<_> = snapshot.quotas().into_iter().filter(|quota| quota.lent_milli_rps > 0).collect();
+    // A region has one line for each cell, and each of them repeats the region's loan.
+    lent.dedup_by(|a, b| a.region == b.region);
+    let describe = |quota: QuotaLine| {
+        format!("the quotas of {} exceed its safe utilisation by {}", quota.region, render::rps(quota.lent_milli_rps))
+    };
+    lent.into_iter().map(describe).collect()
+}
+
+/// The reason why this cell publishes no routes, if it publishes none.
 fn not_active(Snapshot { state, .. }: &Snapshot) -> Option<String> {
     let awaited = state.awaited().join(", ");
     let why = match state.phase {

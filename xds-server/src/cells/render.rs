@@ -1,8 +1,7 @@
 //! Converts a cell's state to API responses.
 
-use super::problems;
-use crate::app::App;
-use crate::runtime::{clock, lock};
+use super::Cells;
+use crate::runtime::clock;
 use std::sync::atomic::Ordering;
 use tidegate_api as api;
 use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};
@@ -136,9 +135,9 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    fn limitations(&self, app: &App) -> Vec<String> {
-        let is_unreachable = app.cells.head_unreadable.load(Ordering::Relaxed) || lock(&app.global_problem).is_some();
-        let store = is_unreachable.then(|| {
+    /// Lists what this cell cannot do at present.
+    fn limitations(&self, is_global_store_unreachable: bool) -> Vec<String> {
+        let store = is_global_store_unreachable.then(|| {
             "change the configuration, lift a deny, evict a cell, promote a database, move a worker or move traffic for cost: the global store is unreachable".to_owned()
         });
         let silent = self.state.others().filter(|(name, _)| self.silence(name) >= CELL_REACHABLE_WITHIN);
@@ -152,21 +151,24 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-pub(crate) fn cells(app: &App, model: &Model) -> api::Cells {
-    let api_version = api::VERSION.to_owned();
-    let revision = model.fleet.revision.to_string();
-    let Some(snapshot) = Snapshot::of(model) else {
-        return api::Cells { api_version, revision, ..api::Cells::default() };
-    };
-    api::Cells {
-        api_version,
-        here: Some(snapshot.state.name.clone()),
-        cells: model.fleet.cells.iter().map(|cell| snapshot.line(cell)).collect(),
-        revision,
-        enforcement: snapshot.revision(),
-        quotas: snapshot.quotas(),
-        denies: snapshot.denies(),
-        limitations: snapshot.limitations(app),
-        problems: problems::all(app, model).into_iter().map(|(_, message)| message).collect(),
+impl Cells {
+    /// `GET /v1/cells`. `is_global_store_failing` is the result of the server's own probe of that store.
+    pub(crate) fn status(&self, model: &Model, is_global_store_failing: bool) -> api::Cells {
+        let api_version = api::VERSION.to_owned();
+        let revision = model.fleet.revision.to_string();
+        let Some(snapshot) = Snapshot::of(model) else {
+            return api::Cells { api_version, revision, ..api::Cells::default() };
+        };
+        api::Cells {
+            api_version,
+            here: Some(snapshot.state.name.clone()),
+            cells: model.fleet.cells.iter().map(|cell| snapshot.line(cell)).collect(),
+            revision,
+            enforcement: snapshot.revision(),
+            quotas: snapshot.quotas(),
+            denies: snapshot.denies(),
+            limitations: snapshot.limitations(self.head_unreadable.load(Ordering::Relaxed) || is_global_store_failing),
+            problems: self.problems(model).into_iter().map(|problem| problem.message).collect(),
+        }
     }
 }

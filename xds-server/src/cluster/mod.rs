@@ -27,5 +27,5 @@ pub use freshness::confirm_freshness;
 pub use handshakes::ProberHandshakes;
 pub use names::HostResolver;
 pub use refusal::refusal;
-pub(crate) use service::status_message;
+
 pub use service::{LocalServer, Peers};

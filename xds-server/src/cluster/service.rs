@@ -1,6 +1,6 @@
 //! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
 //!
-//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the
+//! All connections to peers go through [`ServerDialer`]. Reports are only pulled, and only from addresses in the
 //! store. With certificates, only servers may read updates.
 
 use crate::cluster::duplicate_name::DuplicateNameDetector;
@@ -12,6 +12,7 @@ use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
 use crate::runtime::lock;
+use crate::runtime::server_client::{ServerDialer, status_message};
 use anyhow::{Result, anyhow, bail};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +25,7 @@ use tidegate_api::{EdgeLine, ServerLine};
 use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now, ServerIdentity, keys,
 };
-use tidegate_identity::{
-    ComponentRole, Identity, IdentityError, check_url, error_chain, expect, explain_tls_error, is_local_address,
-};
+use tidegate_identity::{ComponentRole, Identity, expect, is_local_address};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
@@ -46,8 +45,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes.
 const RESPONSE_MAX: usize = 64 << 20;
-/// Connect and keep-alive timeout.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// This server's name, addresses and credentials.
 #[derive(Debug, Clone)]
@@ -62,6 +59,12 @@ pub struct LocalServer {
     pub identity: Option<Arc<Identity>>,
     /// Allows plaintext to servers on other hosts.
     pub insecure_plaintext: bool,
+}
+
+impl LocalServer {
+    fn dialer(&self) -> ServerDialer {
+        ServerDialer { identity: self.identity.clone(), insecure_plaintext: self.insecure_plaintext }
+    }
 }
 
 /// This server's view of the servers that share its store. A single server has one too, with no peers.
@@ -88,19 +91,6 @@ pub struct Peers {
 
 fn key(name: &str) -> String {
     format!("{}{name}", keys::SERVERS)
-}
-
-/// Builds the gRPC endpoint for another server.
-fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityError> {
-    let uri = check_url(address, address, me.identity.is_some(), me.insecure_plaintext)?;
-    let endpoint = Endpoint::from(uri).connect_timeout(KEEPALIVE).http2_keep_alive_interval(KEEPALIVE);
-    Ok(endpoint.keep_alive_timeout(KEEPALIVE).keep_alive_while_idle(true))
-}
-
-/// Formats a status: the server's own message, or the full cause chain of a transport error.
-pub(crate) fn status_message(status: &Status) -> String {
-    std::error::Error::source(status)
-        .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
 }
 
 impl Peers {
@@ -138,11 +128,6 @@ impl Peers {
     pub fn controller(&self) -> Controller {
         let LocalServer { name, api, .. } = self.me.clone();
         if self.store.is_shared() { Controller::clustered(ServerIdentity { name, api }) } else { Controller::new() }
-    }
-
-    /// Connects to a server of another cell.
-    pub(crate) async fn connect(&self, address: &str) -> Result<Channel> {
-        Ok(tidegate_identity::connect(peer_endpoint(address, &self.me)?, self.me.identity.as_deref()).await?)
     }
 
     /// Records a load report from one of this server's edges.
@@ -407,7 +392,7 @@ impl Peers {
                 tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
             }
         };
-        let endpoint = match peer_endpoint(&address, &self.me) {
+        let endpoint = match self.me.dialer().endpoint(&address) {
             Ok(endpoint) => endpoint,
             Err(error) => return mark_unreachable(error.to_string()),
         };
@@ -453,7 +438,7 @@ impl Peers {
         let mut connected = match client.take() {
             Some(client) => client,
             None => {
-                let channel = tidegate_identity::connect(endpoint.clone(), self.me.identity.as_deref()).await?;
+                let channel = self.me.dialer().connect(endpoint.clone()).await?;
                 ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };

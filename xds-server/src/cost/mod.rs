@@ -18,7 +18,7 @@ pub(crate) use notices::{instance_role, role_for};
 pub(crate) use render::{explain, report};
 pub(crate) use what_if::WhatIfQuery;
 
-use crate::runtime::lock;
+use crate::runtime::{InputSender, ModelWatch, lock};
 use anyhow::{Context, Result, ensure};
 use meter::Meter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,17 @@ pub(crate) struct Flags {
     pub cost_dir: Option<PathBuf>,
 }
 
+/// The data that one write covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Persist {
+    /// The cost records of an hour that has ended.
+    Costs,
+    /// Those records, and the cost state.
+    CostsAndState,
+    /// All of that, and the records of the current partial hour.
+    AtShutdown,
+}
+
 #[derive(Debug)]
 struct Opened {
     server: String,
@@ -63,7 +74,7 @@ struct Opened {
 /// Shared by the server's tasks. It has no feeds and persists nothing until it is [opened](Self::open).
 #[derive(Debug)]
 pub(crate) struct Market {
-    inputs: mpsc::Sender<Input>,
+    inputs: InputSender,
     now: fn() -> Now,
     opened: OnceLock<Opened>,
     /// Opened on first use, so that a fleet without prices creates no directory.
@@ -84,7 +95,7 @@ pub(crate) struct Market {
 impl Market {
     /// `inputs` is the controller's input queue.
     #[must_use]
-    pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
+    pub(crate) fn new(inputs: InputSender, now: fn() -> Now) -> Self {
         let (opened, history, newest, meter, write_error, watchers, notice_history) = Default::default();
         let computing = Arc::new(Semaphore::new(1));
         let exporting = Semaphore::new(1);
@@ -145,62 +156,70 @@ impl Market {
     }
 
     /// Forwards readings and persists cost state and cost records. Never returns.
-    pub(crate) async fn run(
-        self: Arc<Self>,
-        mut batches: mpsc::Receiver<ReadingBatch>,
-        model: impl Fn() -> Option<Arc<Model>>,
-    ) {
-        let receive = async {
-            let mut withdrawn = BTreeSet::new();
-            loop {
-                if let Some(model) = model() {
-                    self.apply_withdrawals(&model, &mut withdrawn).await;
-                }
-                let Ok(batch) = tokio::time::timeout(WITHDRAWAL_INTERVAL, batches.recv()).await else { continue };
-                let Some(ReadingBatch { feed, readings }) = batch else { break };
-                if let Some(endpoint) = notices::withdrawn_endpoint(&readings) {
-                    withdrawn.insert(endpoint.to_owned());
-                    continue;
-                }
-                for reading in &readings {
-                    if let FeedFact::Eviction { endpoint } = &reading.fact {
-                        withdrawn.remove(endpoint);
-                    }
-                    match (figure(&reading.fact), model()) {
-                        (Some(key), _) => drop(lock(&self.newest).insert(key, reading.clone())),
-                        (None, Some(model)) => self.journal_feed_notice(&model, &feed, reading).await,
-                        (None, None) => {}
-                    }
-                }
-                self.ingest(readings).await;
+    pub(crate) async fn run(self: Arc<Self>, batches: mpsc::Receiver<ReadingBatch>, models: ModelWatch) {
+        tokio::join!(self.receive_batches(batches, &models), self.follow_model(&models));
+    }
+
+    /// Passes the feeds' readings to the controller, and ends the notices that they withdraw.
+    async fn receive_batches(&self, mut batches: mpsc::Receiver<ReadingBatch>, models: &ModelWatch) {
+        let mut withdrawn = BTreeSet::new();
+        loop {
+            if let Some(model) = models.latest() {
+                self.apply_withdrawals(&model, &mut withdrawn).await;
             }
-        };
-        let poll = async {
-            let mut revision = None;
-            let mut metered = 0;
-            let mut saved = 0;
-            loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                let Some(model) = model() else { continue };
-                // Resend readings, or a new pool would wait up to an hour for its feed's next poll.
-                if revision.replace(model.fleet.revision).is_some_and(|was| was != model.fleet.revision) {
-                    let again = lock(&self.newest).values().cloned().collect();
-                    self.forward(again).await;
+            let Ok(batch) = tokio::time::timeout(WITHDRAWAL_INTERVAL, batches.recv()).await else { continue };
+            let Some(ReadingBatch { feed, readings }) = batch else { break };
+            if let Some(endpoint) = notices::withdrawn_endpoint(&readings) {
+                withdrawn.insert(endpoint.to_owned());
+                continue;
+            }
+            for reading in &readings {
+                if let FeedFact::Eviction { endpoint } = &reading.fact {
+                    // A withdrawal that is still waiting is for an earlier notice, and must not end this one.
+                    withdrawn.remove(endpoint);
                 }
-                if std::mem::replace(&mut metered, model.economy.evaluations) != metered {
-                    let save_state = metered >= saved + SAVE_EVERY;
-                    saved = if save_state { metered } else { saved };
-                    self.persist(model, save_state, false).await;
+                if let Some(key) = figure(&reading.fact) {
+                    lock(&self.newest).insert(key, reading.clone());
+                } else if let Some(model) = models.latest() {
+                    self.journal_feed_notice(&model, &feed, reading).await;
                 }
             }
-        };
-        tokio::join!(receive, poll);
+            self.ingest(readings).await;
+        }
+    }
+
+    /// Records the cost of each new evaluation, and sends the readings again when the configuration changes.
+    async fn follow_model(self: &Arc<Self>, models: &ModelWatch) {
+        let mut revision = None;
+        let mut metered = 0;
+        let mut saved = 0;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some(model) = models.latest() else { continue };
+            // The controller rejects readings for pools that its fleet lacks. A pool that a new revision adds would
+            // have no price until its feed's next poll, up to an hour later, so the latest readings are sent again.
+            let previous = revision.replace(model.fleet.revision);
+            if previous.is_some_and(|previous| previous != model.fleet.revision) {
+                let again = lock(&self.newest).values().cloned().collect();
+                self.forward(again).await;
+            }
+            if model.economy.evaluations == metered {
+                continue;
+            }
+            metered = model.economy.evaluations;
+            if metered >= saved + SAVE_EVERY {
+                saved = metered;
+                self.persist(model, Persist::CostsAndState).await;
+            } else {
+                self.persist(model, Persist::Costs).await;
+            }
+        }
     }
 
     /// Saves the cost state and the current partial hour at shutdown.
     pub(crate) async fn close(self: &Arc<Self>, model: Option<Arc<Model>>) {
         if let Some(model) = model.filter(|model| model.economy.evaluations > 0) {
-            self.persist(model, true, true).await;
+            self.persist(model, Persist::AtShutdown).await;
         }
         self.flush().await;
     }
@@ -226,31 +245,35 @@ impl Market {
         let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(here).collect())).await;
     }
 
-    async fn persist(self: &Arc<Self>, model: Arc<Model>, save_state: bool, ends_hour: bool) {
+    async fn persist(self: &Arc<Self>, model: Arc<Model>, what: Persist) {
         let this = Arc::clone(self);
-        let work = move || {
-            let now = (this.now)();
-            let breakdowns = model.cost_breakdowns(None, now);
-            // Held until the end to serialize writes.
-            let mut meter = lock(&this.meter);
-            let mut ended = meter.record(&model.fleet, model.economy.evaluations, &breakdowns, now.wall);
-            if ends_hour {
-                ended.extend(meter.end(now.wall));
-            }
-            let recorded = this.history().map(|history| history.record_costs(&ended));
-            if save_state {
-                let fleet = Arc::clone(&model.fleet);
-                let cost_state = Arc::clone(&model.economy.cost_state);
-                let written = this.dir().and_then(|dir| cost_state::write(dir, &SavedCostState { fleet, cost_state }));
-                let failure = written.and(recorded).err().map(|e| format!("{e:#}"));
-                let before = std::mem::replace(&mut *lock(&this.write_error), failure.clone());
-                if let (None, Some(failure)) = (before, failure) {
-                    tracing::warn!("{failure}; cost evaluation continues");
-                }
-            }
-        };
-        if let Err(error) = tokio::task::spawn_blocking(work).await {
+        if let Err(error) = tokio::task::spawn_blocking(move || this.write(&model, what)).await {
             *lock(&self.write_error) = Some(error.to_string());
+        }
+    }
+
+    /// Meters the evaluations since the last call, and writes `what`. Blocks.
+    fn write(&self, model: &Model, what: Persist) {
+        let now = (self.now)();
+        let breakdowns = model.cost_breakdowns(None, now);
+        // The write at shutdown can overlap a periodic one, and both use the same temporary file. Holding the meter
+        // until the end makes them take turns.
+        let mut meter = lock(&self.meter);
+        let mut ended = meter.record(&model.fleet, model.economy.evaluations, &breakdowns, now.wall);
+        if what == Persist::AtShutdown {
+            ended.extend(meter.end(now.wall));
+        }
+        let recorded = self.history().map(|history| history.record_costs(&ended));
+        if what == Persist::Costs {
+            return;
+        }
+        let state =
+            SavedCostState { fleet: Arc::clone(&model.fleet), cost_state: Arc::clone(&model.economy.cost_state) };
+        let written = self.dir().and_then(|dir| cost_state::write(dir, &state));
+        let failure = written.and(recorded).err().map(|error| format!("{error:#}"));
+        let before = std::mem::replace(&mut *lock(&self.write_error), failure.clone());
+        if let (None, Some(failure)) = (before, failure) {
+            tracing::warn!("{failure}; cost evaluation continues");
         }
     }
 

@@ -6,14 +6,13 @@
 
 use crate::databases::commands::DatabaseHandle;
 use crate::databases::finding_input;
-use std::sync::Arc;
+use crate::runtime::{InputSender, ModelWatch};
 use std::time::Duration;
 use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};
 use tidegate_config::Database;
-use tidegate_controller::{Input, Model};
+use tidegate_controller::Model;
 use tidegate_domain::{ClassIx, Millis, Mono, RegionName};
 use tidegate_failover::DatabaseSnapshot;
-use tokio::sync::mpsc;
 
 /// Interval between checks, and therefore between attempts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,24 +43,20 @@ pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot,
 }
 
 /// Runs while this server is the leader.
-pub(crate) async fn follow(
-    handle: DatabaseHandle,
-    inputs: mpsc::Sender<Input>,
-    newest: impl Fn() -> Option<Arc<Model>>,
-) {
+pub(crate) async fn follow(handle: DatabaseHandle, inputs: InputSender, models: ModelWatch) {
     let mut seen = None;
     let mut refusal = String::new();
     let journal = |finding: &str, evidence: String| inputs.send(finding_input(&handle.database, finding, evidence));
     let stamp = || handle.snapshot.borrow().record.as_ref().map(|record| record.stamp);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(model) = newest() else { continue };
+        let Some(model) = models.latest() else { continue };
         let Some((site, Some(moved))) = site(&handle.database, &model) else { continue };
         if seen.is_none_or(|(at, _)| at != moved) {
             (seen, refusal) = (Some((moved, stamp())), String::new());
         }
         // A new epoch since the move means that this switchover, or another change of primary, has already happened.
-        let due = || seen == Some((moved, stamp())) && newest().is_some_and(|now| now.economic_moves_allowed());
+        let due = || seen == Some((moved, stamp())) && models.latest().is_some_and(|now| now.economic_moves_allowed());
         if !due() || model.cycled.since(moved) > SWITCHOVER_WINDOW {
             continue;
         }

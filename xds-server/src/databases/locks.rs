@@ -1,10 +1,12 @@
 //! The lock that a leader must hold to coordinate a database whose record is in a separate global store.
 
 use super::DatabaseDependencies;
-use crate::runtime::clock::boot_time;
+use crate::runtime::ModelWatch;
+use crate::runtime::lock_task::{Contender, LockAttempt, LockTask, LockUser};
 use std::fmt;
 use std::sync::Arc;
-use tidegate_global::lock::{Guard, HEARTBEAT_INTERVAL, Lock, LockRecord, LockState};
+use std::time::Duration;
+use tidegate_global::lock::{Guard, HEARTBEAT_INTERVAL};
 use tidegate_store::StoreError;
 use tokio::sync::watch;
 
@@ -17,12 +19,6 @@ pub(super) enum NotHeld {
     Pending,
     Owner(String),
     Failed(StoreError),
-}
-
-impl NotHeld {
-    fn of(record: LockRecord) -> Self {
-        record.owner.map_or(Self::Pending, Self::Owner)
-    }
 }
 
 impl fmt::Display for NotHeld {
@@ -42,57 +38,69 @@ pub(super) struct LockStatus {
     pub(super) error: Option<StoreError>,
 }
 
-/// Returns the lock's status, and the task that holds the lock while this server leads. A follower watches the lock, so
-/// that the wait for a dead leader's lock overlaps the election.
-pub(super) fn contend<L: Fn() -> bool + Send + 'static>(
-    database: &str,
-    deps: &DatabaseDependencies,
-    is_leader: L,
-) -> (watch::Receiver<LockStatus>, impl Future<Output = ()> + Send + use<L>) {
-    let name = format!("{LOCK_PREFIX}{database}");
-    let mut lock = Lock::new(Arc::clone(&deps.global), &name, &deps.server_name, Arc::new(boot_time));
-    let (status, receiver) = watch::channel(LockStatus { guard: Err(NotHeld::Pending), error: None });
-    let task = async move {
-        loop {
-            let leads = is_leader();
-            let step = tokio::task::spawn_blocking(move || (step(&mut lock, leads), lock));
-            let Ok((result, returned)) = step.await else { return };
-            lock = returned;
-            status.send_modify(|status| match result {
-                Ok(guard) => *status = LockStatus { guard, error: None },
-                // The store checks the guard with every write, so an owner that cannot reach it may keep trying.
-                Err(error) if leads && status.guard.is_ok() => status.error = Some(error),
-                Err(error) => *status = LockStatus { guard: Err(NotHeld::Failed(error.clone())), error: Some(error) },
-            });
-            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
-        }
-    };
-    (receiver, task)
+impl From<LockAttempt> for LockStatus {
+    fn from(attempt: LockAttempt) -> Self {
+        let guard = match attempt {
+            LockAttempt::Held(guard) => Ok(guard),
+            LockAttempt::NotHeld { owner: Some(owner) } => Err(NotHeld::Owner(owner)),
+            LockAttempt::NotHeld { owner: None } => Err(NotHeld::Pending),
+        };
+        Self { guard, error: None }
+    }
 }
 
-fn step(lock: &mut Lock, is_leader: bool) -> Result<Result<Guard, NotHeld>, StoreError> {
-    if !is_leader {
-        lock.release()?;
-        return Ok(Err(NotHeld::of(lock.observe()?)));
+/// Holds a database's lock while this server leads, and publishes its status.
+pub(super) struct DatabaseLock {
+    model: ModelWatch,
+    status: watch::Sender<LockStatus>,
+}
+
+/// Returns the lock's status, and the task that keeps it current.
+pub(super) fn contend(
+    database: &str,
+    deps: &DatabaseDependencies,
+) -> (watch::Receiver<LockStatus>, LockTask<DatabaseLock>) {
+    let name = format!("{LOCK_PREFIX}{database}");
+    let contender = Contender::new(Arc::clone(&deps.global), &name, &deps.server_name);
+    let (status, receiver) = watch::channel(LockStatus { guard: Err(NotHeld::Pending), error: None });
+    (receiver, LockTask::new(contender, DatabaseLock { model: deps.model.clone(), status }))
+}
+
+impl LockUser for DatabaseLock {
+    fn step(&mut self, lock: &mut Contender) -> Duration {
+        let is_leader = self.model.may_coordinate();
+        let result = attempt(lock, is_leader);
+        self.status.send_modify(|status| match result {
+            Ok(attempt) => *status = attempt.into(),
+            // The store checks the guard with every write, so an owner that cannot reach it may keep trying.
+            Err(error) if is_leader && status.guard.is_ok() => status.error = Some(error),
+            Err(error) => *status = LockStatus { guard: Err(NotHeld::Failed(error.clone())), error: Some(error) },
+        });
+        HEARTBEAT_INTERVAL
     }
-    Ok(match lock.acquire()? {
-        LockState::Held(guard, _) => Ok(guard),
-        LockState::Taken(record) => Err(NotHeld::of(record)),
-    })
+}
+
+fn attempt(lock: &mut Contender, is_leader: bool) -> Result<LockAttempt, StoreError> {
+    if is_leader { lock.acquire() } else { Ok(LockAttempt::NotHeld { owner: lock.stand_by()? }) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use tidegate_domain::Mono;
+    use tidegate_global::lock::Lock;
     use tidegate_store::{Clock, Memory};
 
     #[test]
     fn only_a_leader_takes_the_lock_and_a_former_leader_frees_it() {
         let clock: Clock = Arc::new(|| Mono(0));
         let store = tidegate_global::over(Arc::new(Memory::new(Arc::clone(&clock), 8)));
-        let [mut a, mut b] = ["a", "b"].map(|name| Lock::new(Arc::clone(&store), "lock", name, Arc::clone(&clock)));
-        let token = |lock: &mut Lock, leads| step(lock, leads).unwrap().map(|guard| guard.token());
+        let contender = |name| Contender::from(Lock::new(Arc::clone(&store), "lock", name, Arc::clone(&clock)));
+        let mut a = contender("a");
+        let mut b = contender("b");
+        let token = |lock: &mut Contender, leads| {
+            LockStatus::from(attempt(lock, leads).unwrap()).guard.map(|guard| guard.token())
+        };
         assert_eq!(token(&mut b, false), Err(NotHeld::Pending));
         assert_eq!(token(&mut a, true), Ok(1));
         assert_eq!(token(&mut b, true), Err(NotHeld::Owner("a".to_owned())));

@@ -22,12 +22,12 @@ mod what_if;
 
 pub(crate) use commands::DatabaseHandle;
 pub(crate) use locks::LOCK_PREFIX;
-pub(crate) use routes::Routes;
+pub(crate) use routes::{RouteExchange, Routes};
 
-use crate::cluster::Peers;
 use crate::runtime::clock::boot_time;
-use crate::runtime::lock;
+use crate::runtime::{InputSender, ModelWatch, Problem, lock, require_leader};
 use anyhow::{Result, ensure};
+use futures::FutureExt;
 use inputs::current_input;
 use locks::LockStatus;
 use std::collections::BTreeMap;
@@ -148,9 +148,12 @@ impl Databases {
         })
     }
 
-    /// One message per database that is not accepting writes.
-    #[must_use]
-    pub(crate) fn outages(&self) -> Vec<String> {
+    /// One problem per database that is not accepting writes.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        self.outages().into_iter().map(|message| Problem { alert: "TidegateDatabaseDown", message }).collect()
+    }
+
+    fn outages(&self) -> Vec<String> {
         self.snapshots().iter().filter_map(|(database, snapshot)| risks::outage(database, snapshot)).collect()
     }
 
@@ -249,18 +252,6 @@ impl Databases {
     }
 }
 
-/// Fails on a follower, because only the leader knows the state of databases.
-pub(crate) fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
-    if model.is_leader {
-        return Ok(());
-    }
-    let leader = model.leader.as_ref();
-    let who = leader.map_or("nobody", |leader| leader.name.as_str());
-    let why = format!("this server is a follower; the leader ({who}) manages databases and volumes");
-    let error = ApiError::new(Code::NotLeader, why, "send the request to the leader");
-    Err(Box::new(error.with_redirect(leader.map(|leader| leader.api.clone())).retryable()))
-}
-
 /// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseDependencies {
@@ -277,11 +268,12 @@ pub(crate) struct DatabaseDependencies {
     /// Allows plaintext to agents on other hosts.
     pub insecure_plaintext: bool,
     /// Controller inputs, used for journal entries.
-    pub inputs: mpsc::Sender<Input>,
+    pub inputs: InputSender,
+    pub model: ModelWatch,
     /// The xDS engine that serves this server's proxies.
     pub engine: Engine,
     /// The other servers and their proxies.
-    pub peers: Arc<Peers>,
+    pub peers: Arc<dyn RouteExchange>,
 }
 
 /// A database, the client for its agents, and its coordinator while this server is the leader.
@@ -312,7 +304,6 @@ impl ManagedDatabase {
         deps: &DatabaseDependencies,
         guard: Option<Guard>,
         input: CoordinatorInput,
-        newest: impl Fn() -> Option<Arc<Model>> + Send + Sync + 'static,
     ) -> DatabaseHandle {
         if let Some(running) = self.running.as_ref().filter(|running| running.guard == guard) {
             running.input.send_if_modified(|before| std::mem::replace(before, input.clone()) != input);
@@ -345,78 +336,114 @@ impl ManagedDatabase {
         tasks.spawn(task.run());
         tasks.spawn(journal_steps(deps.inputs.clone(), Arc::clone(&database), transitions_in));
         let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
-        tasks.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest));
+        tasks.spawn(follow::follow(handle.clone(), deps.inputs.clone(), deps.model.clone()));
         self.running.insert(RunningCoordinator { handle, guard, input: input_out, _tasks: tasks }).handle.clone()
     }
 }
 
-/// Coordinates the databases in `dir` whenever the latest `model` shows this server as the leader. Their routes are
-/// served at all times.
-pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
+/// Coordinates the databases in `dir` whenever this server is the leader. Their routes are served at all times.
+pub(crate) fn run_coordinators(
     dir: Option<&Path>,
     deps: DatabaseDependencies,
     databases: Arc<Databases>,
-    model: M,
-) -> Result<impl Future<Output = ()> + Send + use<M>> {
-    let mut all = dir.map(|dir| load(dir, &deps)).transpose()?.unwrap_or_default();
+) -> Result<impl Future<Output = ()> + Send + use<>> {
+    let all = match dir {
+        Some(dir) => load(dir, &deps)?,
+        None => Vec::new(),
+    };
     databases.configured.store(!all.is_empty(), Ordering::Relaxed);
     let mut tasks = JoinSet::new();
-    let newest = model.clone();
-    let (changes, mut changed) = mpsc::channel(1);
     for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
         tasks.spawn(databases.routes.follow(&managed.database, &deps)?);
     }
-    let is_leader = move || newest().is_some_and(|model| model.may_coordinate());
-    let mut statuses = Vec::new();
-    for managed in all.iter().filter(|_| deps.is_global_separate) {
-        let (status, task) = locks::contend(managed.database.name.as_str(), &deps, is_leader.clone());
-        statuses.push(status);
-        tasks.spawn(task);
+    let mut lock_statuses = Vec::new();
+    if deps.is_global_separate {
+        for managed in &all {
+            let (status, task) = locks::contend(managed.database.name.as_str(), &deps);
+            lock_statuses.push(status);
+            tasks.spawn(task.run().map(drop));
+        }
     }
-    tasks.spawn(Arc::clone(&databases.routes).count(deps.clone(), is_leader));
+    tasks.spawn(Arc::clone(&databases.routes).count(deps.clone()));
+    let (changes, changed_files) = mpsc::channel(1);
     if let Some(dir) = dir {
         let loaded = all.iter().map(|managed| (*managed.database).clone()).collect();
         tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
     }
-    Ok(async move {
-        let _abort_on_drop = tasks;
+    Ok(Supervisor { _tasks: tasks, all, lock_statuses, changed_files, databases, deps }.run())
+}
+
+/// Starts and stops the coordinators as leadership, locks and files change.
+struct Supervisor {
+    /// Aborted on drop.
+    _tasks: JoinSet<()>,
+    all: Vec<ManagedDatabase>,
+    /// In the order of `all`. Empty unless the global store is separate.
+    lock_statuses: Vec<watch::Receiver<LockStatus>>,
+    changed_files: mpsc::Receiver<reload::Files>,
+    databases: Arc<Databases>,
+    deps: DatabaseDependencies,
+}
+
+impl Supervisor {
+    async fn run(mut self) {
         let mut every = interval(POLL_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
-            if let Ok(files) = changed.try_recv() {
-                let ignored = reload::apply(files, &mut all, &databases.routes, &deps);
-                ignored.iter().for_each(|why| tracing::error!("{why}"));
-                *lock(&databases.ignored_changes) = ignored;
+            self.apply_changed_files();
+            let locks: Vec<LockStatus> = self.lock_statuses.iter().map(|status| status.borrow().clone()).collect();
+            let configured = self.all.iter().map(|managed| Arc::clone(&managed.database));
+            *lock(&self.databases.locks) = configured.zip(locks.clone()).collect();
+            match self.deps.model.latest() {
+                Some(model) if model.may_coordinate() => self.coordinate_all(&model, &locks),
+                _ => self.stop_all(),
             }
-            let locks: Vec<LockStatus> = statuses.iter().map(|status| status.borrow().clone()).collect();
-            *lock(&databases.locks) =
-                all.iter().map(|managed| Arc::clone(&managed.database)).zip(locks.clone()).collect();
-            let Some(current) = model().filter(|model| model.may_coordinate()) else {
-                if all.iter_mut().filter_map(|managed| managed.running.take()).count() > 0 {
-                    tracing::warn!("no longer the leader: stopping database coordinators");
-                    databases.set(Vec::new());
+        }
+    }
+
+    fn apply_changed_files(&mut self) {
+        let Ok(files) = self.changed_files.try_recv() else { return };
+        let ignored = reload::apply(files, &mut self.all, &self.databases.routes, &self.deps);
+        for why in &ignored {
+            tracing::error!("{why}");
+        }
+        *lock(&self.databases.ignored_changes) = ignored;
+    }
+
+    /// Runs the coordinator of each database whose lock is held, or that needs none, and stops the others.
+    fn coordinate_all(&mut self, model: &Model, locks: &[LockStatus]) {
+        let mut handles = Vec::new();
+        for (index, managed) in self.all.iter_mut().enumerate() {
+            let name = &managed.database.name;
+            let guard = match locks.get(index).map(|status| &status.guard) {
+                None => None,
+                Some(Ok(guard)) => Some(guard.clone()),
+                Some(Err(why)) => {
+                    if managed.running.take().is_some() {
+                        tracing::warn!("stopping the coordinator: database {name} {why}");
+                    }
+                    continue;
                 }
-                continue;
             };
-            let coordinate = |(i, managed): (usize, &mut ManagedDatabase)| {
-                let guard = locks.get(i).map(|status| status.guard.clone()).transpose();
-                if let Err(why) = &guard
-                    && managed.running.take().is_some()
-                {
-                    tracing::warn!("stopping the coordinator: database {} {why}", managed.database.name);
-                }
-                let guard = guard.ok()?;
-                let name = &managed.database.name;
-                let errors = || managed.database.residency_errors(&current.fleet);
-                for (what, hint) in managed.running.is_none().then(errors).unwrap_or_default() {
+            if managed.running.is_none() {
+                for (what, hint) in managed.database.residency_errors(&model.fleet) {
                     tracing::error!("database {name}: {what}; {hint}");
                 }
-                Some(managed.coordinate(&deps, guard, databases.input_for(&managed.database, &current), model.clone()))
-            };
-            databases.set(all.iter_mut().enumerate().filter_map(coordinate).collect());
+            }
+            let input = self.databases.input_for(&managed.database, model);
+            handles.push(managed.coordinate(&self.deps, guard, input));
         }
-    })
+        self.databases.set(handles);
+    }
+
+    fn stop_all(&mut self) {
+        let stopped = self.all.iter_mut().filter_map(|managed| managed.running.take()).count();
+        if stopped > 0 {
+            tracing::warn!("no longer the leader: stopping database coordinators");
+            self.databases.set(Vec::new());
+        }
+    }
 }
 
 fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>> {
@@ -443,11 +470,7 @@ fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>>
 }
 
 /// Journals each failover step.
-async fn journal_steps(
-    inputs: mpsc::Sender<Input>,
-    database: Arc<Database>,
-    mut transitions: mpsc::Receiver<TransitionEvent>,
-) {
+async fn journal_steps(inputs: InputSender, database: Arc<Database>, mut transitions: mpsc::Receiver<TransitionEvent>) {
     while let Some(TransitionEvent { record, message }) = transitions.recv().await {
         let primary = record.primary.and_then(|id| database.member(id)).map_or("nobody", |m| m.name.as_str());
         let detail = render::detail(&database, &record);

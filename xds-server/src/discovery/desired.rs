@@ -1,13 +1,13 @@
 //! The desired state of one cluster, made from the committed plan.
 
-use crate::volumes::Records;
+use super::VolumeRecords;
 use tidegate_controller::{Model, replicas_to_run, scaling_term};
 use tidegate_domain::{Name, PoolIx, Reach, Scaler, WorkloadRole};
 use tidegate_proto::v1::{self, DesiredState, DesiredWorkload, VolumeOrder};
 
 /// Returns `None` if the fleet has no such cluster. Only the leader sets a term and replicas and, with cells, only that of
 /// the cluster's owner.
-pub(super) fn desired_state(model: &Model, records: &Records, cluster: &Name) -> Option<DesiredState> {
+pub(super) fn desired_state(model: &Model, records: &VolumeRecords, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
     let term = scaling_term(model, fleet.kubernetes.clusters[index].region).filter(|_| model.is_leader);
@@ -29,7 +29,7 @@ pub(super) fn desired_state(model: &Model, records: &Records, cluster: &Name) ->
     })
 }
 
-fn workload(model: &Model, records: &Records, pool: PoolIx, replicas: Option<u32>) -> DesiredWorkload {
+fn workload(model: &Model, records: &VolumeRecords, pool: PoolIx, replicas: Option<u32>) -> DesiredWorkload {
     let placement = model.fleet.placement_of(pool);
     let service = match &placement.role {
         WorkloadRole::Server { service, .. } => Some(service),

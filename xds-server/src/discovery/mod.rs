@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex};
 use tidegate_controller::{AddressSet, ClusterUpdate, Model};
 use tidegate_domain::{DeploymentName, Discovered, Millis, Mono, Name, PoolKey, PoolObservation};
 use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
+use tidegate_volumes::VolumeRecord;
 use tokio::sync::watch;
 use wire::ReportError;
 
@@ -31,6 +32,9 @@ const WORKLOADS_MAX: usize = 20_000;
 const ADDRESSES_MAX: usize = 200_000;
 /// A name stays bound to its Kubernetes cluster for this long after its agent has left.
 const ID_RETENTION: Millis = Millis(600_000);
+
+/// The records of the workloads whose volumes are managed.
+pub(crate) type VolumeRecords = BTreeMap<DeploymentName, Arc<VolumeRecord>>;
 
 /// The agent of one cluster, as this server knows it.
 #[derive(Debug, Clone, Default)]

@@ -2,8 +2,7 @@
 //! addresses of that cluster, so proxies lose no route (I14). It is a cache: it is never journalled, and never current.
 
 use super::{Discovery, wire};
-use crate::app::App;
-use crate::runtime::clock;
+use crate::runtime::{InputSender, ModelWatch, clock};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use tidegate_controller::{ClusterUpdate, Input, Model, keys, persist};
 use tidegate_domain::{Millis, Name, PoolKey};
 use tidegate_proto::v1::WorkloadReport;
 use tidegate_store::{Store, StoreError};
+use tokio::task::spawn_blocking;
 
 /// Pools that changed are saved this often. A pool's first addresses are saved within a second.
 const SAVE_EVERY_SECONDS: u64 = 15;
@@ -35,29 +35,44 @@ pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<In
     Ok(updates.collect())
 }
 
+/// The pools' rows in the store, by key.
+type Rows = BTreeMap<String, Vec<u8>>;
+
 /// The leader saves changed pools. A follower loads the saved pools of agents that are not connected to it.
-pub(crate) async fn sync_saved(app: Arc<App>) -> anyhow::Result<()> {
-    let mut saved: Option<BTreeMap<String, Vec<u8>>> = None;
+pub(crate) async fn sync_saved(
+    discovery: Arc<Discovery>,
+    store: Arc<dyn Store>,
+    models: ModelWatch,
+    inputs: InputSender,
+) -> anyhow::Result<()> {
+    // The rows as this server left them. After an error or a time as follower, they are read again.
+    let mut saved: Option<Rows> = None;
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     for tick in 1_u64.. {
         ticks.tick().await;
-        let Some(model) = app.model.load_full().filter(|model| !model.fleet.kubernetes.clusters.is_empty()) else {
+        let Some(model) = models.latest().filter(|model| !model.fleet.kubernetes.clusters.is_empty()) else {
             continue;
         };
-        let shared = Arc::clone(&app);
+        let discovery = Arc::clone(&discovery);
+        let store = Arc::clone(&store);
         let known = saved.take();
         let due = tick.is_multiple_of(SAVE_EVERY_SECONDS);
-        let result = tokio::task::spawn_blocking(move || match model.is_leader {
-            true => save(&shared, &model, known, due).map(|saved| (Some(saved), Vec::new())),
-            false if due => restore(&shared.discovery, &*shared.store).map(|inputs| (None, inputs)),
-            false => Ok((None, Vec::new())),
-        });
-        match result.await? {
-            Ok((now_saved, inputs)) => {
-                saved = now_saved;
-                for input in inputs {
-                    app.inputs.send(input).await?;
+        let updates = if model.is_leader {
+            let rows = spawn_blocking(move || save(&discovery, &*store, &model, known, due)).await?;
+            rows.map(|rows| {
+                saved = Some(rows);
+                Vec::new()
+            })
+        } else if due {
+            spawn_blocking(move || restore(&discovery, &*store)).await?
+        } else {
+            continue;
+        };
+        match updates {
+            Ok(updates) => {
+                for input in updates {
+                    inputs.send(input).await?;
                 }
             }
             Err(error) if due => tracing::warn!("the last known pod addresses cannot be saved or read: {error}"),
@@ -69,26 +84,33 @@ pub(crate) async fn sync_saved(app: Arc<App>) -> anyhow::Result<()> {
 
 /// Updates the store and returns its new contents. Unless `all` is set, only missing pools are written.
 fn save(
-    app: &App,
+    discovery: &Discovery,
+    store: &dyn Store,
     model: &Model,
-    saved: Option<BTreeMap<String, Vec<u8>>>,
+    saved: Option<Rows>,
     all: bool,
-) -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
-    let read = || Ok(app.store.range(keys::POOLS)?.1.into_iter().map(|(key, row)| (key, row.value)).collect());
-    let mut saved = saved.map_or_else(read, Ok::<_, StoreError>)?;
-    let mut after = BTreeMap::new();
+) -> Result<Rows, StoreError> {
+    let mut saved = match saved {
+        Some(rows) => rows,
+        None => store.range(keys::POOLS)?.1.into_iter().map(|(key, row)| (key, row.value)).collect(),
+    };
+    let mut after = Rows::new();
     for (pool, _) in model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
-        let (cluster, deployment) = &model.fleet.pool_key(pool);
+        let pool_key = model.fleet.pool_key(pool);
+        let (cluster, deployment) = &pool_key;
         let key = format!("{}{cluster}/{deployment}", keys::POOLS);
         let old = saved.remove(&key);
-        let new = (all || old.is_none()).then(|| encode(&app.discovery, &model.fleet.pool_key(pool))).flatten();
-        if let Some(new) = new.as_ref().filter(|new| Some(*new) != old.as_ref()) {
-            persist::save_pool(&*app.store, &key, Some(new.clone()), model.term)?;
+        let new = if all || old.is_none() { encode(discovery, &pool_key) } else { None };
+        if new.is_some() && new != old {
+            persist::save_pool(store, &key, new.clone(), model.term)?;
         }
-        after.extend(new.or(old).map(|value| (key, value)));
+        if let Some(value) = new.or(old) {
+            after.insert(key, value);
+        }
     }
+    // The remaining rows belong to pools that the fleet does not have.
     for key in saved.keys() {
-        persist::save_pool(&*app.store, key, None, model.term)?;
+        persist::save_pool(store, key, None, model.term)?;
     }
     Ok(after)
 }

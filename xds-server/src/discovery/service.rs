@@ -1,10 +1,10 @@
 //! The gRPC service that cluster agents dial.
 
-use super::Discovery;
 use super::desired::desired_state;
 use super::wire::{ReportError, printable};
-use crate::runtime::clock;
-use crate::volumes::Records;
+use super::{Discovery, VolumeRecords};
+use crate::runtime::{InputSender, clock};
+
 use futures::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgents;
 use tidegate_proto::v1::{ClusterReport, DesiredState};
 use tidegate_xds::server::PeerInfo;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Agents {
     pub(crate) discovery: Arc<Discovery>,
-    pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) volumes: watch::Receiver<Records>,
+    pub(crate) inputs: InputSender,
+    pub(crate) volumes: watch::Receiver<VolumeRecords>,
 }
 
 /// One admitted stream. The response polls it, so it ends when the agent disconnects.
@@ -52,7 +52,7 @@ impl ClusterAgents for Agents {
 
         let mut model = self.discovery.model.subscribe();
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
-        desired_state(&current, &Records::new(), &cluster).ok_or_else(|| unknown(&current, &cluster))?;
+        desired_state(&current, &VolumeRecords::new(), &cluster).ok_or_else(|| unknown(&current, &cluster))?;
         model.mark_changed();
         self.discovery
             .identify(&cluster, &id.unwrap_or_default(), clock::mono())

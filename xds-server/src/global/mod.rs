@@ -5,4 +5,4 @@ mod flags;
 mod health;
 
 pub(crate) use flags::Flags;
-pub(crate) use health::watch;
+pub(crate) use health::GlobalStoreHealth;

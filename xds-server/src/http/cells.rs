@@ -4,7 +4,7 @@ use super::auth::Caller;
 use super::extract::{JsonBody, PathParams};
 use super::writes::{AuditedWrite, done};
 use super::{JsonResult, Shared};
-use crate::cells::render::{self, Snapshot};
+use crate::cells::render::Snapshot;
 use axum::Json;
 use tidegate_api as api;
 use tidegate_api::tokens::Role;
@@ -13,7 +13,7 @@ use tidegate_domain::{Deny, Jurisdiction};
 
 #[utoipa::path(get, path = "/v1/cells", responses((status = 200, body = api::Cells)))]
 pub(super) async fn cells(_: Caller, app: Shared) -> JsonResult<api::Cells> {
-    Ok(Json(render::cells(&app, &*app.model()?)))
+    Ok(Json(app.cells.status(&*app.model()?, app.global_health.problem().is_some())))
 }
 
 #[utoipa::path(post, path = "/v1/denies", request_body = api::DenyRequest, responses((status = 200, body = api::DenyAnswer)))]

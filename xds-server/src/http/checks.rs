@@ -31,7 +31,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         components: app.peers.components(),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         alertmanagers: app.paging.statuses(),
-        cost: app.market.checks(&model).into_iter().chain(crate::health_query::check(&app)).collect(),
+        cost: app.market.checks(&model).into_iter().chain(app.health_query.check(&app.flags.health_query)).collect(),
         unhandled_losses: unhandled_losses(&model.whole_fleet).collect(),
         unwatched_losses,
         control_plane_declared: model.fleet.control_plane.is_some() || !model.fleet.cells.is_empty(),
@@ -39,7 +39,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let mut checks = api::checks::checks(&status, &inputs);
     checks.checks.extend(app.retention.warning());
     checks.checks.extend(app.databases.checks(&model));
-    checks.checks.extend(crate::volumes::render::checks(&app, &model));
+    checks.checks.extend(app.volumes.checks(&model));
     Ok(Json(checks))
 }
 

@@ -21,8 +21,7 @@ mod volumes;
 mod writes;
 
 pub(crate) use listener::ApiListener;
-pub(crate) use opa::apply_bundle_unattended;
-pub(crate) use protection::Protection;
+pub(crate) use opa::BundleRollout;
 
 use crate::app::App;
 use crate::metrics::ScrapeInputs;
@@ -221,30 +220,29 @@ async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) ->
 }
 
 async fn metrics(app: Shared) -> Result<String, HttpError> {
-    let model = app.model.load_full();
-    let store = app.store.health();
-    let unresolved = app.unresolved.load().len();
-    let gossip = &app.gossip.load_full();
+    let model = app.model.latest();
     let model = model.as_deref();
-    let engine = &app.engine;
-    let servers = &app.peers.lines("");
-    let components = &app.peers.components();
-    let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
-    app.metrics
-        .page(&ScrapeInputs {
-            model,
-            engine,
-            store: &store,
-            unresolved,
-            misplaced: app.misplaced.load().len(),
-            gossip,
-            servers,
-            components,
-            cell_problems: &model.map(|model| crate::cells::problems::all(&app, model)).unwrap_or_default(),
-        })
-        .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
-        .map(|page| page + &crate::volumes::metrics::page(&app, model) + &app.opa.page(model))
-        .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
+    let scraped = app.metrics.page(&ScrapeInputs {
+        model,
+        engine: &app.engine,
+        store: &app.store.health(),
+        unresolved: app.unresolved.load().len(),
+        misplaced: app.misplaced.load().len(),
+        gossip: &app.gossip.load_full(),
+        servers: &app.peers.lines(""),
+        components: &app.peers.components(),
+        cell_problems: &model.map(|model| app.cells.problems(model)).unwrap_or_default(),
+    });
+    let pages = [
+        scraped.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "report this as a bug"))?,
+        app.identity.as_ref().map_or_else(String::new, |identity| identity.page()),
+        app.paging.page(),
+        app.databases.page(),
+        app.market.page(model),
+        app.volumes.page(model),
+        app.opa.page(model),
+    ];
+    Ok(pages.concat())
 }
 
 async fn ready(app: Shared) -> Result<&'static str, HttpError> {

@@ -7,7 +7,7 @@ use super::rollouts::{self, ApplyOptions};
 use super::writes::AuditedWrite;
 use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
-use crate::opa::{ActivePolicy, DecisionEvent, VerifiedBundle, needs_approval, revision_in};
+use crate::opa::{ActivePolicy, BundleApplier, DecisionEvent, VerifiedBundle, needs_approval, revision_in};
 use crate::runtime::{lock, outbound};
 use axum::Json;
 use serde::Deserialize;
@@ -52,9 +52,19 @@ async fn apply(
     Ok(rollouts::apply(app, write, model, all, command, options).await?.0)
 }
 
+/// Applies the poller's bundles with the checks and the audit of an operator's change.
+pub(crate) struct BundleRollout(pub(crate) Arc<App>);
+
+#[tonic::async_trait]
+impl BundleApplier for BundleRollout {
+    async fn apply_unattended(&self, model: &Arc<Model>, bundle: &VerifiedBundle) -> Result<(), Box<ApiError>> {
+        apply_bundle_unattended(&self.0, model, bundle).await
+    }
+}
+
 /// Applies a bundle, unless it needs an admin. There is no canary, because such a bundle either narrows residency,
 /// which all edges get at once, or changes nothing that they are served.
-pub(crate) async fn apply_bundle_unattended(
+async fn apply_bundle_unattended(
     app: &Arc<App>,
     model: &Arc<Model>,
     bundle: &VerifiedBundle,
@@ -156,10 +166,10 @@ pub(super) async fn decision_log(
     app: Shared,
     QueryParams(query): QueryParams<LogQuery>,
 ) -> JsonResult<Vec<DecisionEvent>> {
-    let shared = Arc::clone(&app);
+    let opa = Arc::clone(&app.opa);
     let model = app.model()?;
     let events = read(&app, move |store| {
-        let policy = ActivePolicy::read(&shared, &model)?;
+        let policy = ActivePolicy::read(&opa, &model)?;
         let plans = history::decisions(store, None, ActivePolicy::newest_decision(&model), query.last.unwrap_or(100))?;
         let plans = plans.iter().map(|decision| policy.plan_event(decision));
         Ok(policy.residency_events(&model).chain(policy.economics_events(&model)).chain(plans).collect())

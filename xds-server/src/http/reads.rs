@@ -71,7 +71,7 @@ pub(super) async fn what_if(_: Caller, app: Shared, query: QueryParams<WhatIfQue
     let planned = move || (query.0.answer(&model, clock::now()), model);
     let (traffic, model) = app.market.run_exclusive(planned).await.map_err(|e| task_failed(&e))?;
     let traffic = traffic.map_err(crate::cluster::refusal)?;
-    Ok(Json(app.databases.what_if(&model, crate::volumes::render::what_if(&app, &model, traffic))?))
+    Ok(Json(app.databases.what_if(&model, app.volumes.what_if(&model, traffic))?))
 }
 
 fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {

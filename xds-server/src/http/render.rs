@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::cells::render::Snapshot;
 use crate::outages;
-use crate::runtime::{clock, lock};
+use crate::runtime::clock;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render;
@@ -42,11 +42,10 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.misplaced.load().iter().cloned());
-    alarms.extend(lock(&app.global_problem).clone());
+    alarms.extend(app.global_health.problem().map(|problem| problem.message));
     alarms.extend(app.databases.alarms(model));
-    alarms.extend(app.opa.problems(model).messages());
-    alarms.extend(crate::volumes::render::problems(app, model).concat());
-    alarms.extend(crate::cells::problems::all(app, model).into_iter().map(|(_, message)| message));
+    let problems = [app.opa.problems(model), app.volumes.problems(model), app.cells.problems(model)];
+    alarms.extend(problems.into_iter().flatten().map(|problem| problem.message));
     let leader_status = leader(app, model);
     let can_decide =
         model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);

@@ -4,7 +4,7 @@ use super::auth::Caller;
 use super::extract::{JsonBody, PathParams};
 use super::writes::AuditedWrite;
 use super::{JsonResult, Shared};
-use crate::volumes::{render, request};
+use crate::volumes::render;
 use axum::Json;
 use tidegate_api::{self as api, MigrateAction};
 use tidegate_controller::{Model, OperatorCommand};
@@ -13,7 +13,7 @@ use tidegate_volumes::{Cause, Facts, Request, VolumeRecord};
 
 #[utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes)))]
 pub(super) async fn volumes(_: Caller, app: Shared) -> JsonResult<api::Volumes> {
-    Ok(Json(render::volumes(&app, &*app.model()?)))
+    Ok(Json(app.volumes.status(&*app.model()?)))
 }
 
 #[utoipa::path(post, path = "/v1/volumes/{namespace}/{name}/migrate", params(("namespace" = String, Path), ("name" = String, Path)), request_body = api::MigrateRequest, responses((status = 200, body = api::MigrateAnswer)))]
@@ -34,12 +34,12 @@ pub(super) async fn migrate(
         }
         MigrateAction::Abort => Request::Abort { cause },
     };
-    let mut result = request(&app, &workload, &wanted, true).await;
+    let mut result = app.volumes.request(&workload, &wanted, true).await;
     if !body.dry_run {
         write.check(result).await?;
         let command = OperatorCommand::Volumes { workload: workload.to_string(), command: description };
         app.submit(&caller.subject, body.reason.trim(), command).await?;
-        result = Ok(write.check(request(&app, &workload, &wanted, false).await).await?);
+        result = Ok(write.check(app.volumes.request(&workload, &wanted, false).await).await?);
     }
     let (record, facts) = result?;
     let migration = render::running(&record, &facts).or_else(|| record.last.as_ref().map(render::ended));

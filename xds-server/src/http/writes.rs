@@ -4,7 +4,6 @@ use super::auth::Caller;
 use super::extract::{JsonBody, PathParams, bad_request};
 use super::{HttpError, JsonResult, Shared, render, task_failed};
 use crate::app::App;
-use crate::cluster::ServerContext;
 use crate::runtime::clock;
 use crate::{start, targets};
 use axum::Json;
@@ -336,7 +335,7 @@ pub(super) async fn prepare(
 async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
     let hosts = hosts::hosts(new);
     // A follower rejects the request anyway.
-    let Some(term) = app.term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
+    let Some(term) = app.model.leader_term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
     app.names.look_up(&hosts).await;
     app.names.persist(term).await;
     hosts::validate(old, new, &app.names.known()).map_err(|services| {

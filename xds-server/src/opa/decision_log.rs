@@ -1,8 +1,8 @@
 //! Decisions as events of OPA's decision log: the answers of the residency and economics rules, and the planner's
 //! decisions. IDs derive from the contents, so a receiver can discard an event that is sent twice.
 
+use super::Opa;
 use super::bundle::{NAME, revision_in};
-use crate::app::App;
 use anyhow::{Context, Result};
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
@@ -49,16 +49,17 @@ pub(crate) struct ActivePolicy {
 
 impl ActivePolicy {
     /// Finds the rollout of the configuration that `model` runs. Blocks.
-    pub(crate) fn read(app: &App, model: &Model) -> Result<Self> {
+    pub(crate) fn read(opa: &Opa, model: &Model) -> Result<Self> {
         let missing = "the active configuration is not stored yet";
         let newest = model.rollout.clone().context(missing)?;
         let is_complete = |row: &Rollout| row.stage == RolloutStage::Complete;
         // The store may be ahead of the snapshot.
-        let earlier = if is_complete(&newest) { Vec::new() } else { persist::rollouts(&*app.store)? };
+        let earlier = if is_complete(&newest) { Vec::new() } else { persist::rollouts(&*opa.deps.store)? };
         let earlier = earlier.into_iter().filter(|row| row.id < newest.id);
         let active = earlier.chain([newest.clone()]).rfind(is_complete).context(missing)?;
-        let labels = [("app", "tidegate"), ("id", app.flags.name.as_str()), ("version", env!("CARGO_PKG_VERSION"))];
-        let labels = labels.into_iter().chain(app.flags.cell.as_ref().map(|cell| ("cell", cell.as_str())));
+        let labels =
+            [("app", "tidegate"), ("id", opa.deps.server_name.as_str()), ("version", env!("CARGO_PKG_VERSION"))];
+        let labels = labels.into_iter().chain(opa.deps.cell.as_ref().map(|cell| ("cell", cell.as_str())));
         Ok(Self {
             hash: model.mask.bundle,
             since: active.ended.unwrap_or(active.at),

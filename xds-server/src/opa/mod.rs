@@ -16,30 +16,18 @@ mod upload;
 pub(crate) use bundle::{VerifiedBundle, revision_in};
 pub(crate) use decision_log::{ActivePolicy, DecisionEvent};
 pub(crate) use flags::Flags;
-pub(crate) use poller::Poller;
+pub(crate) use poller::{BundleApplier, Poller};
 pub(crate) use upload::export;
 
-use crate::app::App;
-use crate::runtime::lock;
-use anyhow::Result;
+use crate::runtime::{ModelWatch, Problem, Task, lock};
 use backon::BackoffBuilder;
 use futures::FutureExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
-use tidegate_domain::{Revision, Wall};
-use tokio::task::JoinSet;
-
-/// Starts the tasks that the flags ask for.
-pub(crate) fn spawn(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) {
-    if let Some(server) = app.flags.opa.bundle_server() {
-        tasks.spawn(Poller::new(Arc::clone(app), server).run().map(Ok));
-    }
-    if let Some(service) = app.flags.opa.decision_log() {
-        tasks.spawn(export(Arc::clone(app), service).map(Ok));
-    }
-}
+use tidegate_domain::{Name, Revision, Wall};
+use tidegate_store::Store;
 
 /// Retry delays that double up to `limit`.
 fn backoff(limit: Duration) -> backon::ExponentialBackoff {
@@ -49,11 +37,14 @@ fn backoff(limit: Duration) -> backon::ExponentialBackoff {
 
 /// The configuration revision and the policy hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Basis(Revision, [u8; 32]);
+struct Basis {
+    revision: Revision,
+    policy: [u8; 32],
+}
 
 impl Basis {
     fn of(model: &Model) -> Self {
-        Self(model.whole_fleet.revision, model.mask.bundle)
+        Self { revision: model.whole_fleet.revision, policy: model.mask.bundle }
     }
 }
 
@@ -91,29 +82,61 @@ pub(crate) fn needs_approval(refusal: &ApiError) -> bool {
 
 /// The active alarms.
 #[derive(Debug, Default)]
-pub(crate) struct Problems {
-    pub(crate) bundle_failing: Option<String>,
-    pub(crate) bundle_waiting: Option<String>,
-    pub(crate) decision_log_failing: Option<String>,
-    pub(crate) economics_failing: Option<String>,
+struct Alarms {
+    bundle_failing: Option<String>,
+    bundle_waiting: Option<String>,
+    decision_log_failing: Option<String>,
+    economics_failing: Option<String>,
 }
 
-impl Problems {
-    pub(crate) fn messages(self) -> impl Iterator<Item = String> {
-        [self.bundle_failing, self.bundle_waiting, self.decision_log_failing, self.economics_failing]
-            .into_iter()
-            .flatten()
-    }
+/// The server components that the OPA interfaces depend on.
+#[derive(Debug)]
+pub(crate) struct OpaDependencies {
+    /// This server and its cell, for the labels of decision-log events.
+    pub(crate) server_name: String,
+    pub(crate) cell: Option<Name>,
+    /// Holds the rollouts and the planner's decisions.
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) model: ModelWatch,
 }
 
-#[derive(Debug, Default)]
+/// The state of the policy bundle and of the decision log.
+#[derive(Debug)]
 pub(crate) struct Opa {
+    deps: OpaDependencies,
     pub(crate) bundle: Mutex<BundleState>,
     log: Mutex<upload::Queue>,
 }
 
 impl Opa {
-    pub(crate) fn problems(&self, model: &Model) -> Problems {
+    pub(crate) fn new(deps: OpaDependencies) -> Self {
+        Self { deps, bundle: Mutex::default(), log: Mutex::default() }
+    }
+
+    /// The background work that the flags ask for.
+    pub(crate) fn tasks(self: &Arc<Self>, flags: &Flags, applier: Arc<dyn BundleApplier>) -> Vec<Task> {
+        let mut tasks = Vec::new();
+        if let Some(poller) = Poller::new(Arc::clone(self), flags, applier) {
+            tasks.push(poller.run().map(Ok).boxed());
+        }
+        if let Some(service) = flags.decision_log() {
+            tasks.push(export(Arc::clone(self), service).map(Ok).boxed());
+        }
+        tasks
+    }
+
+    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+        let alarms = self.alarms(model);
+        let by_alert = [
+            ("TidegateBundleFailing", alarms.bundle_failing),
+            ("TidegateBundleWaiting", alarms.bundle_waiting),
+            ("TidegateDecisionLogFailing", alarms.decision_log_failing),
+            ("TidegateEconomicsPolicyFailing", alarms.economics_failing),
+        ];
+        by_alert.into_iter().filter_map(|(alert, message)| Some(Problem { alert, message: message? })).collect()
+    }
+
+    fn alarms(&self, model: &Model) -> Alarms {
         let decision_log_failing = lock(&self.log).error.clone();
         let state = lock(&self.bundle);
         let refused = |waits: bool, outcome: &str| {
@@ -123,7 +146,7 @@ impl Opa {
             Some(format!("policy bundle {id:.12} {outcome}: {why}; see `tidegate bundle status`"))
         };
         let failure = model.economy.policy_answers.iter().find_map(|answer| answer.result.as_ref().err());
-        Problems {
+        Alarms {
             economics_failing: failure.map(|why| format!("the economics policy fails, which vetoes moves: {why}")),
             bundle_failing: state.error.clone().or_else(|| refused(false, "was refused")),
             bundle_waiting: refused(true, "waits for an admin"),
@@ -133,7 +156,7 @@ impl Opa {
 
     /// Renders the metrics in Prometheus text format.
     pub(crate) fn page(&self, model: Option<&Model>) -> String {
-        let problems = model.map(|model| self.problems(model)).unwrap_or_default();
+        let alarms = model.map(|model| self.alarms(model)).unwrap_or_default();
         let metric = |name: &str, help: &str, value: u64| {
             let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
             format!("# HELP tidegate_{name} {help}\n# TYPE tidegate_{name} {kind}\ntidegate_{name} {value}\n")
@@ -141,10 +164,10 @@ impl Opa {
         let gauge = |name, help, problem: Option<String>| metric(name, help, problem.is_some().into());
         let dropped = lock(&self.log).dropped;
         [
-            gauge("bundle_failing", "1 if the policy bundle cannot be downloaded or used.", problems.bundle_failing),
-            gauge("bundle_waiting", "1 if a policy bundle waits for an admin's approval.", problems.bundle_waiting),
-            gauge("decision_log_failing", "1 if decisions cannot be uploaded.", problems.decision_log_failing),
-            gauge("economics_policy_failing", "1 if the economics rule fails.", problems.economics_failing),
+            gauge("bundle_failing", "1 if the policy bundle cannot be downloaded or used.", alarms.bundle_failing),
+            gauge("bundle_waiting", "1 if a policy bundle waits for an admin's approval.", alarms.bundle_waiting),
+            gauge("decision_log_failing", "1 if decisions cannot be uploaded.", alarms.decision_log_failing),
+            gauge("economics_policy_failing", "1 if the economics rule fails.", alarms.economics_failing),
             metric("decision_log_dropped_total", "Decisions that were too large, or overflowed the queue.", dropped),
         ]
         .concat()

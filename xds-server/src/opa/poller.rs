@@ -2,9 +2,8 @@
 //! that server leads. Only the leader applies it.
 
 use super::bundle::{SIZE_MAX, VerifiedBundle};
-use super::{Basis, Refusal, backoff};
-use crate::app::App;
-use crate::http;
+use super::signature::Verifier;
+use super::{Basis, Flags, Opa, Refusal, backoff};
 use crate::runtime::outbound::{self, Service};
 use crate::runtime::{clock, lock};
 use anyhow::{Context, Result, anyhow, ensure};
@@ -12,6 +11,8 @@ use reqwest::StatusCode;
 use reqwest::header::{ETAG, HeaderValue, IF_NONE_MATCH};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_api::ApiError;
+use tidegate_controller::Model;
 use tokio::time::{sleep, timeout};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,22 +20,47 @@ const REDIRECTS_MAX: usize = 5;
 /// Interval between checks for a new leader or configuration.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Commits a bundle as a change of the configuration.
+#[tonic::async_trait]
+pub(crate) trait BundleApplier: Send + Sync {
+    /// Applies `bundle` to the configuration of `model`, unless it needs an admin's approval.
+    async fn apply_unattended(&self, model: &Arc<Model>, bundle: &VerifiedBundle) -> Result<(), Box<ApiError>>;
+}
+
+/// An archive as the bundle server sent it.
+struct Download {
+    etag: Option<HeaderValue>,
+    archive: Arc<[u8]>,
+}
+
 pub(crate) struct Poller {
-    app: Arc<App>,
+    opa: Arc<Opa>,
+    applier: Arc<dyn BundleApplier>,
     server: Service,
+    verifier: Verifier,
+    interval: Duration,
     /// The last download, even if it was invalid. It is verified at each poll, because the key file may have changed.
-    archive: Option<(Option<HeaderValue>, Arc<[u8]>)>,
+    last_download: Option<Download>,
 }
 
 impl Poller {
-    pub(crate) fn new(app: Arc<App>, server: Service) -> Self {
-        Self { app, server, archive: None }
+    /// Returns `None` if the flags name no bundle server.
+    pub(crate) fn new(opa: Arc<Opa>, flags: &Flags, applier: Arc<dyn BundleApplier>) -> Option<Self> {
+        let server = flags.bundle_server()?;
+        Some(Self {
+            opa,
+            applier,
+            server,
+            verifier: flags.verifier(),
+            interval: flags.bundle_interval,
+            last_download: None,
+        })
     }
 
     pub(super) async fn run(mut self) {
-        let app = Arc::clone(&self.app);
-        let interval = self.app.flags.opa.bundle_interval;
-        let situation = || app.model.load().as_deref().map(|model| (model.is_leader, Basis::of(model)));
+        let models = self.opa.deps.model.clone();
+        let interval = self.interval;
+        let situation = || models.latest().map(|model| (model.is_leader, Basis::of(&model)));
         let mut delays = backoff(interval);
         loop {
             let before = situation();
@@ -56,7 +82,7 @@ impl Poller {
     /// Polls once, and records the result. Returns whether it succeeded.
     pub(crate) async fn poll(&mut self) -> bool {
         let error = self.update().await.err().map(|error| format!("{error:#}"));
-        let before = std::mem::replace(&mut lock(&self.app.opa.bundle).error, error.clone());
+        let before = std::mem::replace(&mut lock(&self.opa.bundle).error, error.clone());
         if let Some(error) = error.as_ref().filter(|_| before != error) {
             tracing::warn!("{error}");
         }
@@ -66,11 +92,11 @@ impl Poller {
     async fn update(&mut self) -> Result<()> {
         let url = outbound::shown(&self.server.url).to_owned();
         let archive = self.download().await.with_context(|| format!("cannot download the policy bundle {url}"))?;
-        let verifier = self.app.flags.opa.verifier();
+        let verifier = self.verifier.clone();
         let opened =
             tokio::task::spawn_blocking(move || VerifiedBundle::open(&archive, &verifier).map(Arc::new)).await?;
         {
-            let mut state = lock(&self.app.opa.bundle);
+            let mut state = lock(&self.opa.bundle);
             (state.offered, state.downloaded) = (opened.as_ref().ok().cloned(), Some(clock::wall()));
         }
         let bundle = opened.with_context(|| format!("the policy bundle {url} is invalid"))?;
@@ -83,7 +109,7 @@ impl Poller {
         let http = self.server.client().await?.redirect(redirects).referer(false);
         let http = http.https_only(self.server.url.scheme() == "https").timeout(REQUEST_TIMEOUT).build()?;
         let mut request = http.get(self.server.url.clone()).header("prefer", "modes=snapshot");
-        if let Some((Some(etag), _)) = &self.archive {
+        if let Some(Download { etag: Some(etag), .. }) = &self.last_download {
             request = request.header(IF_NONE_MATCH, etag);
         }
         let mut response = outbound::send(request).await?;
@@ -93,29 +119,30 @@ impl Poller {
                 ensure!(body.len() + chunk.len() <= SIZE_MAX, "it exceeds the limit of {} MiB", SIZE_MAX >> 20);
                 body.extend_from_slice(&chunk);
             }
-            self.archive = Some((response.headers().get(ETAG).cloned(), body.into()));
+            self.last_download = Some(Download { etag: response.headers().get(ETAG).cloned(), archive: body.into() });
         }
-        Ok(Arc::clone(&self.archive.as_ref().context("HTTP 304 Not Modified, although it was never sent")?.1))
+        let download = self.last_download.as_ref().context("HTTP 304 Not Modified, although it was never sent")?;
+        Ok(Arc::clone(&download.archive))
     }
 
     async fn apply(&self, bundle: &Arc<VerifiedBundle>) -> Result<()> {
-        let Some(model) = self.app.model.load_full() else { return Ok(()) };
+        let Some(model) = self.opa.deps.model.latest() else { return Ok(()) };
         if model.mask.bundle == bundle.hash {
-            lock(&self.app.opa.bundle).refusal = None;
+            lock(&self.opa.bundle).refusal = None;
             return Ok(());
         }
         // Any change would end an operator's canary.
         let is_canary = model.rollout.as_ref().is_some_and(|rollout| rollout.stage.is_canary());
-        let is_refused = lock(&self.app.opa.bundle).refusal(&model).is_some();
+        let is_refused = lock(&self.opa.bundle).refusal(&model).is_some();
         if !model.is_leader || model.plan.is_none() || is_canary || is_refused {
             return Ok(());
         }
-        match http::apply_bundle_unattended(&self.app, &model, bundle).await {
+        match self.applier.apply_unattended(&model, bundle).await {
             Ok(()) => Ok(()),
             Err(error) if error.retry => Err(anyhow!(error.message)),
             Err(error) => {
                 let refusal = Refusal { bundle: bundle.hash, basis: Basis::of(&model), error: *error };
-                lock(&self.app.opa.bundle).refusal = Some(refusal);
+                lock(&self.opa.bundle).refusal = Some(refusal);
                 Ok(())
             }
         }

@@ -2,8 +2,7 @@
 //! waits for it.
 
 use super::decision_log::{ActivePolicy, DecisionEvent};
-use super::{Basis, backoff};
-use crate::app::App;
+use super::{Basis, Opa, backoff};
 use crate::runtime::lock;
 use crate::runtime::outbound::{self, Service, StatusError};
 use anyhow::Result;
@@ -58,8 +57,8 @@ impl Queue {
 }
 
 /// Runs until the program exits.
-pub(crate) async fn export(app: Arc<App>, service: Service) {
-    tokio::join!(collect(&app), upload(&app, &service));
+pub(crate) async fn export(opa: Arc<Opa>, service: Service) {
+    tokio::join!(collect(&opa), upload(&opa, &service));
 }
 
 /// How far this leader has queued events.
@@ -70,33 +69,33 @@ struct Cursor {
     evaluations: u64,
 }
 
-async fn collect(app: &Arc<App>) {
+async fn collect(opa: &Arc<Opa>) {
     let mut cursor = Cursor::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let Some(model) = app.model.load_full().filter(|model| model.is_leader) else {
+        let Some(model) = opa.deps.model.latest().filter(|model| model.is_leader) else {
             cursor = Cursor::default();
             continue;
         };
-        let app = Arc::clone(app);
+        let opa = Arc::clone(opa);
         let from = cursor.clone();
         // A store that cannot be read has its own alarm. The next round starts from the same cursor.
-        if let Ok(Ok(next)) = tokio::task::spawn_blocking(move || enqueue(&app, &model, from)).await {
+        if let Ok(Ok(next)) = tokio::task::spawn_blocking(move || enqueue(&opa, &model, from)).await {
             cursor = next;
         }
     }
 }
 
 /// Queues the events after `cursor`, or none if it fails. Blocks.
-fn enqueue(app: &App, model: &Model, cursor: Cursor) -> Result<Cursor> {
+fn enqueue(opa: &Opa, model: &Model, cursor: Cursor) -> Result<Cursor> {
     let basis = Basis::of(model);
     let known = cursor.policy.filter(|(before, _)| *before == basis).map(|(_, policy)| policy);
     let is_new = known.is_none();
-    let policy = known.map_or_else(|| ActivePolicy::read(app, model), Ok)?;
+    let policy = known.map_or_else(|| ActivePolicy::read(opa, model), Ok)?;
     let newest = ActivePolicy::newest_decision(model);
     let after = cursor.decision.unwrap_or(newest.saturating_sub(RESENT));
-    let plans = history::decisions(&*app.store, Some(after), newest, history::SLICE_MAX)?;
-    let push = |event: DecisionEvent| serde_json::to_string(&event).map(|text| lock(&app.opa.log).push(text));
+    let plans = history::decisions(&*opa.deps.store, Some(after), newest, history::SLICE_MAX)?;
+    let push = |event: DecisionEvent| serde_json::to_string(&event).map(|text| lock(&opa.log).push(text));
     if is_new {
         policy.residency_events(model).try_for_each(push)?;
     }
@@ -109,14 +108,14 @@ fn enqueue(app: &App, model: &Model, cursor: Cursor) -> Result<Cursor> {
     Ok(Cursor { policy: Some((basis, policy)), decision, evaluations })
 }
 
-async fn upload(app: &App, service: &Service) {
+async fn upload(opa: &Opa, service: &Service) {
     loop {
-        let batch = lock(&app.opa.log).batch();
+        let batch = lock(&opa.log).batch();
         if batch.is_empty() {
             sleep(POLL_INTERVAL).await;
         }
-        let dropped = deliver(&batch, |array| post_until_answered(app, service, array)).await;
-        lock(&app.opa.log).dropped += dropped;
+        let dropped = deliver(&batch, |array| post_until_answered(opa, service, array)).await;
+        lock(&opa.log).dropped += dropped;
     }
 }
 
@@ -137,13 +136,13 @@ pub(super) async fn deliver<F: Future<Output = bool>>(mut events: &[String], fit
 }
 
 /// Retries until the service accepts the array, or refuses it as too large. Returns whether it was accepted.
-async fn post_until_answered(app: &App, service: &Service, array: String) -> bool {
+async fn post_until_answered(opa: &Opa, service: &Service, array: String) -> bool {
     let mut delays = backoff(RETRY_MAX);
     while let Err(error) = post(service, &array).await {
         let is_too_large =
             error.downcast_ref().is_some_and(|e: &StatusError| e.status == StatusCode::PAYLOAD_TOO_LARGE);
         let error = format!("cannot upload decisions to {}: {error:#}", outbound::shown(&service.url));
-        if lock(&app.opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
+        if lock(&opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
             tracing::warn!("{error}");
         }
         if is_too_large {
@@ -151,7 +150,7 @@ async fn post_until_answered(app: &App, service: &Service, array: String) -> boo
         }
         sleep(delays.next().unwrap_or(RETRY_MAX)).await;
     }
-    lock(&app.opa.log).error = None;
+    lock(&opa.log).error = None;
     true
 }
 

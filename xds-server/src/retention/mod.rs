@@ -19,16 +19,15 @@ mod worker;
 pub(crate) use settings::{Flags, initialise};
 pub(crate) use state::cut;
 
-use crate::app::App;
-use crate::cluster::ServerContext;
-use crate::runtime::{clock, lock};
+use crate::runtime::{ModelWatch, clock, lock};
 use anyhow::Result;
+use prometheus::IntGauge;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::CheckLine;
-use tidegate_store::HealthMode;
 use tidegate_store::archive::Archive;
+use tidegate_store::{HealthMode, Store};
 use worker::{Step, Worker};
 
 /// Pause between steps when there is nothing to do.
@@ -63,55 +62,78 @@ impl Retention {
     }
 }
 
-/// Runs this server's retention work until shutdown.
-pub(crate) async fn run(app: Arc<App>) -> Result<()> {
-    let mut worker = worker_of(&app);
-    loop {
-        let term = app.term();
-        let mut running = tokio::task::spawn_blocking(move || (worker.step(term, clock::now()), worker));
-        let step;
-        (step, worker) = if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut running).await {
-            done?
-        } else {
-            let error = Some(format!("a step has not finished for {STALLED_AFTER:?}: check the archive's disk"));
-            set_problem(&app, error);
-            running.await?
-        };
-        // An unavailable store has its own alarm.
-        if app.store.health().mode != HealthMode::Down {
-            report(&app, &step);
-        }
-        if !step.progressed {
-            tokio::time::sleep(if step.error.is_some() { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+/// The metrics that retention sets.
+#[derive(Debug)]
+pub(crate) struct RetentionGauges {
+    pub(crate) failing: IntGauge,
+    pub(crate) limit_bytes: IntGauge,
+    pub(crate) sealed_bytes: IntGauge,
+}
+
+/// This server's retention work, and the components that it depends on.
+#[derive(Debug)]
+pub(crate) struct RetentionTask {
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) server_name: String,
+    pub(crate) flags: Flags,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) model: ModelWatch,
+    pub(crate) gauges: RetentionGauges,
+}
+
+impl RetentionTask {
+    /// Runs until shutdown.
+    pub(crate) async fn run(self) -> Result<()> {
+        let mut worker = self.worker();
+        loop {
+            let term = self.model.leader_term();
+            let mut running = tokio::task::spawn_blocking(move || (worker.step(term, clock::now()), worker));
+            let finished = match tokio::time::timeout(STALLED_AFTER, &mut running).await {
+                Ok(finished) => finished,
+                Err(_) => {
+                    let why = format!("a step has not finished for {STALLED_AFTER:?}: check the archive's disk");
+                    self.set_problem(Some(why));
+                    running.await
+                }
+            };
+            let (step, returned) = finished?;
+            worker = returned;
+            // An unavailable store has its own alarm.
+            if self.store.health().mode != HealthMode::Down {
+                self.report(&step);
+            }
+            if !step.progressed {
+                tokio::time::sleep(if step.error.is_some() { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+            }
         }
     }
-}
 
-fn worker_of(app: &App) -> Worker {
-    Worker::new(&app.flags.name, Arc::clone(&app.store), Arc::clone(&app.retention), app.flags.history.clone())
-}
-
-/// Publishes a step's outcome to the log, the metrics and the checks.
-fn report(app: &App, step: &Step) {
-    let waiting = (!step.waiting_for.is_empty()).then(|| {
-        let servers = step.waiting_for.join(", ");
-        format!("pruning waits for {servers} to archive the oldest history; an older version never does")
-    });
-    set_problem(app, step.error.clone().or(waiting));
-    let int = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
-    app.metrics.retention_limit.set(step.setting.map_or(0, |setting| int(setting.max_bytes)));
-    app.metrics.retention_sealed.set(int(step.sealed_bytes));
-}
-
-fn set_problem(app: &App, problem: Option<String>) {
-    app.metrics.retention_failing.set(i64::from(problem.is_some()));
-    let mut last = lock(&app.retention.problem);
-    match &problem {
-        _ if problem == *last => {}
-        Some(problem) => tracing::warn!("retention is held up: {problem}"),
-        None => tracing::info!("retention works again"),
+    fn worker(&self) -> Worker {
+        Worker::new(&self.server_name, Arc::clone(&self.store), Arc::clone(&self.retention), self.flags.clone())
     }
-    *last = problem;
+
+    /// Publishes a step's outcome to the log, the metrics and the checks.
+    fn report(&self, step: &Step) {
+        let waiting = (!step.waiting_for.is_empty()).then(|| {
+            let servers = step.waiting_for.join(", ");
+            format!("pruning waits for {servers} to archive the oldest history; an older version never does")
+        });
+        self.set_problem(step.error.clone().or(waiting));
+        let int = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.gauges.limit_bytes.set(step.setting.map_or(0, |setting| int(setting.max_bytes)));
+        self.gauges.sealed_bytes.set(int(step.sealed_bytes));
+    }
+
+    fn set_problem(&self, problem: Option<String>) {
+        self.gauges.failing.set(i64::from(problem.is_some()));
+        let mut last = lock(&self.retention.problem);
+        match &problem {
+            _ if problem == *last => {}
+            Some(problem) => tracing::warn!("retention is held up: {problem}"),
+            None => tracing::info!("retention works again"),
+        }
+        *last = problem;
+    }
 }
 
 #[cfg(test)]

@@ -55,9 +55,9 @@ fn worker(name: &str, store: Arc<dyn Store>, archive: &Path, flags: Flags) -> (W
 }
 
 /// Runs a server's retention as it would a year from now.
-pub(crate) fn run_in_a_year(app: &App) {
+pub(crate) fn run_in_a_year(task: &RetentionTask) {
     let mut now = Now { wall: clock::wall() + YEAR, ..clock::now() };
-    report(app, &settle(&mut worker_of(app), app.term(), &mut now));
+    task.report(&settle(&mut task.worker(), task.model.leader_term(), &mut now));
 }
 
 #[test]

@@ -1,9 +1,43 @@
-//! The handles and tools that every subsystem may use.
+//! The handles and tools that every subsystem may use. It imports no other module of the server.
+//!
+//! A subsystem reads the controller's state through a [`ModelWatch`], and sends what it observes to an
+//! [`InputSender`]. If it needs something from another subsystem, it declares a trait for just that, which the module
+//! `adapters` implements.
 
 pub(crate) mod clock;
+pub(crate) mod lock_task;
+mod model;
 pub(crate) mod outbound;
+pub(crate) mod server_client;
 
+pub(crate) use model::{ModelWatch, require_leader};
+
+use futures::future::BoxFuture;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_controller::Input;
+use tidegate_xds::server::Engine;
+use tokio::sync::mpsc;
+
+/// The sending end of the controller's input queue. It is bounded, and closes only when the main loop has ended.
+pub(crate) type InputSender = mpsc::Sender<Input>;
+
+/// A subsystem's background work. It must run until shutdown, because the server exits when any task returns.
+pub(crate) type Task = BoxFuture<'static, anyhow::Result<()>>;
+
+/// Something wrong in a subsystem, which the controller's snapshot does not show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    /// The name of the rule in `deploy/prometheus/alerts.yml` under which it is sent to Alertmanagers.
+    pub(crate) alert: &'static str,
+    pub(crate) message: String,
+}
+
+/// Minimum time between checks of the edges' acknowledgements: 1 ms for every 50 streams. Each check visits every
+/// stream, so checking after each ACK would make a publication's cost quadratic.
+pub(crate) fn progress_interval(engine: &Engine) -> Duration {
+    Duration::from_millis(engine.connected() as u64 / 50)
+}
 
 /// Locks a mutex even if a thread panicked while holding it.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

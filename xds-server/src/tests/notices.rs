@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 impl TestServer {
     async fn until_notice_is_active(&mut self, expected: bool) -> Result<()> {
-        while self.app.model.load_full().context("no model")?.economy.notices.is_empty() == expected {
+        while self.app.model.latest().context("no model")?.economy.notices.is_empty() == expected {
             let input = tokio::time::timeout(Duration::from_secs(60), self.inputs.recv()).await?;
             self.process(input.context("the input channel closed")?)?;
         }
@@ -24,9 +24,9 @@ impl TestServer {
 async fn withdrawal_during_a_manual_notice_takes_effect_after_it() -> Result<()> {
     let mut server = TestServer::new()?;
     let (app, token) = (Arc::clone(&server.app), server.token.clone());
-    let endpoint = app.model.load_full().context("no model")?.fleet.endpoints[0].name.to_string();
+    let endpoint = app.model.latest().context("no model")?.fleet.endpoints[0].name.to_string();
     let (feed, batches) = tokio::sync::mpsc::channel(2);
-    let run = Arc::clone(&app.market).run(batches, move || app.model.load_full());
+    let run = Arc::clone(&app.market).run(batches, app.model.clone());
     let _market = AbortOnDropHandle::new(tokio::spawn(run));
     let batch = |duration: Millis| {
         let (fact, at) = (FeedFact::Eviction { endpoint: endpoint.clone() }, clock::wall());

@@ -1,6 +1,7 @@
 //! Tests of bundles from a fake bundle server through to the store, and of the decision log.
 
 use super::TestServer;
+use crate::http::BundleRollout;
 use crate::opa::tests::{SECRET, secret_file, signed};
 use crate::opa::{self, Poller};
 use crate::runtime::lock;
@@ -75,6 +76,11 @@ struct Fixture {
     token: NamedTempFile,
 }
 
+fn poller_of(server: &TestServer) -> Result<Poller> {
+    let applier = Arc::new(BundleRollout(Arc::clone(&server.app)));
+    Poller::new(Arc::clone(&server.app.opa), &server.app.flags.opa, applier).context("no URL")
+}
+
 impl Fixture {
     async fn new() -> Result<Self> {
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -91,7 +97,7 @@ impl Fixture {
         let mut server = TestServer::with_tokens(&admin.1)?;
         Arc::get_mut(&mut server.app).context("shared")?.flags =
             <crate::flags::Cli as clap::Parser>::parse_from(["xds-server"].into_iter().chain(flags.split(' '))).serve;
-        let poller = Poller::new(Arc::clone(&server.app), server.app.flags.opa.bundle_server().context("no URL")?);
+        let poller = poller_of(&server)?;
         Ok(Self { server, poller, fake, admin, key, token })
     }
 
@@ -103,7 +109,7 @@ impl Fixture {
         let committed = persist::documents(&*old.store)?;
         let candidate = start::initial_candidate(dir.path(), committed, None, &old.metrics.widenings_refused)?;
         self.server.process(Input::Loaded(Box::new(persist::load(&*old.store, candidate, "0.0.0")?)))?;
-        self.poller = Poller::new(Arc::clone(&self.server.app), old.flags.opa.bundle_server().context("no URL")?);
+        self.poller = poller_of(&self.server)?;
         Ok(())
     }
 
@@ -170,7 +176,7 @@ async fn narrowing_bundle_is_applied_once_and_audited() -> Result<()> {
     let end = fixture.server.end()?;
     assert_eq!(fixture.poll().await?.active, Some(active.clone()));
     assert_eq!((lock(&fixture.fake).downloads, fixture.server.end()?), (1, end), "the second poll got 304");
-    let model = fixture.server.app.model.load_full().context("no model")?;
+    let model = fixture.server.app.model.latest().context("no model")?;
     assert_eq!(model.mask.answers.values().filter(|answer| answer.reason == "listed").count(), 1);
     assert_eq!((active.id, active.revision), (hex(&model.mask.bundle), "r1".to_owned()));
     let audit: Audit = fixture.server.get("/v1/audit").await?;
@@ -287,7 +293,7 @@ async fn rollback_is_not_undone_by_the_next_poll() -> Result<()> {
 async fn change_that_was_compared_with_an_earlier_policy_is_refused() -> Result<()> {
     let mut fixture = Fixture::new().await?;
     let (model, documents) =
-        (fixture.server.app.model.load_full().context("no model")?, tidegate_config::example_payroll());
+        (fixture.server.app.model.latest().context("no model")?, tidegate_config::example_payroll());
     let candidate = crate::cluster::ServerContext::candidate(&*fixture.server.app, documents)?;
     let (from, from_policy) = (model.fleet.revision, Some(model.mask.bundle));
     fixture.publish("r1", &[NARROW]).await?;
@@ -311,7 +317,7 @@ async fn eventually(holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
 async fn decisions_are_uploaded_after_an_outage_and_match_the_api() -> Result<()> {
     let mut fixture = Fixture::new().await?;
     let app = Arc::clone(&fixture.server.app);
-    let export = tokio::spawn(opa::export(Arc::clone(&app), app.flags.opa.decision_log().context("no URL")?));
+    let export = tokio::spawn(opa::export(Arc::clone(&app.opa), app.flags.opa.decision_log().context("no URL")?));
     eventually(async || Ok(fixture.alarms().await?.contains("cannot upload decisions"))).await?;
     fixture.publish("r1", &[NARROW]).await?;
     lock(&fixture.fake).accepts_logs = true;
@@ -336,12 +342,12 @@ async fn decisions_are_uploaded_after_an_outage_and_match_the_api() -> Result<()
 async fn economics_answers_and_errors_are_in_the_decision_log() -> Result<()> {
     use tidegate_controller::policy::EconomicsAnswer;
     let server = TestServer::new()?;
-    let mut model = (*server.app.model.load_full().context("no model")?).clone();
+    let mut model = (*server.app.model.latest().context("no model")?).clone();
     let denial = tidegate_domain::PolicyAnswer { allow: false, reason: "at night".to_owned() };
     let answer = |(hour, result)| EconomicsAnswer { input: json!({"hour": hour}).to_string(), result };
     let answers = [(2, Ok(denial)), (3, Err("undefined".to_owned()))].map(answer);
     Arc::make_mut(&mut model.economy).policy_answers = Arc::new(answers.into());
-    server.app.model.store(Some(Arc::new(model)));
+    server.app.publish_model(Some(Arc::new(model)));
     let events: Vec<Value> = server.get("/v1/decision-log").await?;
     let events = events.iter().filter(|event| event["path"] == "tidegate/economics/decision");
     let found: Value =

@@ -68,7 +68,7 @@ async fn grade(server: &TestServer, check: &str) -> Result<String> {
 async fn unreachable_region_pages_unless_a_prober_sees_it_healthy() -> Result<()> {
     for (seen, is_lost) in [(Failing, true), (Up, false)] {
         let server = two_clouds(&["two"], [seen, seen, Up])?;
-        let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
+        let mut model = (*server.app.model.latest().context("a snapshot")?).clone();
         Arc::make_mut(&mut model.state).paths = vec![PathFailure {
             from: PathFrom::Group(GroupIx(0)),
             to: RegionIx(0),
@@ -81,11 +81,10 @@ async fn unreachable_region_pages_unless_a_prober_sees_it_healthy() -> Result<()
             healthy: 0,
             elsewhere: 0,
         }];
-        let rules: Vec<&str> =
-            active_alerts(&model, &Default::default(), clock::now()).into_keys().map(|key| key.rule).collect();
+        let rules: Vec<&str> = active_alerts(&model, &[], clock::now()).into_keys().map(|key| key.rule).collect();
         assert!(rules.contains(&"TidegatePathFailing"), "{rules:?}");
         assert_eq!(rules.contains(&"TidegateRegionUnreachable"), is_lost, "{rules:?}");
-        server.app.model.store(Some(Arc::new(model)));
+        server.app.publish_model(Some(Arc::new(model)));
         assert_eq!(grade(&server, "nothing is down").await? == "warning", is_lost);
         // The prober that died with its cloud fails no check.
         assert_eq!(grade(&server, "every single loss would be detected").await? == "failed", !is_lost);

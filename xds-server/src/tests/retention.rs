@@ -37,7 +37,7 @@ async fn decision_ids(server: &TestServer, query: &str) -> Result<Vec<u64>> {
 #[tokio::test]
 async fn pruned_history_is_served_from_the_archive() -> Result<()> {
     let (server, dir) = server()?;
-    run_in_a_year(&server.app);
+    run_in_a_year(&server.app.retention_task());
     let end = server.end()?;
     assert_eq!(retention::cut(&*server.app.store)?.link.sequence, end);
     let page: Audit = server.get("/v1/audit").await?;
@@ -67,7 +67,7 @@ async fn failing_archive_shows_in_metrics_and_checks() -> Result<()> {
     let (server, dir) = server()?;
     fs::write(&dir, "a file in the directory's place")?;
     for failing in [true, false] {
-        run_in_a_year(&server.app);
+        run_in_a_year(&server.app.retention_task());
         let (checks, (_, metrics)) = (server.get::<Checks>("/v1/checks").await?, server.text("/metrics").await?);
         assert_eq!(checks.checks.iter().any(|check| check.found.contains("archive cannot be used")), failing);
         assert!(metrics.contains(&format!("\ntidegate_retention_failing {}\n", u8::from(failing))), "{metrics}");
@@ -79,7 +79,7 @@ async fn failing_archive_shows_in_metrics_and_checks() -> Result<()> {
 #[tokio::test]
 async fn unreadable_archive_is_not_a_broken_chain() -> Result<()> {
     let (server, dir) = server()?;
-    run_in_a_year(&server.app);
+    run_in_a_year(&server.app.retention_task());
     fs::remove_dir_all(&dir)?;
     fs::write(&dir, "a file in the directory's place")?;
     let (_, text) = server.text("/v1/audit").await?;

@@ -50,7 +50,8 @@ impl Fixture {
 
     /// Connects a prober for which exactly the targets that match `fails` fail.
     async fn prober(&mut self, vantage: &'static str, fails: fn(&Target) -> bool) -> Result<()> {
-        let service = PreflightService(Arc::clone(&self.server.app));
+        let app = &self.server.app;
+        let service = PreflightService { preflight: Arc::clone(&app.preflight), model: app.model.clone() };
         let mut requests = service.watch(Request::new(WatchPreflights { vantage: vantage.into() })).await?.into_inner();
         self.probers.spawn(async move {
             while let Some(request) = requests.next().await.transpose()? {
@@ -75,7 +76,7 @@ impl Fixture {
 
     /// The active revision, after checking that a restart would load the same.
     fn active(&self) -> Result<Revision> {
-        let active = self.server.app.model.load_full().context("no model")?.fleet.revision;
+        let active = self.server.app.model.latest().context("no model")?.fleet.revision;
         let stored = persist::documents(&*self.server.app.store)?.context("no documents")?;
         let stored = stored.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned()));
         assert_eq!(tidegate_config::load_documents(stored.collect())?.fleet.revision, active);
@@ -146,11 +147,11 @@ async fn narrowing_alone_needs_no_canary_and_a_good_rest_follows_it() -> Result<
 #[tokio::test]
 async fn stricter_policy_stays_when_the_rest_is_refused() -> Result<()> {
     let mut fixture = Fixture::new()?;
-    let before = fixture.server.app.model.load_full().context("no model")?.mask.bundle;
+    let before = fixture.server.app.model.latest().context("no model")?.mask.bundle;
     let deny_all = "package tidegate.residency\ndecision := {\"allow\": false, \"reason\": \"no\"}\n";
     let (_, text) = fixture.apply(&[(tidegate_config::DEFAULT_POLICY, deny_all), LARGER], &["accept_gap"]).await?;
     assert!(text.contains("TG-2011") && text.contains("the narrowing of residency is in force"), "{text}");
-    let mask = Arc::clone(&fixture.server.app.model.load_full().context("no model")?.mask);
+    let mask = Arc::clone(&fixture.server.app.model.latest().context("no model")?.mask);
     assert!(mask.bundle != before && mask.answers.values().all(|answer| !answer.allow));
     assert_eq!(fixture.active()?, revision(&[])?);
     Ok(())

@@ -48,7 +48,7 @@ async fn no_leader_is_elected_on_a_rolled_back_store() -> Result<()> {
 #[tokio::test]
 async fn unhealthy_store_fails_status_and_checks() -> Result<()> {
     let server = TestServer::new()?;
-    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
+    let mut model = (*server.app.model.latest().context("a snapshot")?).clone();
     model.alarms.clear();
     let message = "no leader".to_owned();
     for store in [
@@ -59,7 +59,7 @@ async fn unhealthy_store_fails_status_and_checks() -> Result<()> {
     ] {
         let healthy = store == StoreState::Healthy;
         model.store = store;
-        server.app.model.store(Some(Arc::new(model.clone())));
+        server.app.publish_model(Some(Arc::new(model.clone())));
         let status: Status = server.get("/v1/status").await?;
         assert_eq!((status.summary == "alarm", status.store.ends_with(&message)), (!healthy, !healthy), "{status:?}");
         let checks: Checks = server.get("/v1/checks").await?;

@@ -68,9 +68,9 @@ async fn removing_volumes_during_a_move_must_be_confirmed() -> Result<()> {
         (&moving, "  safeToRunTwice: true\n", false, false),
     ] {
         server.app.volumes.publish(&workload, Some(record));
-        let before = server.app.model.load_full().map(|model| model.fleet.revision);
+        let before = server.app.model.latest().map(|model| model.fleet.revision);
         let (status, text) = server.post("/v1/config/reload", Some(&admin), &reload(volumes, yes_remove)).await?;
-        let is_unchanged = server.app.model.load_full().map(|model| model.fleet.revision) == before;
+        let is_unchanged = server.app.model.latest().map(|model| model.fleet.revision) == before;
         assert_eq!((status != StatusCode::OK, is_unchanged), (is_refused, is_refused), "{volumes}: {text}");
         assert_eq!(text.contains("TG-2002") && text.contains("pay/ledger are moving to de"), is_refused, "{text}");
     }

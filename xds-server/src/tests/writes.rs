@@ -56,7 +56,7 @@ impl TestServer {
 
     /// Remaining duration of the override for a provider's API.
     fn remaining(&self, provider: &str) -> Option<Millis> {
-        let model = self.app.model.load_full()?;
+        let model = self.app.model.latest()?;
         let is_named = |p: ProviderIx| model.fleet.providers[p.at()].name.as_str() == provider;
         model.intents.api_overrides.iter().find(|w| is_named(w.provider)).map(|w| w.until - clock::wall())
     }
@@ -138,7 +138,7 @@ async fn host_names_are_resolved_before_reload() -> Result<()> {
         let documents: Vec<Value> = documents.collect();
         json!({"documents": documents, "yes_remove": true, "accept_gap": true, "reason": "a test"})
     };
-    let revision = |server: &TestServer| server.app.model.load_full().map(|model| model.fleet.revision);
+    let revision = |server: &TestServer| server.app.model.latest().map(|model| model.fleet.revision);
     let before = revision(&server);
     let nowhere = swapped([("host: 127.0.", "host: x."), (", port: 8080", ".invalid, port: 8080")]);
     let (status, text) = server.post("/v1/config/reload", Some(&admin), &nowhere).await?;

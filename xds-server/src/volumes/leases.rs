@@ -1,8 +1,9 @@
 //! The gRPC service with which nodes renew and release their leases. It reads only the record, so followers answer too,
 //! and a workload that leaves the configuration stays fenced.
 
-use crate::app::App;
+use super::Volumes;
 use std::sync::Arc;
+use tidegate_global::GlobalStore;
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::volume_leases_server::{VolumeLeases, VolumeLeasesServer};
 use tidegate_proto::v1::{LeaseGrant, LeaseReleased, LeaseRequest};
@@ -13,10 +14,14 @@ use tonic::{Request, Response, Status};
 /// The longest name in a request. It allows for a node's name and a session's ID.
 const NAME_BYTES_MAX: usize = 320;
 
-pub(crate) struct Leases(Arc<App>);
+pub(crate) struct Leases {
+    global: Arc<dyn GlobalStore>,
+}
 
-pub(crate) fn service(app: &Arc<App>) -> VolumeLeasesServer<Leases> {
-    VolumeLeasesServer::new(Leases(Arc::clone(app)))
+impl Volumes {
+    pub(crate) fn service(&self) -> VolumeLeasesServer<Leases> {
+        VolumeLeasesServer::new(Leases { global: Arc::clone(&self.deps.global) })
+    }
 }
 
 impl Leases {
@@ -27,7 +32,7 @@ impl Leases {
     ) -> Result<T, Status> {
         let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
         let request = request.into_inner();
-        let store = Arc::clone(&self.0.global);
+        let store = Arc::clone(&self.global);
         let is_name = |text: &String| text.len() <= NAME_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
         if ![&request.cluster, &request.workload, &request.session].into_iter().all(is_name) {
             return Err(Status::invalid_argument("a name is too long, or is not printable ASCII"));

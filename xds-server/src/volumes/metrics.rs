@@ -1,15 +1,16 @@
 //! Prometheus metrics for managed volumes.
 
-use super::render::lines;
-use crate::app::App;
+use super::Volumes;
 use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
 use tidegate_api as api;
 use tidegate_controller::Model;
 
-/// The metrics in Prometheus text format.
-pub(crate) fn page(app: &App, model: Option<&Model>) -> String {
-    let lines = model.map(|model| lines(app, model)).unwrap_or_default();
-    metrics(&lines).unwrap_or_else(|error| format!("# volumes: {error}\n"))
+impl Volumes {
+    /// The metrics in Prometheus text format.
+    pub(crate) fn page(&self, model: Option<&Model>) -> String {
+        let lines = model.map(|model| self.lines(model)).unwrap_or_default();
+        metrics(&lines).unwrap_or_else(|error| format!("# volumes: {error}\n"))
+    }
 }
 
 fn metrics(lines: &[api::VolumeLine]) -> prometheus::Result<String> {

@@ -2,22 +2,24 @@
 //! leader also changes the record, under the workload's migration lock.
 
 mod leases;
-pub(crate) mod metrics;
+mod metrics;
 pub(crate) mod render;
 mod worker;
 
-pub(crate) use leases::service;
-
-use crate::app::App;
-use crate::runtime::lock;
+use crate::runtime::lock_task::{Contender, LockTask};
+use crate::runtime::{InputSender, ModelWatch, clock, lock};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Input, VolumeHolder};
-use tidegate_domain::{DeploymentName, Fleet};
-use tidegate_volumes::{Facts, Request, VolumeRecord};
+use tidegate_controller::{Input, Model, Now, VolumeHolder};
+use tidegate_domain::{DeploymentName, Fleet, Name, PoolKey};
+use tidegate_global::GlobalStore;
+use tidegate_proto::v1::WorkloadReport;
+use tidegate_volumes::{Facts, LOCK_PREFIX, Request, VolumeRecord};
 use tokio::sync::watch;
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 use worker::Worker;
 
@@ -35,45 +37,147 @@ struct Status {
     store_error: Option<String>,
 }
 
+/// The cluster agents' reports on workloads.
+pub(crate) trait WorkloadReports: Debug + Send + Sync {
+    /// A pool's report, if its agent is connected and has sent one.
+    fn live(&self, pool: &PoolKey) -> Option<WorkloadReport>;
+    /// A pool's last report, however old it is.
+    fn last_known(&self, pool: &PoolKey) -> Option<WorkloadReport>;
+}
+
+/// The server components that managed volumes depend on.
+#[derive(Debug, Clone)]
+pub(crate) struct VolumeDependencies {
+    /// Holds the records and the locks.
+    pub(crate) global: Arc<dyn GlobalStore>,
+    /// The owner's name in locks.
+    pub(crate) server_name: String,
+    pub(crate) model: ModelWatch,
+    pub(crate) inputs: InputSender,
+    pub(crate) reports: Arc<dyn WorkloadReports>,
+}
+
+impl VolumeDependencies {
+    /// The coordinator's inputs for a workload, or `None` if `model` does not have it.
+    fn facts(&self, model: &Model, workload: &DeploymentName, incarnation: u64) -> Option<Facts> {
+        let report = |cluster: &Name| self.reports.live(&(cluster.clone(), workload.clone()));
+        let now = || Now { mono: clock::boot_time(), wall: clock::wall() };
+        model.volume_facts(workload, report, incarnation, now)
+    }
+}
+
+/// The workers' results, which the API and the cluster agents' streams read.
 #[derive(Debug, Default)]
-pub(crate) struct Volumes {
+struct Observed {
     records: watch::Sender<Records>,
     statuses: Mutex<BTreeMap<DeploymentName, Status>>,
-    workers: Mutex<BTreeMap<DeploymentName, Arc<Mutex<Worker>>>>,
+}
+
+impl Observed {
+    /// Sets a workload's record. Readers are woken only if it has changed.
+    fn publish(&self, workload: &DeploymentName, record: Option<&VolumeRecord>) {
+        self.records.send_if_modified(|all| {
+            if all.get(workload).map(Arc::as_ref) == record {
+                return false;
+            }
+            match record {
+                Some(record) => all.insert(workload.clone(), Arc::new(record.clone())),
+                None => all.remove(workload),
+            };
+            true
+        });
+    }
+}
+
+/// The managed volumes of all workloads.
+#[derive(Debug)]
+pub(crate) struct Volumes {
+    deps: VolumeDependencies,
+    observed: Arc<Observed>,
+    workers: Mutex<BTreeMap<DeploymentName, LockTask<Worker>>>,
 }
 
 impl Volumes {
-    pub(crate) fn records(&self) -> watch::Receiver<Records> {
-        self.records.subscribe()
+    /// Starts nothing until [`Self::run`].
+    pub(crate) fn new(deps: VolumeDependencies) -> Self {
+        Self { deps, observed: Arc::default(), workers: Mutex::default() }
     }
 
-    /// What blocks the workload `NAMESPACE/NAME`.
+    pub(crate) fn records(&self) -> watch::Receiver<Records> {
+        self.observed.records.subscribe()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn publish(&self, workload: &DeploymentName, record: Option<&VolumeRecord>) {
+        self.observed.publish(workload, record);
+    }
+
+    /// The reason why the workload `NAMESPACE/NAME` is blocked.
     pub(crate) fn blocker(&self, workload: &str) -> Option<String> {
-        lock(&self.statuses).iter().find(|(name, _)| name.to_string() == workload)?.1.blocked.clone()
+        let statuses = lock(&self.observed.statuses);
+        let (_, status) = statuses.iter().find(|(name, _)| name.to_string() == workload)?;
+        status.blocked.clone()
     }
 
     /// Describes each move that would be left half done if `new` replaced `old`.
     pub(crate) fn interrupted_moves(&self, old: &Fleet, new: &Fleet) -> Vec<String> {
         let describe = |workload| {
-            let to = self.records.borrow().get(workload)?.migration.as_ref()?.to.clone();
+            let to = self.observed.records.borrow().get(workload)?.migration.as_ref()?.to.clone();
             Some(format!(
                 "the volumes of {workload} are moving to {to}; without `volumes` the move stops, which can leave it \
                  without pods. Wait for the move, or end it with `tidegate migrate {workload} --abort --reason WHY`"
             ))
         };
-        managed(old).filter(|workload| !managed(new).any(|kept| kept == *workload)).filter_map(describe).collect()
+        let removed = managed(old).filter(|workload| !managed(new).any(|kept| kept == *workload));
+        removed.filter_map(describe).collect()
     }
 
-    pub(crate) fn publish(&self, workload: &DeploymentName, record: Option<&VolumeRecord>) {
-        self.records.send_if_modified(|all| {
-            let changed = all.get(workload).map(Arc::as_ref) != record;
-            match record.filter(|_| changed) {
-                Some(record) => drop(all.insert(workload.clone(), Arc::new(record.clone()))),
-                None if changed => drop(all.remove(workload)),
-                None => {}
+    /// Carries out an operator's request, or with `dry_run` only checks it. Returns the resulting record.
+    pub(crate) async fn request(
+        &self,
+        workload: &DeploymentName,
+        request: &Request,
+        dry_run: bool,
+    ) -> Result<(VolumeRecord, Facts), Box<ApiError>> {
+        let task = lock(&self.workers).get(workload).cloned().ok_or_else(|| {
+            let why = format!("the volumes of `{}` are not managed", workload.to_string().escape_debug());
+            ApiError::new(Code::NotFound, why, "`tidegate volumes` lists the workloads")
+        })?;
+        let request = request.clone();
+        let done = task.call(move |worker, contender| worker.request(contender, &request, dry_run)).await;
+        done.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "check the server log"))?
+    }
+
+    /// Runs a worker for each configured workload, and tells the controller which cluster holds each one's volumes.
+    pub(crate) async fn run(self: Arc<Self>) -> anyhow::Result<()> {
+        let mut tasks = BTreeMap::new();
+        let mut records = self.records();
+        let mut sent = BTreeMap::new();
+        loop {
+            let model = self.deps.model.latest();
+            let configured: Vec<_> = model.iter().flat_map(|model| managed(&model.fleet)).collect();
+            tasks.retain(|name, _| configured.contains(&name));
+            lock(&self.workers).retain(|name, _| configured.contains(&name));
+            for name in configured {
+                tasks.entry(name.clone()).or_insert_with(|| self.start_worker(name));
             }
-            changed
-        });
+            anyhow::ensure!(!tasks.values().any(AbortOnDropHandle::is_finished), "a volume coordinator has failed");
+            let holders = holders(&records.borrow_and_update());
+            if holders != sent {
+                sent.clone_from(&holders);
+                self.deps.inputs.send(Input::Volumes(holders)).await?;
+            }
+            let _ = tokio::time::timeout(CONFIGURATION_INTERVAL, records.changed()).await;
+        }
+    }
+
+    fn start_worker(&self, workload: &DeploymentName) -> AbortOnDropHandle<JoinError> {
+        let lock_name = format!("{LOCK_PREFIX}{workload}");
+        let contender = Contender::new(Arc::clone(&self.deps.global), &lock_name, &self.deps.server_name);
+        let worker = Worker::new(workload.clone(), self.deps.clone(), Arc::clone(&self.observed));
+        let task = LockTask::new(contender, worker);
+        lock(&self.workers).insert(workload.clone(), task.clone());
+        AbortOnDropHandle::new(tokio::spawn(task.run()))
     }
 }
 
@@ -82,61 +186,12 @@ fn managed(fleet: &Fleet) -> impl Iterator<Item = &DeploymentName> {
     fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some()).map(|p| &p.deployment)
 }
 
-/// Carries out an operator's request, or with `dry_run` only checks it. Returns the resulting record.
-pub(crate) async fn request(
-    app: &Arc<App>,
-    workload: &DeploymentName,
-    request: &Request,
-    dry_run: bool,
-) -> Result<(VolumeRecord, Facts), Box<ApiError>> {
-    let worker = lock(&app.volumes.workers).get(workload).cloned().ok_or_else(|| {
-        let why = format!("the volumes of `{}` are not managed", workload.to_string().escape_debug());
-        ApiError::new(Code::NotFound, why, "`tidegate volumes` lists the workloads")
-    })?;
-    let app = Arc::clone(app);
-    let request = request.clone();
-    let done = tokio::task::spawn_blocking(move || lock(&worker).request(&app, &request, dry_run)).await;
-    done.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "check the server log"))?
-}
-
-/// Runs a worker for each configured workload, and passes the holders to the controller.
-pub(crate) async fn run(app: Arc<App>) -> anyhow::Result<()> {
-    let mut tasks = BTreeMap::new();
-    let mut records = app.volumes.records();
-    let mut sent = BTreeMap::new();
-    loop {
-        let model = app.model.load_full();
-        let configured: Vec<_> = model.iter().flat_map(|model| managed(&model.fleet)).collect();
-        tasks.retain(|name, _| configured.contains(&name));
-        lock(&app.volumes.workers).retain(|name, _| configured.contains(&name));
-        for name in configured {
-            tasks.entry(name.clone()).or_insert_with(|| {
-                let worker = Arc::new(Mutex::new(Worker::new(&app, name)));
-                lock(&app.volumes.workers).insert(name.clone(), Arc::clone(&worker));
-                AbortOnDropHandle::new(tokio::spawn(work(Arc::clone(&app), worker)))
-            });
-        }
-        anyhow::ensure!(!tasks.values().any(AbortOnDropHandle::is_finished), "a volume coordinator has failed");
-        let holder = |(name, record): (&DeploymentName, &Arc<VolumeRecord>)| {
-            let cluster = record.holder.clone();
-            let bytes = record.bytes();
-            let stopped = record.is_stopped();
-            (name.clone(), VolumeHolder { cluster, bytes, stopped })
-        };
-        let holders: BTreeMap<_, _> = records.borrow_and_update().iter().map(holder).collect();
-        if holders != sent {
-            sent.clone_from(&holders);
-            app.inputs.send(Input::Volumes(holders)).await?;
-        }
-        let _ = tokio::time::timeout(CONFIGURATION_INTERVAL, records.changed()).await;
-    }
-}
-
-async fn work(app: Arc<App>, worker: Arc<Mutex<Worker>>) {
-    loop {
-        let app = Arc::clone(&app);
-        let worker = Arc::clone(&worker);
-        let Ok(pause) = tokio::task::spawn_blocking(move || lock(&worker).tick(&app)).await else { return };
-        tokio::time::sleep(pause).await;
-    }
+/// The part of each record that the controller plans with.
+fn holders(records: &Records) -> BTreeMap<DeploymentName, VolumeHolder> {
+    let holder = |record: &VolumeRecord| VolumeHolder {
+        cluster: record.holder.clone(),
+        bytes: record.bytes(),
+        stopped: record.is_stopped(),
+    };
+    records.iter().map(|(name, record)| (name.clone(), holder(record))).collect()
 }

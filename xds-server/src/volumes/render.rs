@@ -1,64 +1,162 @@
 //! Managed volumes for operators: API lines, alarms, checks and previews.
 
-use super::worker::facts;
-use crate::app::App;
-use crate::runtime::{clock, lock};
+use super::Volumes;
+use crate::runtime::{Problem, clock, lock};
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Fleet, Placement, RegionIx, VolumeSettings, Wall};
 use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, failover_outlook};
 
-pub(crate) fn volumes(app: &App, model: &Model) -> api::Volumes {
-    api::Volumes { api_version: api::VERSION.to_owned(), volumes: lines(app, model), pinned: pinned(app, &model.fleet) }
-}
+impl Volumes {
+    /// `GET /v1/volumes`.
+    pub(crate) fn status(&self, model: &Model) -> api::Volumes {
+        api::Volumes {
+            api_version: api::VERSION.to_owned(),
+            volumes: self.lines(model),
+            pinned: self.pinned(&model.fleet),
+        }
+    }
 
-pub(super) fn lines(app: &App, model: &Model) -> Vec<api::VolumeLine> {
-    let placements = model.fleet.kubernetes.placements.iter();
-    placements.filter_map(|placement| Some(line(app, model, placement, placement.volumes.as_ref()?))).collect()
-}
+    pub(super) fn lines(&self, model: &Model) -> Vec<api::VolumeLine> {
+        let placements = model.fleet.kubernetes.placements.iter();
+        placements.filter_map(|placement| Some(self.line(model, placement, placement.volumes.as_ref()?))).collect()
+    }
 
-fn line(app: &App, model: &Model, placement: &Placement, settings: &VolumeSettings) -> api::VolumeLine {
-    let workload = &placement.deployment;
-    let location = &settings.backup_location;
-    let now = clock::wall();
-    let status = lock(&app.volumes.statuses).get(workload).cloned().unwrap_or_default();
-    let place = |region: &RegionIx| {
-        let region = &model.fleet.regions[region.at()];
-        format!("{} ({})", region.name, region.jurisdiction)
-    };
-    let mut line = api::VolumeLine {
-        name: placement.name.clone(),
-        workload: workload.to_string(),
-        phase: "unknown".to_owned(),
-        blocked: status.blocked,
-        bucket: format!("{} in {}", location.bucket, Vec::from_iter(location.regions.iter().map(place)).join(", ")),
-        loss_max_ms: settings.loss_max.0,
-        risks: Vec::from_iter(status.store_error.map(|error| format!("no backup or failover is possible: {error}"))),
-        ..api::VolumeLine::default()
-    };
-    let record = app.volumes.records.borrow().get(workload).cloned();
-    let Some((facts, record)) = record.and_then(|r| Some((facts(app, model, workload, r.incarnation)?, r))) else {
-        return line;
-    };
-    let claim = |claim: &Claim| api::ClaimLine {
-        name: claim.name.clone(),
-        bytes: claim.bytes,
-        storage_class: claim.storage_class.clone(),
-        pinned: Some(claim.pinned.clone()).filter(|why| !why.is_empty()),
-    };
-    let newest = record.backups_in(&location.bucket).next();
-    line.risks.extend(risks(&record, &facts).into_iter().filter(|risk| line.blocked.as_ref() != Some(risk)));
-    api::VolumeLine {
-        holder: Some(record.holder.clone()),
-        epoch: record.epoch,
-        phase: record.phase.as_str().to_owned(),
-        bytes: record.bytes(),
-        claims: record.claims.iter().map(claim).collect(),
-        backup: newest.map(|backup| backup.name.clone()),
-        recovery_point_age_ms: newest.map(|backup| (now - Wall(backup.point_ms)).0),
-        migration: running(&record, &facts),
-        last: record.last.as_ref().map(ended),
-        ..line
+    fn line(&self, model: &Model, placement: &Placement, settings: &VolumeSettings) -> api::VolumeLine {
+        let workload = &placement.deployment;
+        let location = &settings.backup_location;
+        let now = clock::wall();
+        let status = lock(&self.observed.statuses).get(workload).cloned().unwrap_or_default();
+        let place = |region: &RegionIx| {
+            let region = &model.fleet.regions[region.at()];
+            format!("{} ({})", region.name, region.jurisdiction)
+        };
+        let mut line = api::VolumeLine {
+            name: placement.name.clone(),
+            workload: workload.to_string(),
+            phase: "unknown".to_owned(),
+            blocked: status.blocked,
+            bucket: format!("{} in {}", location.bucket, Vec::from_iter(location.regions.iter().map(place)).join(", ")),
+            loss_max_ms: settings.loss_max.0,
+            risks: Vec::from_iter(
+                status.store_error.map(|error| format!("no backup or failover is possible: {error}")),
+            ),
+            ..api::VolumeLine::default()
+        };
+        let record = self.observed.records.borrow().get(workload).cloned();
+        let Some((facts, record)) = record.and_then(|r| Some((self.deps.facts(model, workload, r.incarnation)?, r)))
+        else {
+            return line;
+        };
+        let claim = |claim: &Claim| api::ClaimLine {
+            name: claim.name.clone(),
+            bytes: claim.bytes,
+            storage_class: claim.storage_class.clone(),
+            pinned: Some(claim.pinned.clone()).filter(|why| !why.is_empty()),
+        };
+        let newest = record.backups_in(&location.bucket).next();
+        line.risks.extend(risks(&record, &facts).into_iter().filter(|risk| line.blocked.as_ref() != Some(risk)));
+        api::VolumeLine {
+            holder: Some(record.holder.clone()),
+            epoch: record.epoch,
+            phase: record.phase.as_str().to_owned(),
+            bytes: record.bytes(),
+            claims: record.claims.iter().map(claim).collect(),
+            backup: newest.map(|backup| backup.name.clone()),
+            recovery_point_age_ms: newest.map(|backup| (now - Wall(backup.point_ms)).0),
+            migration: running(&record, &facts),
+            last: record.last.as_ref().map(ended),
+            ..line
+        }
+    }
+
+    /// The workloads that mount claims and have no `volumes`.
+    fn pinned(&self, fleet: &Fleet) -> Vec<String> {
+        let describe = |(index, placement): (usize, &Placement)| {
+            let reports =
+                fleet.pools_of(index.into()).filter_map(|pool| self.deps.reports.last_known(&fleet.pool_key(pool)));
+            let reports: Vec<_> = reports.filter(|report| report.has_volume_claims).collect();
+            let local = reports.iter().flat_map(|report| &report.claims).find(|claim| !claim.pinned.is_empty());
+            let why = match local {
+                Some(claim) => format!("claim {} {}, so it needs a standby instead", claim.name, claim.pinned),
+                None => "it mounts volume claims; add `volumes` to its Placement to move them".to_owned(),
+            };
+            (!reports.is_empty()).then(|| format!("{} is pinned: {why}", placement.name))
+        };
+        fleet
+            .kubernetes
+            .placements
+            .iter()
+            .enumerate()
+            .filter(|(_, p)| p.volumes.is_none())
+            .filter_map(describe)
+            .collect()
+    }
+
+    /// The workloads that are blocked, followed by those at risk.
+    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+        let mut blocked = Vec::new();
+        let mut at_risk = Vec::new();
+        for line in self.lines(model) {
+            if let Some(why) = &line.blocked {
+                let message = format!("the volumes of {} are BLOCKED: {why}", line.name);
+                blocked.push(Problem { alert: "TidegateVolumeBlocked", message });
+            }
+            for risk in &line.risks {
+                let message = format!("the volumes of {}: {risk}", line.name);
+                at_risk.push(Problem { alert: "TidegateVolumeAtRisk", message });
+            }
+        }
+        [blocked, at_risk].concat()
+    }
+
+    /// The lines of `tidegate check`.
+    pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
+        let line = |grade: &str, found: String| api::CheckLine {
+            name: "volumes can fail over".to_owned(),
+            grade: grade.to_owned(),
+            found,
+            hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
+        };
+        let mut all: Vec<_> = self.problems(model).into_iter().map(|problem| line("failed", problem.message)).collect();
+        let managed = super::managed(&model.fleet).count();
+        all.extend((all.is_empty() && managed > 0).then(|| line("ok", api::render::counted(managed, "workload"))));
+        all.extend(self.pinned(&model.fleet).into_iter().map(|found| line("warning", found)));
+        all
+    }
+
+    /// Adds to a preview what would become of the volumes in the lost regions.
+    pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> api::WhatIf {
+        let fleet = &model.fleet;
+        for (workload, record) in self.observed.records.borrow().clone() {
+            let Some(mut facts) = self.deps.facts(model, &workload, record.incarnation) else { continue };
+            let is_lost = |region: RegionIx| {
+                let own = &fleet.regions[region.at()].name;
+                let provider = &fleet.providers[fleet.provider_of(region).at()];
+                plan.lost.iter().any(|lost| *lost == own.to_string() || lost == provider.name.as_str())
+            };
+            let lost = fleet.kubernetes.clusters.iter().filter(|cluster| is_lost(cluster.region));
+            facts.clusters.retain(|name, _| !lost.clone().any(|cluster| cluster.name.as_str() == name));
+            if !lost.clone().any(|cluster| cluster.name.as_str() == record.holder) {
+                continue;
+            }
+            let settings = &facts.settings;
+            let outlook = match settings.backup_location.regions.iter().all(|region| is_lost(*region)) {
+                true => Err("the bucket would be lost too; use one at another provider".to_owned()),
+                false => failover_outlook(&record, &facts),
+            };
+            let after = settings.failover_after;
+            let copy = settings.copy_time(record.bytes());
+            let loss = settings.loss_max;
+            match outlook {
+            Ok(to) => plan.volumes.push(format!(
+                "{workload} would be down until it is restored in {to}: {after} of waiting, {} of fencing and about {copy} of copying, with a loss of at most {loss}",
+                record.fence.wait()
+            )),
+            Err(why) => plan.gaps.push(format!("the volumes of {workload} could not fail over: {why}")),
+        }
+        }
+        plan
     }
 }
 
@@ -119,79 +217,4 @@ fn migration_line(migration: &Migration, until: Wall) -> api::MigrationLine {
         loss_ms: migration.loss_ms,
         ..api::MigrationLine::default()
     }
-}
-
-/// The workloads that mount claims and have no `volumes`.
-fn pinned(app: &App, fleet: &Fleet) -> Vec<String> {
-    let describe = |(index, placement): (usize, &Placement)| {
-        let reports = fleet.pools_of(index.into()).filter_map(|pool| app.discovery.report(&fleet.pool_key(pool)));
-        let reports: Vec<_> = reports.map(|(report, _)| report).filter(|report| report.has_volume_claims).collect();
-        let local = reports.iter().flat_map(|report| &report.claims).find(|claim| !claim.pinned.is_empty());
-        let why = match local {
-            Some(claim) => format!("claim {} {}, so it needs a standby instead", claim.name, claim.pinned),
-            None => "it mounts volume claims; add `volumes` to its Placement to move them".to_owned(),
-        };
-        (!reports.is_empty()).then(|| format!("{} is pinned: {why}", placement.name))
-    };
-    fleet.kubernetes.placements.iter().enumerate().filter(|(_, p)| p.volumes.is_none()).filter_map(describe).collect()
-}
-
-/// Messages for the workloads that are blocked, and for those at risk.
-pub(crate) fn problems(app: &App, model: &Model) -> [Vec<String>; 2] {
-    let mut blocked = Vec::new();
-    let mut risks = Vec::new();
-    for line in lines(app, model) {
-        blocked.extend(line.blocked.iter().map(|why| format!("the volumes of {} are BLOCKED: {why}", line.name)));
-        risks.extend(line.risks.iter().map(|risk| format!("the volumes of {}: {risk}", line.name)));
-    }
-    [blocked, risks]
-}
-
-/// The lines of `tidegate check`.
-pub(crate) fn checks(app: &App, model: &Model) -> Vec<api::CheckLine> {
-    let line = |grade: &str, found: String| api::CheckLine {
-        name: "volumes can fail over".to_owned(),
-        grade: grade.to_owned(),
-        found,
-        hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
-    };
-    let mut all: Vec<_> = problems(app, model).concat().into_iter().map(|found| line("failed", found)).collect();
-    let managed = super::managed(&model.fleet).count();
-    all.extend((all.is_empty() && managed > 0).then(|| line("ok", api::render::counted(managed, "workload"))));
-    all.extend(pinned(app, &model.fleet).into_iter().map(|found| line("warning", found)));
-    all
-}
-
-/// Adds to a preview what would become of the volumes in the lost regions.
-pub(crate) fn what_if(app: &App, model: &Model, mut plan: api::WhatIf) -> api::WhatIf {
-    let fleet = &model.fleet;
-    for (workload, record) in app.volumes.records.borrow().clone() {
-        let Some(mut facts) = facts(app, model, &workload, record.incarnation) else { continue };
-        let is_lost = |region: RegionIx| {
-            let own = &fleet.regions[region.at()].name;
-            let provider = &fleet.providers[fleet.provider_of(region).at()];
-            plan.lost.iter().any(|lost| *lost == own.to_string() || lost == provider.name.as_str())
-        };
-        let lost = fleet.kubernetes.clusters.iter().filter(|cluster| is_lost(cluster.region));
-        facts.clusters.retain(|name, _| !lost.clone().any(|cluster| cluster.name.as_str() == name));
-        if !lost.clone().any(|cluster| cluster.name.as_str() == record.holder) {
-            continue;
-        }
-        let settings = &facts.settings;
-        let outlook = match settings.backup_location.regions.iter().all(|region| is_lost(*region)) {
-            true => Err("the bucket would be lost too; use one at another provider".to_owned()),
-            false => failover_outlook(&record, &facts),
-        };
-        let after = settings.failover_after;
-        let copy = settings.copy_time(record.bytes());
-        let loss = settings.loss_max;
-        match outlook {
-            Ok(to) => plan.volumes.push(format!(
-                "{workload} would be down until it is restored in {to}: {after} of waiting, {} of fencing and about {copy} of copying, with a loss of at most {loss}",
-                record.fence.wait()
-            )),
-            Err(why) => plan.gaps.push(format!("the volumes of {workload} could not fail over: {why}")),
-        }
-    }
-    plan
 }

@@ -1,150 +1,167 @@
 //! The I/O around one workload's coordinator. Every call blocks on the global store.
 
-use super::Status;
-use crate::app::App;
-use crate::databases::require_leader;
-use crate::runtime::clock::boot_time;
-use crate::runtime::{clock, lock};
+use super::{Observed, Status, VolumeDependencies};
+use crate::runtime::lock_task::{Contender, LockAttempt, LockUser};
+use crate::runtime::{lock, require_leader};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Input, Model, Now};
-use tidegate_domain::{DeploymentName, Name, Wall};
-use tidegate_global::lock::{Guard, HEARTBEAT_INTERVAL, Lock, LockState};
+use tidegate_controller::{Input, Model};
+use tidegate_domain::{DeploymentName, Wall};
+use tidegate_global::lock::Guard;
 use tidegate_store::StoreError;
-use tidegate_volumes::{Coordinator, Facts, LOCK_PREFIX, Phase, RecordStore, Request, Step, Stored, VolumeRecord};
+use tidegate_volumes::{Coordinator, Facts, Phase, RecordStore, Request, Step, Stored, VolumeRecord};
 
-/// The interval between steps while writes are paused, and otherwise.
+/// The interval between steps once the first copy is done. The workload's writes are then paused, so every delay
+/// lengthens its outage.
 const URGENT: Duration = Duration::from_millis(40);
+/// The interval between steps at other times, and after an error.
 const RELAXED: Duration = Duration::from_millis(250);
-/// How long a request waits for the lock, which covers a takeover.
+/// The pause after a step that changed the record, because the next may be possible already.
+const AFTER_WRITE: Duration = Duration::from_millis(1);
+/// How long an operator's request waits for the lock. It is longer than a takeover, so that a request just after a
+/// leader has died does not fail on that leader's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(super) struct Worker {
     workload: DeploymentName,
     coordinator: Coordinator,
-    lock: Lock,
-    /// The lock's guard, and the time of its last heartbeat.
-    held: Option<(Guard, Instant)>,
+    deps: VolumeDependencies,
+    observed: Arc<Observed>,
 }
 
-/// The workload's facts, or `None` if `model` no longer has it.
-pub(super) fn facts(app: &App, model: &Model, workload: &DeploymentName, incarnation: u64) -> Option<Facts> {
-    let report = |cluster: &Name| app.discovery.live_report(&(cluster.clone(), workload.clone()));
-    model.volume_facts(workload, report, incarnation, || Now { mono: boot_time(), wall: clock::wall() })
+/// Everything that one step is decided from.
+struct StepInputs {
+    model: Arc<Model>,
+    stored: Stored,
+    facts: Facts,
 }
 
-impl Worker {
-    pub(super) fn new(app: &App, workload: &DeploymentName) -> Self {
-        let name = format!("{LOCK_PREFIX}{workload}");
-        let lock = Lock::new(Arc::clone(&app.global), &name, &app.flags.name, Arc::new(boot_time));
-        Self { workload: workload.clone(), coordinator: Coordinator::default(), lock, held: None }
-    }
-
-    /// Takes one step, and returns the time until the next.
-    pub(super) fn tick(&mut self, app: &App) -> Duration {
+impl LockUser for Worker {
+    fn step(&mut self, contender: &mut Contender) -> Duration {
         let mut status = Status::default();
-        let pause = self.step(app, &mut status).unwrap_or_else(|error| {
+        let pause = self.advance(contender, &mut status).unwrap_or_else(|error| {
             status.store_error = Some(error.to_string());
             RELAXED
         });
-        let before = lock(&app.volumes.statuses).insert(self.workload.clone(), status.clone()).unwrap_or_default();
-        if let Some(why) = status.blocked.filter(|_| before.blocked.is_none()) {
-            self.journal(app, "blocked", why);
+        let before = lock(&self.observed.statuses).insert(self.workload.clone(), status.clone()).unwrap_or_default();
+        if before.blocked.is_none()
+            && let Some(why) = status.blocked
+        {
+            self.journal("blocked", why);
         }
         pause
     }
+}
 
-    fn step(&mut self, app: &App, status: &mut Status) -> Result<Duration, StoreError> {
-        let Some((model, stored, facts)) = self.read(app)? else { return Ok(RELAXED) };
+impl Worker {
+    pub(super) fn new(workload: DeploymentName, deps: VolumeDependencies, observed: Arc<Observed>) -> Self {
+        Self { workload, coordinator: Coordinator::default(), deps, observed }
+    }
+
+    /// Runs the coordinator once, and returns the time until the next run. A follower runs it too, so that it can show
+    /// why the workload is blocked, but stores nothing.
+    fn advance(&mut self, contender: &mut Contender, status: &mut Status) -> Result<Duration, StoreError> {
+        let Some(StepInputs { model, stored, facts }) = self.read()? else { return Ok(RELAXED) };
         let mut step = self.coordinator.step(stored.record.as_ref(), &facts);
         status.blocked = step.blocked.take();
         let phase = stored.current().map_or(Phase::Serving, |record| record.phase);
-        if !model.may_coordinate() || (step.record.is_none() && phase == Phase::Serving) {
-            self.held = None;
-            self.lock.release()?;
-            if phase != Phase::Serving {
-                // The wait for a dead leader's lock overlaps the election.
-                self.lock.observe()?;
+        let is_moving = phase != Phase::Serving;
+        let has_work = is_moving || step.record.is_some();
+        if model.may_coordinate() && has_work {
+            if let LockAttempt::Held(guard) = contender.acquire_if_due()?
+                && self.commit(contender, &guard, &stored, step)?
+            {
+                return Ok(AFTER_WRITE);
             }
-        } else if self.hold()?.is_ok() && self.commit(app, &stored, step)? {
-            return Ok(Duration::from_millis(1));
+        } else if is_moving {
+            // If the leader dies during the move, this server may have to finish it.
+            contender.stand_by()?;
+        } else {
+            contender.release()?;
         }
         Ok(if phase > Phase::Copying { URGENT } else { RELAXED })
     }
 
-    fn read(&self, app: &App) -> Result<Option<(Arc<Model>, Stored, Facts)>, StoreError> {
-        let stored = RecordStore { store: &*app.global, workload: &self.workload.to_string() }.read()?;
-        app.volumes.publish(&self.workload, stored.current());
-        let Some(model) = app.model.load_full() else { return Ok(None) };
-        Ok(facts(app, &model, &self.workload, stored.incarnation).map(|facts| (model, stored, facts)))
+    /// Reads and publishes the record. Returns `None` if there is no snapshot yet, or the fleet lacks the workload.
+    fn read(&self) -> Result<Option<StepInputs>, StoreError> {
+        let stored = RecordStore { store: &*self.deps.global, workload: &self.workload.to_string() }.read()?;
+        self.observed.publish(&self.workload, stored.current());
+        let Some(model) = self.deps.model.latest() else { return Ok(None) };
+        let Some(facts) = self.deps.facts(&model, &self.workload, stored.incarnation) else { return Ok(None) };
+        Ok(Some(StepInputs { model, stored, facts }))
     }
 
-    /// Takes or keeps the lock. The inner error is its owner.
-    fn hold(&mut self) -> Result<Result<(), String>, StoreError> {
-        if self.held.as_ref().is_none_or(|(_, at)| at.elapsed() >= HEARTBEAT_INTERVAL) {
-            self.held = None;
-            match self.lock.acquire()? {
-                LockState::Held(guard, _) => self.held = Some((guard, Instant::now())),
-                LockState::Taken(record) => return Ok(Err(record.owner.unwrap_or_default())),
-            }
-        }
-        Ok(Ok(()))
-    }
-
-    /// Stores the step under the lock, and only then lets agents see it. Returns whether anything was written.
-    fn commit(&mut self, app: &App, before: &Stored, step: Step) -> Result<bool, StoreError> {
-        let (Some(next), Some((guard, _))) = (step.record, &self.held) else { return Ok(false) };
-        let records = RecordStore { store: &*app.global, workload: &self.workload.to_string() };
+    /// Stores the step's record, and returns whether it was written.
+    ///
+    /// Agents act on a record as soon as it is published. The write fails if another server has changed the record or
+    /// taken the lock, so the record is published only after the store has accepted it.
+    fn commit(
+        &self,
+        contender: &mut Contender,
+        guard: &Guard,
+        before: &Stored,
+        step: Step,
+    ) -> Result<bool, StoreError> {
+        let Some(next) = step.record else { return Ok(false) };
+        let records = RecordStore { store: &*self.deps.global, workload: &self.workload.to_string() };
         if records.write(before, next.clone(), Some(guard))?.is_none() {
             return Ok(false);
         }
-        app.volumes.publish(&self.workload, Some(&next));
+        self.observed.publish(&self.workload, Some(&next));
         if let Some(event) = step.event {
-            self.journal(app, next.phase.as_str(), event);
+            self.journal(next.phase.as_str(), event);
         }
         if before.current().is_none_or(|old| old.holder != next.holder) {
-            self.lock.record([next.holder].into(), next.moved_ms.map(Wall))?;
+            contender.inner().record([next.holder].into(), next.moved_ms.map(Wall))?;
         }
         Ok(true)
     }
 
-    fn journal(&self, app: &App, finding: &str, evidence: String) {
-        if app.model.load().as_ref().is_some_and(|model| model.is_leader) {
+    /// Adds a journal entry if this server is the leader.
+    fn journal(&self, finding: &str, evidence: String) {
+        if self.deps.model.leader_term().is_some() {
             let about = format!("volumes {}", self.workload);
             let finding = finding.to_owned();
             // It fails only during shutdown.
-            let _ = app.inputs.blocking_send(Input::Finding { about, finding, evidence });
+            let _ = self.deps.inputs.blocking_send(Input::Finding { about, finding, evidence });
         }
     }
 
+    /// Applies an operator's request to the current record. While another server has the lock or changes the record,
+    /// it starts again from a fresh read, for up to [`LOCK_TIMEOUT`].
     pub(super) fn request(
-        &mut self,
-        app: &App,
+        &self,
+        contender: &mut Contender,
         request: &Request,
         dry_run: bool,
     ) -> Result<(VolumeRecord, Facts), Box<ApiError>> {
-        let refused = |why: String| ApiError::new(Code::MigrationRefused, why, "nothing was changed");
-        let unavailable = |error: StoreError| {
-            let remedy = "`tidegate volumes` shows whether the request took effect";
-            ApiError::new(Code::StoreUnavailable, error.to_string(), remedy)
-        };
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            let read = self.read(app).map_err(unavailable)?;
-            let (model, stored, facts) = read.ok_or_else(|| refused("the workload has been removed".to_owned()))?;
+            let Some(StepInputs { model, stored, facts }) = self.read().map_err(|error| unavailable(&error))? else {
+                return Err(refused("the workload has been removed").into());
+            };
             require_leader(&model)?;
-            let record = stored.current().filter(|_| model.may_coordinate());
-            let record = record.ok_or_else(|| refused("the holder is not known yet; see `tidegate volumes`".into()))?;
+            let record = match stored.current() {
+                Some(record) if model.may_coordinate() => record,
+                _ => return Err(refused("the holder is not known yet; see `tidegate volumes`").into()),
+            };
             let step = Coordinator::request(record, &facts, request).map_err(refused)?;
             let next = step.record.clone().unwrap_or_else(|| record.clone());
-            let held = if dry_run { Ok(()) } else { self.hold().map_err(unavailable)? };
-            if dry_run || self.commit(app, &stored, step).map_err(unavailable)? {
+            if dry_run {
                 return Ok((next, facts));
             }
+            let why = match contender.acquire_if_due().map_err(|error| unavailable(&error))? {
+                LockAttempt::Held(guard) => {
+                    if self.commit(contender, &guard, &stored, step).map_err(|error| unavailable(&error))? {
+                        return Ok((next, facts));
+                    }
+                    "the record keeps changing".to_owned()
+                }
+                LockAttempt::NotHeld { owner } => format!("{} has the lock", owner.unwrap_or_default()),
+            };
             if Instant::now() >= deadline {
-                let why = held.err().map_or("the record keeps changing".to_owned(), |by| format!("{by} has the lock"));
                 let remedy = "try again, or send the request to the server that `tidegate locks` names";
                 return Err(ApiError::new(Code::MigrationRefused, why, remedy).retryable().into());
             }
@@ -152,4 +169,13 @@ impl Worker {
             std::thread::sleep(URGENT);
         }
     }
+}
+
+fn refused(why: impl Into<String>) -> ApiError {
+    ApiError::new(Code::MigrationRefused, why, "nothing was changed")
+}
+
+fn unavailable(error: &StoreError) -> ApiError {
+    let remedy = "`tidegate volumes` shows whether the request took effect";
+    ApiError::new(Code::StoreUnavailable, error.to_string(), remedy)
 }

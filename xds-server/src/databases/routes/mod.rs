@@ -14,6 +14,7 @@ use crate::runtime::clock::boot_time;
 use crate::runtime::lock;
 use acks::{Acks, LATE_NAMES_MAX};
 use anyhow::{Context, Result};
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use target::Target;
@@ -36,6 +37,14 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 const FAILOVER_INTERVAL: Duration = Duration::from_millis(25);
 /// After this long without reading the record, a server adopts routes from other servers.
 const STALE: Millis = Millis(1_000);
+
+/// The exchange of routes with the other servers of the store.
+pub(crate) trait RouteExchange: Debug + Send + Sync {
+    /// Sets the routes that this server reports to the others.
+    fn report(&self, routes: Vec<PeerRoute>);
+    /// The routes that reachable servers have reported, each with its server's name.
+    fn reported(&self) -> Vec<(String, PeerRoute)>;
+}
 
 /// The routes of one database at this server.
 #[derive(Debug)]
@@ -189,9 +198,9 @@ impl Routes {
     }
 
     /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
-    pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies, is_leader: impl Fn() -> bool) {
+    pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies) {
         while !self.all().is_empty() {
-            let elsewhere = deps.peers.routes_elsewhere();
+            let elsewhere = deps.peers.reported();
             let mut own = Vec::new();
             let mut failing_over = false;
             for routed in self.all().iter_mut() {
@@ -210,7 +219,11 @@ impl Routes {
                 let mut servers: Vec<_> = others.collect();
                 servers.push(("this server", &here));
                 let ended = routed.acks.count(servers.into_iter(), boot_time());
-                if ended && routed.failing_over && routed.database.routes.writer.is_some() && is_leader() {
+                if ended
+                    && routed.failing_over
+                    && routed.database.routes.writer.is_some()
+                    && deps.model.may_coordinate()
+                {
                     // Send under the lock, so that the entry precedes the failover step it enables.
                     if deps.inputs.try_send(routed.finding()).is_err() {
                         tracing::warn!(database = %name, "journal entry dropped: {}", routed.acks.summary());
@@ -218,7 +231,7 @@ impl Routes {
                 }
                 own.push(here);
             }
-            deps.peers.set_routes(own);
+            deps.peers.report(own);
             sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
         }
     }

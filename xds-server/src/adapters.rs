@@ -1,0 +1,67 @@
+//! Connects the subsystems, which do not import each other. Each declares a trait for what it needs from another, and
+//! this module implements it.
+
+use crate::cells::{CellEdges, ConfigurationLoader};
+use crate::cluster::{HostResolver, Peers};
+use crate::databases::RouteExchange;
+use crate::discovery::Discovery;
+use crate::start;
+use crate::volumes::WorkloadReports;
+use prometheus::IntCounter;
+use std::sync::Arc;
+use tidegate_controller::{Candidate, ConnectedEdges};
+use tidegate_domain::{Fleet, PoolKey};
+use tidegate_proto::v1::{PeerRoute, WorkloadReport};
+use tidegate_translate::hosts::hosts;
+use tidegate_xds::server::NodeStatus;
+
+impl RouteExchange for Peers {
+    fn report(&self, routes: Vec<PeerRoute>) {
+        self.set_routes(routes);
+    }
+
+    fn reported(&self) -> Vec<(String, PeerRoute)> {
+        self.routes_elsewhere()
+    }
+}
+
+impl CellEdges for Peers {
+    fn streams(&self) -> Vec<NodeStatus> {
+        self.nodes().into_iter().map(|(_, node)| node).collect()
+    }
+
+    fn connected_edges(&self) -> ConnectedEdges {
+        self.connected()
+    }
+
+    fn have_acknowledged(&self, generation: u64) -> bool {
+        self.progress(generation).is_complete()
+    }
+}
+
+impl WorkloadReports for Discovery {
+    fn live(&self, pool: &PoolKey) -> Option<WorkloadReport> {
+        self.live_report(pool)
+    }
+
+    fn last_known(&self, pool: &PoolKey) -> Option<WorkloadReport> {
+        self.report(pool).map(|(report, _)| report)
+    }
+}
+
+/// Loads the configurations that a cell reads from the global store.
+pub(crate) struct HeadLoader {
+    pub(crate) names: Arc<HostResolver>,
+    pub(crate) widenings_refused: IntCounter,
+}
+
+#[tonic::async_trait]
+impl ConfigurationLoader for HeadLoader {
+    fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
+        start::committed_candidate(documents, &self.widenings_refused)
+    }
+
+    async fn resolve_hosts(&self, fleet: &Fleet) {
+        self.names.look_up(&hosts(fleet)).await;
+    }
+}
