@@ -4,6 +4,7 @@ use crate::alerting::active::Key;
 use crate::alerting::rules::{Rule, shipped};
 use crate::alerting::tracker::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::{AlertmanagerFlags, Paging};
+use crate::runtime::ModelWatch;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +25,10 @@ fn key(class: usize) -> Key {
 
 fn flags(addresses: &[&str]) -> AlertmanagerFlags {
     AlertmanagerFlags { alertmanagers: addresses.iter().map(|&url| url.into()).collect(), ..Default::default() }
+}
+
+fn no_model() -> ModelWatch {
+    ModelWatch::new(&tokio::sync::watch::Sender::new(None))
 }
 
 fn tracker() -> AlertTracker {
@@ -148,7 +153,7 @@ async fn hung_alertmanager_does_not_block_others() {
     let hangs = format!("http://{}", silent.local_addr().unwrap());
     let paging = Arc::new(Paging::new("server-1", &flags(&[&hangs, &address]), || at(0)));
     let errors = || paging.statuses().into_iter().map(|p| p.error).collect::<Vec<_>>();
-    let running = tokio::spawn(Arc::clone(&paging).run(|| None));
+    let running = tokio::spawn(Arc::clone(&paging).run(no_model(), |_| Vec::new()));
     let until = async |what: &dyn Fn(&[Option<String>]) -> bool| {
         let waited = tokio::time::timeout(Duration::from_secs(20), async {
             while !what(&errors()) {
@@ -183,7 +188,7 @@ async fn tenant_and_token_are_sent_once_the_token_file_appears() {
     tokio::spawn(axum::serve(listener, routes).into_future());
     flags.check(false).expect("a missing token does not stop the server");
     let paging = Arc::new(Paging::new("server-1", &flags, || at(0)));
-    tokio::spawn(Arc::clone(&paging).run(|| None));
+    tokio::spawn(Arc::clone(&paging).run(no_model(), |_| Vec::new()));
     let received = tokio::time::timeout(Duration::from_secs(30), async {
         while !paging.statuses()[0].error.as_ref().is_some_and(|why| why.starts_with("--alertmanager-token")) {
             tokio::time::sleep(Duration::from_millis(10)).await;
