@@ -64,7 +64,10 @@ impl LockRecord {
                 Self { owner: None, token: 0, possible_holders, last_move_ms: None, heartbeat: 0, incarnation: 0 }
             }
         };
-        record.possible_holders.take_if(|_| record.incarnation != current.0);
+        if record.incarnation != current.0 {
+            // The record is from before a restore, and the resource may have moved since the backup.
+            record.possible_holders = None;
+        }
         Ok(record)
     }
 
@@ -141,9 +144,24 @@ pub struct Lock {
     name: String,
     owner: String,
     clock: Clock,
-    held: Option<(Guard, LockRecord)>,
-    /// The revision of the record at the last read, and when it was first seen.
-    seen: Option<(Option<u64>, Mono)>,
+    held: Option<Holding>,
+    /// The record at the last read.
+    seen: Option<Sighting>,
+}
+
+/// A lock that this contender holds, as far as it knows.
+#[derive(Debug, Clone)]
+struct Holding {
+    guard: Guard,
+    record: LockRecord,
+}
+
+/// One revision of a lock's record, and when this contender first read it.
+#[derive(Clone, Copy)]
+struct Sighting {
+    /// `None` if the lock has no record.
+    modified: Option<u64>,
+    since: Mono,
 }
 
 impl fmt::Debug for Lock {
@@ -178,7 +196,7 @@ impl Lock {
             self.take(found)?;
         }
         match self.held.clone() {
-            Some((guard, record)) => Ok(LockState::Held(guard, record)),
+            Some(Holding { guard, record }) => Ok(LockState::Held(guard, record)),
             None => Ok(LockState::Taken(self.observe()?)),
         }
     }
@@ -200,7 +218,7 @@ impl Lock {
 
     /// Frees the lock if it is held, so that nobody waits for the timeout. After an error, they may have to.
     pub fn release(&mut self) -> Result<(), StoreError> {
-        let Some((guard, record)) = self.held.take() else { return Ok(()) };
+        let Some(Holding { guard, record }) = self.held.take() else { return Ok(()) };
         let ops = vec![LockRecord { owner: None, ..record }.put(&self.name), Op::delete(self.token_key())];
         self.store.txn(guard.apply(Txn::of(ops).urgent())).map(drop)
     }
@@ -211,11 +229,11 @@ impl Lock {
 
     /// Changes the record of a held lock and raises its heartbeat, or finds that the lock is lost.
     fn rewrite(&mut self, change: impl FnOnce(&mut LockRecord)) -> Result<(), StoreError> {
-        let Some((guard, mut record)) = self.held.clone() else { return Ok(()) };
+        let Some(Holding { guard, mut record }) = self.held.clone() else { return Ok(()) };
         change(&mut record);
         record.heartbeat += 1;
         let outcome = self.store.txn(guard.apply(Txn::of(vec![record.put(&self.name)]).urgent()))?;
-        self.held = outcome.succeeded.then_some((guard, record));
+        self.held = outcome.succeeded.then_some(Holding { guard, record });
         Ok(())
     }
 
@@ -227,8 +245,11 @@ impl Lock {
         let row = self.store.get(&format!("{RECORDS}{}", self.name))?;
         let record = LockRecord::decode(&self.name, row.as_ref(), incarnation)?;
         let modified = row.map(|row| row.modified);
-        let since = seen.filter(|(before, _)| *before == modified).map_or_else(|| (self.clock)(), |(_, since)| since);
-        self.seen = Some((modified, since));
+        let since = match seen {
+            Some(seen) if seen.modified == modified => seen.since,
+            _ => (self.clock)(),
+        };
+        self.seen = Some(Sighting { modified, since });
         let may_take = record.owner.is_none() || sent >= since + TAKEOVER_TIMEOUT;
         Ok(Observation { record, modified, incarnation, may_take })
     }
@@ -243,7 +264,8 @@ impl Lock {
         txn.compares.push(incarnation_is(incarnation));
         let outcome = self.store.txn(txn)?;
         let own = Compare { key: self.token_key(), condition: Condition::Modified(outcome.revision) };
-        self.held = outcome.succeeded.then(|| (Guard { token, compares: [own, incarnation_is(incarnation)] }, record));
+        let guard = Guard { token, compares: [own, incarnation_is(incarnation)] };
+        self.held = outcome.succeeded.then_some(Holding { guard, record });
         Ok(())
     }
 }
