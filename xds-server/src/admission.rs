@@ -41,10 +41,10 @@ impl Admission for Groups {
                 None => return Ok(Variant::new(&node.region)),
             };
             let variant = format!("{}/{profile}", node.region);
-            return groups
-                .contains(&variant)
-                .then(|| Variant::new(&variant))
-                .ok_or(AdmissionError::Permission(if_missing));
+            if !groups.contains(&variant) {
+                return Err(AdmissionError::Permission(if_missing));
+            }
+            return Ok(Variant::new(&variant));
         }
         Err(AdmissionError::Permission(format!(
             "node `{}` has the locality region `{}`, which is not a client group of the fleet, or belongs to another cell, whose servers it must use; otherwise set node.locality.region to one of: {}",

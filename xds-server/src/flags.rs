@@ -184,7 +184,8 @@ mod tests {
             let me = Cli::try_parse_from([&["xds-server"], args].concat()).unwrap().serve.me(None);
             (me.api, me.grpc)
         };
-        let (api, grpc) = ("127.0.0.1:8400", "127.0.0.1:8401");
+        let api = "127.0.0.1:8400";
+        let grpc = "127.0.0.1:8401";
         let certificates = ["--tls-cert", "s.pem", "--tls-ca", "ca.pem"];
         assert_eq!(urls(&[]), (format!("http://{api}"), format!("http://{grpc}")));
         assert_eq!(urls(&certificates), (format!("https://{api}"), format!("https://{grpc}")));

@@ -70,10 +70,15 @@ pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubjec
 /// Describes the losses that the configured probers would detect, but those that can vote now would not.
 pub(crate) fn unwatched_losses(model: &Model, now: Mono) -> Vec<String> {
     let fleet = &*model.fleet;
-    let can_vote = |i: &usize| model.ineligible_reason(*i, now).is_none();
-    let (live, silent): (Vec<usize>, Vec<usize>) = (0..fleet.vantages.len()).partition(can_vote);
-    let Some(first) = silent.first().map(|i| &fleet.vantages[*i].name) else { return Vec::new() };
-    let vantages = live.iter().map(|i| fleet.vantages[*i].clone()).collect();
+    let mut vantages = Vec::new();
+    let mut silent = Vec::new();
+    for (index, vantage) in fleet.vantages.iter().enumerate() {
+        match model.ineligible_reason(index, now) {
+            None => vantages.push(vantage.clone()),
+            Some(_) => silent.push(&vantage.name),
+        }
+    }
+    let Some(first) = silent.first() else { return Vec::new() };
     let mut remaining = Fleet { vantages, ..fleet.clone() };
     // A region that is already lost needs no prober, and is no place to fail over to.
     let unreachable = unreachable_regions(model);

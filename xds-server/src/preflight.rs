@@ -37,10 +37,8 @@ pub(crate) struct ChangedTarget {
 }
 
 pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered) -> Vec<ChangedTarget> {
-    let [before, after] = [old, new].map(|fleet| {
-        let all = Assignment { regions: vec![true; fleet.regions.len()], apis: vec![true; fleet.apis.len()] };
-        build_target_list(fleet, &all, &[], discovered).targets
-    });
+    let before = all_targets(old, discovered);
+    let after = all_targets(new, discovered);
     let address = |target: &Target| (target.host.clone(), target.port, target.sample.clone());
     let mut known = BTreeMap::<_, Vec<Target>>::new();
     for target in before {
@@ -54,6 +52,12 @@ pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered)
         is_new.then(|| ChangedTarget { control: control.cloned(), target })
     });
     changed.collect()
+}
+
+/// The targets of a prober that is assigned everything.
+fn all_targets(fleet: &Fleet, discovered: &Discovered) -> Vec<Target> {
+    let all = Assignment { regions: vec![true; fleet.regions.len()], apis: vec![true; fleet.apis.len()] };
+    build_target_list(fleet, &all, &[], discovered).targets
 }
 
 /// The result of probing, as one line per target.

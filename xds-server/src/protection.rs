@@ -1,8 +1,8 @@
 //! The traffic that would have nowhere to go after the loss of one provider or region,
 //! computed as `GET /v1/plan` computes them.
 //!
-//! This takes one planning cycle for each provider and region, so it runs on demand, off the I/O threads, and its result
-//! is cached.
+//! This takes one planning cycle for each provider and region, so it runs on demand, off the I/O threads, and its
+//! result is cached.
 
 use crate::runtime::clock;
 use std::sync::Arc;

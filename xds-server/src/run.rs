@@ -62,7 +62,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let api_listener = http::ApiListener::default();
     let ending = CancellationToken::new();
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
-    tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
+    tasks.spawn(api_listener.clone().serve(flags.api, flags.tls_optional, identity.clone(), ending.clone()));
     let global = flags.global.open(flags.insecure_plaintext)?;
     let store = start::store(&flags).await?;
     start::migrate_store(&flags, &store).await?;
@@ -117,7 +117,11 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect());
     let ended = tokio::select! {
         ended = main_loop.run(input_in, load_in) => ended,
-        Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
+        Some(exited) = tasks.join_next() => match exited {
+            Ok(Ok(())) => Err(anyhow::anyhow!("a server task exited unexpectedly")),
+            Ok(Err(error)) => Err(error),
+            Err(panicked) => Err(panicked.into()),
+        },
         () = tidegate_process::shutdown_signal()? => Ok(()),
     };
     let spread = begin_shutdown(&app).await;
@@ -256,6 +260,12 @@ struct CurrentPublication {
     decision: u64,
 }
 
+struct RunningCanary {
+    plan: CanaryPlan,
+    /// Earliest time to check its edge again.
+    next_check: Instant,
+}
+
 struct Loop {
     app: Arc<App>,
     controller: Controller,
@@ -265,8 +275,7 @@ struct Loop {
     resolved: ResolvedHosts,
     publisher: Publisher,
     current: Option<CurrentPublication>,
-    /// The running canary and the time of its next check.
-    canary: Option<(CanaryPlan, Instant)>,
+    canary: Option<RunningCanary>,
     /// The generation and variant of the last publication.
     logged: Option<(u64, String)>,
     /// Error from sending the canary configuration to its edge.
@@ -289,9 +298,12 @@ struct Loop {
 
 impl Loop {
     fn new(app: Arc<App>, groups: Arc<Groups>, fleet_out: watch::Sender<Option<Arc<Fleet>>>) -> Self {
-        let in_cell = |controller: Controller, name: &Name| controller.in_cell(name.as_str(), &app.flags.name);
+        let mut controller = app.peers.controller();
+        if let Some(cell) = &app.flags.cell {
+            controller = controller.in_cell(cell.as_str(), &app.flags.name);
+        }
         Self {
-            controller: app.flags.cell.iter().fold(app.peers.controller(), in_cell),
+            controller,
             app,
             groups,
             fleet_out,
@@ -425,7 +437,7 @@ impl Loop {
             // A later publication already ended the canary.
             Effect::Canary(None) if self.canary.is_none() => {}
             Effect::Canary(canary) => {
-                self.canary = canary.map(|canary| (canary, Instant::now()));
+                self.canary = canary.map(|plan| RunningCanary { plan, next_check: Instant::now() });
                 self.refresh_addresses();
                 self.resolve_at = Instant::now();
                 self.publish();
@@ -497,9 +509,9 @@ impl Loop {
         }
         self.app.misplaced.store(Arc::new(misplaced));
         self.app.unresolved.store(Arc::new(lost));
-        let variant = self.canary.as_ref().map(|(canary, _)| canary.variant()).unwrap_or_default();
-        let canary = self.canary.as_ref().map(|(canary, _)| {
-            let CanaryPlan { edge, group, fleet, plan, .. } = canary;
+        let variant = self.canary.as_ref().map(|canary| canary.plan.variant()).unwrap_or_default();
+        let canary = self.canary.as_ref().map(|canary| {
+            let CanaryPlan { edge, group, fleet, plan, .. } = &canary.plan;
             CanaryOverride { edge, group, variant: &variant, fleet, plan }
         });
         match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), canary, &self.resolved) {
@@ -514,10 +526,10 @@ impl Loop {
             Ok(canary_error) => {
                 // Pod churn alone is too frequent to log.
                 let current = Some((*generation, variant.clone()));
-                if std::mem::replace(&mut self.logged, current.clone()) != current || fleet.kubernetes.pools.is_empty()
-                {
+                if self.logged != current || fleet.kubernetes.pools.is_empty() {
                     tracing::info!(decision, generation, alone = variant, "published");
                 }
+                self.logged = current;
                 self.canary_error = canary_error;
                 self.app.databases.routes.published(&self.app.engine);
             }
@@ -536,25 +548,31 @@ impl Loop {
 
     /// Reports the canary edge's status when a check is due.
     fn canary_status(&mut self) -> Option<Input> {
-        let (canary, next_check) = self.canary.as_mut().filter(|(_, next_check)| *next_check <= Instant::now())?;
-        *next_check = Instant::now() + ACK_POLL_INTERVAL;
-        let canary_error = self.canary_error.take().map(|message| CanaryEdgeState::Untranslatable { message });
-        Some(Input::Canary { id: canary.id, state: canary_error.or_else(|| self.app.peers.canary_status(canary))? })
+        let canary = self.canary.as_mut().filter(|canary| canary.next_check <= Instant::now())?;
+        canary.next_check = Instant::now() + ACK_POLL_INTERVAL;
+        let state = match self.canary_error.take() {
+            Some(message) => CanaryEdgeState::Untranslatable { message },
+            None => self.app.peers.canary_status(&canary.plan)?,
+        };
+        Some(Input::Canary { id: canary.plan.id, state })
     }
 
     /// Resolves all host names in the background, so that decisions never wait for a resolver.
     fn start_lookups(&mut self) {
         self.resolve_at = Instant::now() + RESOLVE;
-        let (Some(current), names) = (&self.current, Arc::clone(&self.app.names)) else { return };
+        let Some(current) = &self.current else { return };
+        let names = Arc::clone(&self.app.names);
         if !self.controller.is_leader() {
             // Followers use the leader's results, so that all servers serve byte-identical resources.
             self.lookups.spawn_blocking(move || names.read());
             return;
         }
-        let mut hosts = hosts(&current.fleet);
-        hosts.extend(self.canary.iter().flat_map(|(canary, _)| tidegate_translate::hosts::hosts(&canary.fleet)));
-        if !hosts.is_empty() && self.lookups.is_empty() {
-            self.lookups.spawn(async move { names.look_up(&hosts).await });
+        let mut wanted = hosts(&current.fleet);
+        if let Some(canary) = &self.canary {
+            wanted.extend(hosts(&canary.plan.fleet));
+        }
+        if !wanted.is_empty() && self.lookups.is_empty() {
+            self.lookups.spawn(async move { names.look_up(&wanted).await });
         }
     }
 
@@ -576,7 +594,7 @@ impl Loop {
         // Keep the last known addresses even if the resolver cache dropped them.
         let mut all = self.resolved.clone();
         all.extend(self.app.names.known());
-        let canary = self.canary.iter().map(|(canary, _)| &canary.fleet);
+        let canary = self.canary.iter().map(|canary| &canary.plan.fleet);
         let fleets = self.current.iter().map(|current| &current.fleet).chain(canary);
         let resolved: ResolvedHosts = fleets.flat_map(|fleet| known(fleet, &all)).collect();
         let changed = resolved != self.resolved;
@@ -584,9 +602,8 @@ impl Loop {
         if let Some(CurrentPublication { fleet, .. }) = &self.current
             && (changed || self.app.addresses.load().revision != fleet.revision)
         {
-            self.app
-                .addresses
-                .store(Arc::new(EndpointAddressIndex::of(fleet, &without_misplaced(fleet, &self.resolved).0)));
+            let (usable, _) = without_misplaced(fleet, &self.resolved);
+            self.app.addresses.store(Arc::new(EndpointAddressIndex::of(fleet, &usable)));
         }
         changed
     }

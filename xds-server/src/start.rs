@@ -23,9 +23,14 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     flags.paging.check(flags.insecure_plaintext)?;
     flags.opa.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
-    identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
-    let global_certificate = &flags.global.global_store_cert;
-    identity.iter().zip(global_certificate).for_each(|(own, file)| own.track_expiry("global-store", file));
+    if let Some(own) = &identity {
+        if let Some(file) = &flags.store_access.certificate {
+            own.track_expiry("store", file);
+        }
+        if let Some(file) = &flags.global.global_store_cert {
+            own.track_expiry("global-store", file);
+        }
+    }
     Ok(identity)
 }
 
@@ -60,7 +65,9 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
 /// Backs up the store and migrates it to this build's layout, unless a live server could not read the result.
 pub(crate) async fn migrate_store(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
     let behind = crate::cluster::outdated_servers(store).await?;
-    let folder = flags.store_backups.clone().or_else(|| flags.beside_store("backups")).filter(|_| behind.is_empty());
+    // Without a folder, the migration is skipped.
+    let folder =
+        if behind.is_empty() { flags.store_backups.clone().or_else(|| flags.beside_store("backups")) } else { None };
     let store = Arc::clone(store);
     let head = BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() };
     let migration = tokio::task::spawn_blocking(move || layout::migrate(&*store, folder.as_deref(), &head)).await?;
@@ -161,7 +168,7 @@ pub(crate) fn initial_candidate(
         Ok(active) => active,
         Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
     };
-    if let Some(differs) = differs(dir, fresh, (active.fleet.revision, &active.bundle)) {
+    if let Some(differs) = differs(dir, fresh, active.fleet.revision, &active.bundle) {
         let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
         tracing::error!("{differs}; {remedy}");
     }
@@ -195,25 +202,37 @@ fn fallback_candidate(
 pub(crate) fn differs(
     dir: &Path,
     from_dir: Result<Loaded, impl Display>,
-    active: (Revision, &Bundle),
+    active_revision: Revision,
+    active_policy: &Bundle,
 ) -> Option<String> {
     let dir = dir.display();
-    let other = from_dir.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|from_dir| {
-        let from_dir = from_dir.or_bundle_of(active.1.files());
-        let bundle = Bundle::compile(from_dir.policy).map_err(|error| format!("the policy: {error}"))?;
-        if (from_dir.fleet.revision, bundle.hash()) == (active.0, active.1.hash()) {
-            return Ok(None);
-        }
-        evaluate_policy(&bundle, &from_dir.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
-        Ok(Some(from_dir.fleet.revision))
-    });
+    let other = match from_dir {
+        Ok(from_dir) => other_revision(from_dir, active_revision, active_policy),
+        Err(errors) => Err(errors.to_string().trim_end().replace('\n', ", ")),
+    };
     match other {
-        Ok(other) => other.map(|revision| {
-            let what = if revision == active.0 { "policy" } else { "configuration" };
-            format!("the {what} in {dir} (revision {revision}) is not the active one")
-        }),
+        Ok(None) => None,
+        Ok(Some(revision)) => {
+            let what = if revision == active_revision { "policy" } else { "configuration" };
+            Some(format!("the {what} in {dir} (revision {revision}) is not the active one"))
+        }
         Err(why) => Some(format!("the configuration in {dir} cannot be used: {why}")),
     }
+}
+
+/// The revision of `loaded`, unless it and its policy are the active ones. Fails if its policy cannot be used.
+fn other_revision(
+    loaded: Loaded,
+    active_revision: Revision,
+    active_policy: &Bundle,
+) -> Result<Option<Revision>, String> {
+    let loaded = loaded.or_bundle_of(active_policy.files());
+    let bundle = Bundle::compile(loaded.policy).map_err(|error| format!("the policy: {error}"))?;
+    if loaded.fleet.revision == active_revision && bundle.hash() == active_policy.hash() {
+        return Ok(None);
+    }
+    evaluate_policy(&bundle, &loaded.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
+    Ok(Some(loaded.fleet.revision))
 }
 
 #[cfg(test)]
@@ -224,7 +243,8 @@ mod tests {
 
     #[test]
     fn unusable_committed_configuration_requires_take_revision() -> Result<()> {
-        let (dir, refused) = (tempfile::tempdir()?, IntCounter::new("refused", "none")?);
+        let dir = tempfile::tempdir()?;
+        let refused = IntCounter::new("refused", "none")?;
         for (name, text) in tidegate_config::example_payroll() {
             let file = dir.path().join(name);
             std::fs::create_dir_all(file.parent().context("a folder")?)?;

@@ -157,9 +157,9 @@ mod tests {
     fn feed(behind: watch::Receiver<bool>) -> (TargetFeed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {
         let first = crate::tests::example().unwrap().fleet;
         let (fleet_out, fleet) = watch::channel(Some(Arc::new(first.clone())));
-        let (join_tokens, inputs) = (Arc::default(), mpsc::channel(1).0);
-        let joins = JoinHandler { join_tokens, keyring: None, inputs };
-        let (discovered, handshakes) = (watch::channel(Arc::default()).1, Arc::default());
+        let joins = JoinHandler { join_tokens: Arc::default(), keyring: None, inputs: mpsc::channel(1).0 };
+        let discovered = watch::channel(Arc::default()).1;
+        let handshakes = Arc::default();
         (TargetFeed { fleet, discovered, servers: Vec::new(), joins, handshakes, behind }, fleet_out, first)
     }
 

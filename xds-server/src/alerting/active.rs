@@ -21,13 +21,12 @@ pub(crate) struct Key {
 /// All active alerts, each with its message. `problems` are those of the server's subsystems.
 pub(crate) fn active_alerts(model: &Model, problems: &[Problem], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
-    let mut add = |rule, labels: Vec<(&'static str, String)>, message: String| {
-        all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
+    all.extend(down_locations(model));
+    all.extend(failing_paths(model));
+    let mut add = |rule, labels, message: String| {
+        all.insert(Key::new(rule, labels), message);
     };
     let fleet = &model.fleet;
-    for (rule, labels, message) in down_locations(model).into_iter().chain(failing_paths(model)) {
-        add(rule, labels, message);
-    }
     for line in &model.alarms {
         let (rule, labels) = alarm(fleet, &line.alarm);
         add(rule, labels, line.text.clone());
@@ -62,7 +61,14 @@ pub(crate) fn active_alerts(model: &Model, problems: &[Problem], now: Now) -> BT
     all
 }
 
-type Line = (&'static str, Vec<(&'static str, String)>, String);
+/// An alert with its message.
+type Line = (Key, String);
+
+impl Key {
+    fn new(rule: &'static str, labels: Vec<(&'static str, String)>) -> Self {
+        Self { rule, labels: labels.into_iter().collect() }
+    }
+}
 
 /// Alerts for providers that are down, and for down regions whose provider is not.
 fn down_locations(model: &Model) -> Vec<Line> {
@@ -75,10 +81,10 @@ fn down_locations(model: &Model) -> Vec<Line> {
         let evidence = verdict.evidence(fleet, &findings);
         let message = format!("{name} is down: {evidence}");
         match verdict.subject {
-            Subject::Provider(_) => Some(("TidegateProviderDown", vec![("provider", name)], message)),
+            Subject::Provider(_) => Some((Key::new("TidegateProviderDown", vec![("provider", name)]), message)),
             Subject::Region(region) if !gone(fleet.provider_of(region)) => {
                 let provider = fleet.providers[fleet.provider_of(region).at()].name.to_string();
-                Some(("TidegateRegionDown", vec![("provider", provider), ("region", name)], message))
+                Some((Key::new("TidegateRegionDown", vec![("provider", provider), ("region", name)]), message))
             }
             Subject::Region(_) | Subject::Endpoint(_) => None,
         }
@@ -100,9 +106,9 @@ fn failing_paths(model: &Model) -> Vec<Line> {
         let message = format!("{} is unreachable from {from}", region.1);
         if lost.contains(&same[0].to) {
             let message = format!("{} is unreachable, and no prober sees it healthy", region.1);
-            lines.push(("TidegateRegionUnreachable", vec![region.clone()], message));
+            lines.push((Key::new("TidegateRegionUnreachable", vec![region.clone()]), message));
         }
-        lines.push(("TidegatePathFailing", vec![("from", from.to_string()), region], message));
+        lines.push((Key::new("TidegatePathFailing", vec![("from", from.to_string()), region]), message));
     }
     lines
 }

@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// resolves an alert after five minutes without an update.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum and maximum retry delay.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Alertmanager flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -95,8 +95,15 @@ impl AlertmanagerFlags {
 #[derive(Debug)]
 struct AlertmanagerTarget {
     address: String,
-    /// The start time and cause of the current delivery failure.
-    error: Mutex<Option<(Mono, String)>>,
+    /// `None` while deliveries succeed.
+    error: Mutex<Option<DeliveryFailure>>,
+}
+
+#[derive(Debug)]
+struct DeliveryFailure {
+    since: Mono,
+    /// The latest cause.
+    why: String,
 }
 
 /// A server's Alertmanagers and their delivery status.
@@ -115,7 +122,7 @@ impl Paging {
         let since = clock().mono;
         let target = |address: &String| AlertmanagerTarget {
             address: address.trim_end_matches('/').to_owned(),
-            error: Mutex::new(Some((since, "not contacted yet".to_owned()))),
+            error: Mutex::new(Some(DeliveryFailure { since, why: "not contacted yet".to_owned() })),
         };
         let targets = flags.alertmanagers.iter().map(target).collect();
         Self { server: server.to_owned(), flags: flags.clone(), clock, targets }
@@ -127,7 +134,8 @@ impl Paging {
         let now = (self.clock)().mono;
         let status = |target: &AlertmanagerTarget| {
             let failure = lock(&target.error);
-            let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
+            let failure =
+                failure.as_ref().map(|DeliveryFailure { since, why }| format!("{why}, for {}", now.since(*since)));
             AlertmanagerStatus { address: target.address.clone(), error: failure }
         };
         self.targets.iter().map(status).collect()
@@ -181,7 +189,7 @@ impl Paging {
     async fn deliver(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
         let target = &self.targets[at];
         let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
-        let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
+        let backoff = backoff.with_min_delay(RETRY_DELAY_MIN).with_max_delay(RETRY_DELAY_MAX);
         let mut delays = backoff.build();
         let mut client = None;
         loop {
@@ -198,7 +206,7 @@ impl Paging {
             } else {
                 // Rebuild the client, so that the next attempt uses renewed files.
                 client = None;
-                sleep(delays.next().unwrap_or(RETRY_DELAYS[1])).await;
+                sleep(delays.next().unwrap_or(RETRY_DELAY_MAX)).await;
             }
         }
     }
@@ -234,11 +242,11 @@ impl Paging {
             }
             Err(error) => {
                 let why = format!("{error:#}");
-                if failure.as_ref().is_none_or(|(_, before)| *before != why) {
+                if failure.as_ref().is_none_or(|before| before.why != why) {
                     tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
                 }
-                let since = failure.as_ref().map_or(now, |(since, _)| *since);
-                *failure = Some((since, why));
+                let since = failure.as_ref().map_or(now, |before| before.since);
+                *failure = Some(DeliveryFailure { since, why });
             }
         }
     }

@@ -38,7 +38,7 @@ impl Alert {
 struct TrackedAlert {
     message: String,
     since: Mono,
-    ended: Option<(Mono, Wall)>,
+    ended: Option<Now>,
 }
 
 #[derive(Debug)]
@@ -72,10 +72,10 @@ impl AlertTracker {
             (None, None) => {
                 // An alert that ended before its delay elapsed was never sent.
                 let sent = now.mono.since(alert.since) >= self.delay(key);
-                alert.ended = Some((now.mono, now.wall));
+                alert.ended = Some(now);
                 sent
             }
-            (None, Some((at, _))) => now.mono.since(at) < RESOLVED_RETENTION,
+            (None, Some(ended)) => now.mono.since(ended.mono) < RESOLVED_RETENTION,
         });
         let new = |message| TrackedAlert { message, since: now.mono, ended: None };
         tracked.extend(found.into_iter().map(|(key, message)| (key, new(message))));
@@ -112,7 +112,7 @@ impl AlertTracker {
             labels.insert("severity", severity.clone());
             annotations.extend([("description", description.clone()), ("runbook", runbook.clone())]);
         }
-        Alert { labels, annotations, ends_at: alert.ended.map(|(_, at)| date(at)) }
+        Alert { labels, annotations, ends_at: alert.ended.map(|ended| date(ended.wall)) }
     }
 }
 

@@ -34,8 +34,12 @@ pub enum MigrationOutcome {
 
 /// Returns the store's layout, or `None` if it is empty.
 pub fn layout(store: &dyn Store) -> Result<Option<u32>, BackupOperationError> {
-    let number = store.get(keys::LAYOUT)?.map(|row| row.value.try_into().map(u32::from_be_bytes).unwrap_or(u32::MAX));
-    if number.is_some() || store.get(keys::END)?.is_some() { Ok(Some(number.unwrap_or(0))) } else { Ok(None) }
+    if let Some(row) = store.get(keys::LAYOUT)? {
+        // A value that this build cannot read counts as a newer layout.
+        return Ok(Some(row.value.try_into().map_or(u32::MAX, u32::from_be_bytes)));
+    }
+    let has_journal = store.get(keys::END)?.is_some();
+    Ok(has_journal.then_some(0))
 }
 
 /// Migrates the store to this build's layout, after writing a backup to `folder`. Without a folder, an older layout is
@@ -45,14 +49,16 @@ pub fn migrate(
     folder: Option<&Path>,
     head: &BackupHeader,
 ) -> Result<MigrationOutcome, BackupOperationError> {
-    run_steps(store, folder, head, (CURRENT_LAYOUT, STEPS))
+    run_steps(store, folder, head, CURRENT_LAYOUT, STEPS)
 }
 
+/// Migrates to the layout `last`, which `steps` lead to.
 fn run_steps(
     store: &dyn Store,
     folder: Option<&Path>,
     head: &BackupHeader,
-    (last, steps): (u32, &[MigrationStep]),
+    last: u32,
+    steps: &[MigrationStep],
 ) -> Result<MigrationOutcome, BackupOperationError> {
     let Some(found) = layout(store)? else {
         // The store is new. Another server may be initialising it with the same version.
@@ -139,8 +145,8 @@ mod tests {
         };
         Ok(rows.into_iter().take(40).flat_map(both).collect())
     }
-    const LATER: (u32, &[MigrationStep]) =
-        (2, &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }, MigrationStep { to: 2, next: moves }]);
+    const LATER: &[MigrationStep] =
+        &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }, MigrationStep { to: 2, next: moves }];
 
     fn count(store: &dyn Store, prefix: &str) -> usize {
         store.range(prefix).unwrap().1.len()
@@ -148,39 +154,43 @@ mod tests {
 
     #[test]
     fn older_store_is_backed_up_then_migrated() {
-        let (dir, store) = (tempfile::tempdir().unwrap(), old());
-        let MigrationOutcome::Migrated(0, file) = run_steps(&store, Some(dir.path()), &head(), LATER).unwrap() else {
+        let dir = tempfile::tempdir().unwrap();
+        let store = old();
+        let MigrationOutcome::Migrated(0, file) = run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap()
+        else {
             panic!("expected a migration from layout 0")
         };
         assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
         let restored = Memory::new(ManualClock::default().clock(), 8);
         crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
         assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "the backup's layout");
-        assert_eq!(run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(), MigrationOutcome::Current);
+        assert_eq!(run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap(), MigrationOutcome::Current);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "exactly one backup, and no partial file");
     }
 
     #[test]
     fn interrupted_migration_resumes() {
-        let (dir, store) = (tempfile::tempdir().unwrap(), old());
+        let dir = tempfile::tempdir().unwrap();
+        let store = old();
         LEFT.set(3);
-        assert!(run_steps(&store, Some(dir.path()), &head(), LATER).is_err());
+        assert!(run_steps(&store, Some(dir.path()), &head(), 2, LATER).is_err());
         assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (130, Some(1)));
         LEFT.set(-1);
-        let resumed = run_steps(&store, Some(dir.path()), &head(), LATER).unwrap();
+        let resumed = run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap();
         assert!(matches!(resumed, MigrationOutcome::Migrated(1, _)));
         assert_eq!((count(&store, "new/"), layout(&store).unwrap()), (250, Some(2)));
     }
 
     #[test]
     fn without_a_backup_nothing_changes_and_a_newer_store_is_left_alone() {
-        let (dir, store) = (tempfile::tempdir().unwrap(), old());
+        let dir = tempfile::tempdir().unwrap();
+        let store = old();
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
-        assert!(run_steps(&store, Some(&file.join("folder")), &head(), LATER).is_err());
+        assert!(run_steps(&store, Some(&file.join("folder")), &head(), 2, LATER).is_err());
         assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (250, Some(0)));
-        assert_eq!(run_steps(&store, None, &head(), LATER).unwrap(), MigrationOutcome::Skipped(0));
-        run_steps(&store, Some(dir.path()), &head(), LATER).unwrap();
+        assert_eq!(run_steps(&store, None, &head(), 2, LATER).unwrap(), MigrationOutcome::Skipped(0));
+        run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap();
         let refused = migrate(&store, None, &head()).unwrap_err();
         assert!(refused.to_string().contains("layout 2"), "{refused}");
         assert!(matches!(refused, BackupOperationError::Newer { .. }), "{refused}");

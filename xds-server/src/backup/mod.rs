@@ -77,12 +77,12 @@ pub struct RestoreSummary {
 
 impl fmt::Display for RestoreSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { head, entries, generation, term } = self;
+        let Self { head, entries, generation, term: (old_term, new_term) } = self;
         writeln!(f, "restored a backup made by version {}: {entries} journal entries", head.version)?;
         if let Some((was, is)) = generation {
             writeln!(f, "plan {was} is now generation {is}, so that every edge accepts it")?;
         }
-        write!(f, "terms resume at {} ({} in the backup); start the servers now", term.1, term.0)
+        write!(f, "terms resume at {new_term} ({old_term} in the backup); start the servers now")
     }
 }
 
@@ -230,7 +230,7 @@ fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), BackupOperationEr
     let mark = Txn::of(vec![Op::put(keys::RESTORING, "")]);
     let mark = mark.when(keys::END, Condition::Absent).when(keys::TERM, Condition::Absent);
     let marked = found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded;
-    marked.then_some(()).ok_or(BackupOperationError::NotEmpty)
+    if marked { Ok(()) } else { Err(BackupOperationError::NotEmpty) }
 }
 
 /// Marks the store as being restored, and deletes leftovers of an interrupted restore.
@@ -269,14 +269,16 @@ fn advance_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Backu
 
 /// In one transaction, advances the counters, journals the restore and removes the marker.
 fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<RestoreSummary, BackupOperationError> {
-    let term = persist::term(store)?;
-    let term = (term, advanced(term, head.at, now));
-    let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
-    if !store.range(DATABASES)?.1.is_empty() || !store.range(LOCKS)?.1.is_empty() || store.get(keys::CELL[0])?.is_some()
-    {
+    let old_term = persist::term(store)?;
+    let new_term = advanced(old_term, head.at, now);
+    let mut puts = BTreeMap::from([(keys::TERM.to_owned(), new_term.to_be_bytes().to_vec())]);
+    let has_global_records = !store.range(DATABASES)?.1.is_empty()
+        || !store.range(LOCKS)?.1.is_empty()
+        || store.get(keys::CELL[0])?.is_some();
+    if has_global_records {
         // The records may name former primaries, so invalidate everything that this store issued to database members,
         // lock owners and other cells.
-        puts.insert(INCARNATION.to_owned(), term.1.to_be_bytes().to_vec());
+        puts.insert(INCARNATION.to_owned(), new_term.to_be_bytes().to_vec());
     }
     let mut generation = None;
     if let Some(mut plan) = persist::committed(store)? {
@@ -303,10 +305,10 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     let mut ops: Vec<Op> = puts.into_iter().map(|(key, value)| Op::put(key, value)).collect();
     ops.push(Op::delete(keys::RESTORING));
     match store.txn(Txn::of(ops)) {
-        Err(error) if error.changed() == WriteEffect::Perhaps => confirm_finished(store, term.1, error)?,
+        Err(error) if error.changed() == WriteEffect::Perhaps => confirm_finished(store, new_term, error)?,
         result => _ = result?,
     }
-    Ok(RestoreSummary { head, entries: entry.sequence, generation, term })
+    Ok(RestoreSummary { head, entries: entry.sequence, generation, term: (old_term, new_term) })
 }
 
 /// Resolves an unanswered last write by reading. Returns `error` if the write was lost or the read fails.
@@ -314,8 +316,9 @@ fn confirm_finished(store: &dyn Store, term: u64, error: StoreError) -> Result<(
     let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else {
         return Err(BackupOperationError::OutcomeUnknown(error));
     };
-    let outcome = rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
-    if outcome { Ok(()) } else { Err(error.into()) }
+    let is_finished =
+        rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
+    if is_finished { Ok(()) } else { Err(error.into()) }
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! Finds out when all of this cell's edges have acknowledged the published generation.
+//!
+//! A cell confirms a revision, a deny or a drain only then. An edge keeps routing when it loses its server, so an edge
+//! that is merely absent may still use the old routes, and the constants below say how long it is waited for.
 
 use super::Cells;
 use crate::runtime::{clock, progress_interval};
@@ -11,12 +14,15 @@ use tidegate_domain::{Millis, Mono};
 use tidegate_xds::server::{Engine, NodeStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After this server starts, edges have this long to connect before their absence counts for anything.
+/// A server that has just started has no edges, so every generation would look acknowledged. It reports nothing for
+/// this long, so that they can connect.
 const CONNECT_TIME: Millis = Millis(3_000);
-/// An edge that disconnects without acknowledging is waited for this long. It may be moving to another server.
+/// An edge that disconnects without acknowledging may only be moving to another server, so it delays the
+/// confirmation for this long.
 const RECONNECT_TIME: Millis = Millis(15_000);
-/// After that it is only named, for this long.
+/// After that, the cell confirms without the edge, but lists it as missing until this long after it was last seen.
 const NAMED_FOR: Millis = Millis(600_000);
+/// Maximum missing edges that are listed.
 const NAMED_MAX: usize = 20;
 
 /// The edges of all reachable servers of this cell.
@@ -114,7 +120,8 @@ mod tests {
 
     #[test]
     fn vanished_edge_is_awaited_then_named_then_forgotten() {
-        let (mut edges, at) = (Edges::default(), |ms| Mono(0) + Millis(ms));
+        let mut edges = Edges::default();
+        let at = |ms| Mono(0) + Millis(ms);
         let connected = |acked: &[(&str, u64)]| acked.iter().map(|(edge, at)| ((*edge).to_owned(), *at)).collect();
         assert_eq!(edges.missing(connected(&[("a", 1), ("b", 1)]), 1, at(0)), Some(vec![]));
         assert_eq!(edges.missing(connected(&[("a", 2)]), 2, at(14_000)), None);

@@ -1,6 +1,7 @@
 //! Exchanges the cell's stored state with the servers of the other cells.
 //!
-//! Followers take part too. They store nothing, but know which cells are silent, and so does the next leader.
+//! Followers take part too, although they store nothing that they receive. A follower that becomes the leader then
+//! already knows how long each cell has been silent.
 
 use super::Cells;
 use crate::runtime::server_client::status_message;
@@ -23,24 +24,32 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+/// The longest pause between exchanges on one link. A newly stored state is sent at once.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Short, so that a connection that a partition has stalled is replaced soon after it heals.
+/// The limit for one exchange. A connection that a partition has stalled may stay stalled after the partition heals,
+/// so the link drops it this soon and connects again.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A stored state, encoded when it is first needed.
 #[derive(Debug)]
 struct Encoded {
     state: Arc<CellState>,
-    bytes_and_digest: OnceLock<(Vec<u8>, String)>,
+    encoding: OnceLock<Encoding>,
+}
+
+#[derive(Debug)]
+struct Encoding {
+    bytes: Vec<u8>,
+    digest: String,
 }
 
 impl Encoded {
     /// The bytes, unless their digest is `known`.
     fn unless_known(&self, known: &str) -> Vec<u8> {
-        let (bytes, digest) = self.bytes_and_digest.get_or_init(|| {
+        let Encoding { bytes, digest } = self.encoding.get_or_init(|| {
             let bytes = self.state.message().as_ref().map(codec::encode).unwrap_or_default();
             let digest = codec::digest(&bytes);
-            (bytes, digest)
+            Encoding { bytes, digest }
         });
         if digest == known { Vec::new() } else { bytes.clone() }
     }
@@ -55,7 +64,7 @@ impl Outgoing {
         self.0.send_if_modified(|sent| {
             let is_new = sent.as_ref().is_none_or(|sent| !Arc::ptr_eq(&sent.state, &cell.state));
             if is_new {
-                *sent = Some(Arc::new(Encoded { state: Arc::clone(&cell.state), bytes_and_digest: OnceLock::new() }));
+                *sent = Some(Arc::new(Encoded { state: Arc::clone(&cell.state), encoding: OnceLock::new() }));
             }
             is_new
         });
@@ -73,7 +82,11 @@ fn outgoing(cells: &Cells, known: &str) -> CellExchange {
     }
 }
 
-/// A cell without a leader or a store returns no quota, so it must count as silent although its servers answer.
+/// The milliseconds since this server last heard of each cell, with zero for its own.
+///
+/// A cell without a leader or a usable store cannot give back quota, although its servers still answer. If the others
+/// took those answers for signs of life, they would wait for that quota instead of lending. So the server leaves its
+/// own cell out while that cell cannot decide, and the others see it fall silent.
 fn ages(model: &Model) -> HashMap<String, u64> {
     let Some(cell) = model.cell.as_ref() else { return HashMap::new() };
     let can_decide = (model.is_leader || model.leader.is_some())
@@ -84,14 +97,23 @@ fn ages(model: &Model) -> HashMap<String, u64> {
     others.chain(can_decide.then(|| (cell.state.name.clone(), 0))).collect()
 }
 
-async fn receive(cells: &Cells, CellExchange { state, ages_ms, .. }: CellExchange) -> Result<()> {
-    let decode = move || (!state.is_empty()).then(|| codec::decode::<Message>(&state).map(Box::new)).transpose();
-    let message =
-        tokio::task::spawn_blocking(decode).await?.map_err(|why| anyhow!("its state cannot be read: {why}"))?;
-    // Each relay adds a delay, or two cells would keep a third one young by telling each other about it.
-    let age = |(cell, age): (String, u64)| (cell, Millis(if age == 0 { 0 } else { age + INTERVAL.as_millis() as u64 }));
-    cells.send(CellInput::Gossip { message, ages: ages_ms.into_iter().map(age).collect() }).await;
+/// Passes the other server's half of an exchange to the controller.
+async fn receive(cells: &Cells, exchange: CellExchange) -> Result<()> {
+    let CellExchange { state, ages_ms, .. } = exchange;
+    let decode = move || if state.is_empty() { Ok(None) } else { codec::decode::<Message>(&state).map(Some) };
+    let decoded = tokio::task::spawn_blocking(decode).await?;
+    let message = decoded.map_err(|why| anyhow!("its state cannot be read: {why}"))?.map(Box::new);
+    let ages = ages_ms.into_iter().map(|(cell, age_ms)| (cell, received_age(age_ms))).collect();
+    cells.send(CellInput::Gossip { message, ages }).await;
     Ok(())
+}
+
+/// The age to record for a cell that the other server last heard `age_ms` ago. It gives zero for its own cell.
+///
+/// An age does not grow while it is in transit. Two cells that keep telling each other about a dead third one could
+/// therefore keep it young, and it would never count as silent. So each relay adds one interval.
+fn received_age(age_ms: u64) -> Millis {
+    if age_ms == 0 { Millis(0) } else { Millis(age_ms + INTERVAL.as_millis() as u64) }
 }
 
 /// Keeps one link to every server of every other cell. Never returns.
@@ -99,10 +121,7 @@ pub(super) async fn run(cells: Arc<Cells>) {
     let mut links = BTreeMap::<String, AbortHandle>::new();
     let mut tasks = JoinSet::new();
     loop {
-        let urls: BTreeSet<String> = cells.deps.model.latest().as_deref().map_or_else(BTreeSet::new, |model| {
-            let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
-            others.flat_map(|cell| cell.servers.iter().cloned()).collect()
-        });
+        let urls = cells.deps.model.latest().as_deref().map(other_servers).unwrap_or_default();
         links.extract_if(.., |url, _| !urls.contains(url)).for_each(|(_, link)| link.abort());
         for url in urls {
             links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&cells), url.clone())));
@@ -112,13 +131,21 @@ pub(super) async fn run(cells: Arc<Cells>) {
     }
 }
 
-/// An open connection, with the digests of the last states that crossed it.
+/// The URLs of the servers of all other cells.
+fn other_servers(model: &Model) -> BTreeSet<String> {
+    let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
+    others.flat_map(|cell| cell.servers.iter().cloned()).collect()
+}
+
+/// An open connection, with the digests of the last states that crossed it. A state is sent only if it differs from
+/// the last one. A new connection starts without digests, so both states cross it once.
 struct Connection {
     client: CellGossipClient<Channel>,
     sent: String,
     received: String,
 }
 
+/// Exchanges states with one server, and records whether that works. Never returns.
 async fn link(cells: Arc<Cells>, url: String) {
     let mut connection = None;
     let mut changes = cells.outgoing.0.subscribe();
@@ -160,7 +187,8 @@ async fn exchange(cells: &Cells, url: &str, open: Option<Connection>) -> Result<
     if !reply.state.is_empty() {
         connection.received = codec::digest(&reply.state);
     }
-    receive(cells, reply).await.map(|()| connection)
+    receive(cells, reply).await?;
+    Ok(connection)
 }
 
 pub(crate) struct Service(Arc<Cells>);

@@ -1,4 +1,5 @@
-//! Reads the head from the global store and commits changes to it.
+//! Reads the head from the global store and commits changes to it. The head is the record that names the fleet's
+//! committed configuration and its member cells.
 
 use super::Cells;
 use crate::runtime::{clock, lock};
@@ -34,7 +35,10 @@ impl Cells {
 
 /// Passes each new head to the controller, with its configuration.
 pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoader>) -> Result<()> {
+    // Whether the global store answered the last poll.
     let mut answered = None;
+    // The sequence of the last head that was passed on, and the cell's phase at that time. A joining cell needs a
+    // head's configuration even if an active one would not, so the same head is passed on again when the phase changes.
     let mut offered = None;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -49,7 +53,7 @@ pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoade
             cells.send(CellInput::GlobalStore { answers }).await;
             cells.head_unreadable.store(!answers, Ordering::Relaxed);
         }
-        // Whether a head needs its configuration depends on the phase too.
+
         let head = match polled {
             Ok(head) if cell.state.is_behind(&head) && offered != Some((head.sequence, cell.state.phase)) => head,
             Err(error @ (GlobalError::Decode(_) | GlobalError::Empty)) => {
@@ -80,15 +84,17 @@ pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoade
     }
 }
 
+/// Records why the head cannot be used, and logs each new reason once.
 fn set_unusable(cells: &Cells, why: Option<String>) {
-    if std::mem::replace(&mut *lock(&cells.unusable), why.clone()) != why
+    let before = std::mem::replace(&mut *lock(&cells.unusable), why.clone());
+    if before != why
         && let Some(why) = why
     {
         tracing::error!("this cell cannot follow the global store: {why}");
     }
 }
 
-/// Only the leader writes to the global store.
+/// Reads the head. The leader's poll may also write, such as the first head of a new fleet; a follower's never does.
 fn poll(cells: &Cells, model: &Model, cell: &CellSnapshot) -> Result<Head, GlobalError> {
     if !model.is_leader {
         return global::head(&*cells.deps.global);

@@ -3,10 +3,11 @@
 use super::Cells;
 use super::render::{self, Snapshot};
 use crate::runtime::{Problem, lock};
+use std::collections::BTreeSet;
 use tidegate_api::QuotaLine;
 use tidegate_cells::{DRAINS_MAX, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, Model};
-use tidegate_domain::{Backends, ClassIx, Drain, Fleet, RegionIx};
+use tidegate_domain::{Backends, ClassIx, Drain, Fleet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ProblemKind {
@@ -135,26 +136,40 @@ fn not_active(Snapshot { state, .. }: &Snapshot) -> Option<String> {
     Some(format!("cell {} publishes no routes: {why}", state.name))
 }
 
-/// The classes for which the drains of several cells cover every permitted region. No cell would have accepted them all.
-fn conflicts<'a>(fleet: &'a Fleet, drains: &'a [Drain]) -> impl Iterator<Item = String> + 'a {
+/// One message for each class whose permitted regions are all drained, by more than one drain.
+///
+/// A cell refuses a drain that would leave a class no region, but it sees only the drains that have reached it. Two
+/// cells can each accept one, and the merged set is then unsafe. The class's traffic stays where it is, so an operator
+/// has to end one of them.
+fn conflicts(fleet: &Fleet, drains: &[Drain]) -> Vec<String> {
+    if drains.len() <= 1 {
+        return Vec::new();
+    }
     let backends = Backends::of(fleet);
-    let classes = (0..fleet.classes.len()).map(ClassIx::from).filter(|_| drains.len() > 1);
-    classes.filter_map(move |class| {
-        let hosts = backends
-            .members(fleet)
-            .filter(|(_, e, backend)| *backend == backends.of_class(class) && fleet.permits(class, e.region));
-        let covering =
-            |region: RegionIx| drains.iter().find(|d| d.covers(fleet, fleet.classes[class.at()].service, region));
-        let mut ids = hosts.map(|(_, e, _)| covering(e.region).map(|drain| drain.id)).collect::<Option<Vec<u64>>>()?;
-        ids.sort_unstable();
-        ids.dedup();
-        let named: Vec<String> = ids.iter().map(|id| format!("#{id}")).collect();
-        (ids.len() > 1).then(|| {
-            format!(
+    let mut messages = Vec::new();
+    for class in (0..fleet.classes.len()).map(ClassIx::from) {
+        let Some(ids) = covering_drains(fleet, &backends, drains, class) else { continue };
+        if ids.len() > 1 {
+            let named: Vec<String> = ids.iter().map(|id| format!("#{id}")).collect();
+            messages.push(format!(
                 "drains {} leave {} no region, so its traffic stays; restore one",
                 named.join(" and "),
                 fleet.class_name(class)
-            )
-        })
-    })
+            ));
+        }
+    }
+    messages
+}
+
+/// The IDs of drains that together cover every permitted endpoint of `class`, or `None` if one is not drained.
+fn covering_drains(fleet: &Fleet, backends: &Backends, drains: &[Drain], class: ClassIx) -> Option<BTreeSet<u64>> {
+    let service = fleet.classes[class.at()].service;
+    let mut ids = BTreeSet::new();
+    for (_, endpoint, backend) in backends.members(fleet) {
+        if backend == backends.of_class(class) && fleet.permits(class, endpoint.region) {
+            let drain = drains.iter().find(|drain| drain.covers(fleet, service, endpoint.region))?;
+            ids.insert(drain.id);
+        }
+    }
+    Some(ids)
 }

@@ -42,11 +42,15 @@ impl<'a> Snapshot<'a> {
         }
     }
 
+    /// How far the cells have confirmed a change. `has_it` finds that change in one cell's confirmations.
     fn enforcement(&self, has_it: impl Fn(&Confirmed) -> bool) -> api::Enforcement {
         let Enforcement { enforced, confirmed, waiting_for } = self.state.enforcement(has_it);
-        let missing = confirmed.iter().filter_map(|cell| Some((cell, self.state.report_of(cell)?)));
-        let missing =
-            missing.flat_map(|(cell, r)| r.confirmed.missing_edges.iter().map(move |edge| format!("{cell}/{edge}")));
+        let mut missing_edges = Vec::new();
+        for cell in &confirmed {
+            if let Some(report) = self.state.report_of(cell) {
+                missing_edges.extend(report.confirmed.missing_edges.iter().map(|edge| format!("{cell}/{edge}")));
+            }
+        }
         let done = confirmed.len();
         let all = confirmed.len() + waiting_for.len();
         let waits: Vec<String> = waiting_for.iter().map(|name| self.waiting_for(name)).collect();
@@ -55,7 +59,7 @@ impl<'a> Snapshot<'a> {
             (true, _) => format!("enforced in all {all} cells"),
             (false, _) => format!("committed; confirmed by {done} of {all} cells; {}", waits.join("; ")),
         };
-        api::Enforcement { enforced, missing_edges: missing.collect(), confirmed, waiting_for, summary }
+        api::Enforcement { enforced, missing_edges, confirmed, waiting_for, summary }
     }
 
     pub(super) fn revision(&self) -> api::Enforcement {
@@ -94,8 +98,8 @@ impl<'a> Snapshot<'a> {
             let used = |cell: &str| {
                 self.state.report_of(cell).and_then(|report| report.wants.get(&name)).map_or(0, |want| want.used)
             };
-            lines.extend(ledger.grants.iter().filter(|(_, grant)| grant.reserved > 0).map(|(cell, grant)| {
-                api::QuotaLine {
+            for (cell, grant) in ledger.grants.iter().filter(|(_, grant)| grant.reserved > 0) {
+                lines.push(api::QuotaLine {
                     region: name.clone(),
                     owner: owner.name.to_string(),
                     cell: cell.clone(),
@@ -103,8 +107,8 @@ impl<'a> Snapshot<'a> {
                     used_milli_rps: used(cell),
                     limit_milli_rps: limit,
                     lent_milli_rps: ledger.granted().saturating_sub(limit),
-                }
-            }));
+                });
+            }
         }
         lines
     }

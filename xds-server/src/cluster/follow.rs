@@ -201,7 +201,9 @@ pub async fn resign(server: Arc<impl ServerContext>) {
     }
     let term = server.term();
     let resigning = tokio::task::spawn_blocking(move || -> Result<(), StoreError> {
-        term.map_or(Ok(()), |term| persist::resign(&*server.peers().store, term))?;
+        if let Some(term) = term {
+            persist::resign(&*server.peers().store, term)?;
+        }
         server.peers().leave()
     });
     match tokio::time::timeout(RESIGN_TIMEOUT, resigning).await {
@@ -222,19 +224,19 @@ fn store_state(error: &anyhow::Error) -> StoreState {
 /// Forwards other servers' writes to the main loop until it exits.
 pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>) {
     let mut heads = HeadPoller::default();
-    let mut leader = None;
-    let mut plan = None;
+    let mut leader_watch = None;
+    let mut plan_watch = None;
     let mut store = StoreState::Healthy;
     let mut reload = true;
     loop {
         let reloading = take(&mut reload);
         let context = Arc::clone(&server);
         let polled = tokio::task::spawn_blocking(move || poll_store(&*context, heads, reloading)).await;
-        let Ok((updates, leader_seen, advanced)) = polled else { return };
-        heads = advanced;
-        let (mut updates, found) = match updates {
+        let Ok(polled) = polled else { return };
+        heads = polled.heads;
+        let (mut updates, found) = match polled.updates {
             Ok(updates) => (updates, StoreState::Healthy),
-            Err(error) => (leader_seen.into_iter().collect(), store_state(&error)),
+            Err(error) => (polled.leader.into_iter().collect(), store_state(&error)),
         };
         // A different message for the same state is not a change.
         let changed = discriminant(&found) != discriminant(&store);
@@ -270,8 +272,8 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
         }
         let peers = server.peers();
         tokio::select! {
-            () = key_changed(peers, &mut leader, keys::LEADER) => {}
-            () = key_changed(peers, &mut plan, keys::PLAN) => {}
+            () = key_changed(peers, &mut leader_watch, keys::LEADER) => {}
+            () = key_changed(peers, &mut plan_watch, keys::PLAN) => {}
             () = peers.followed.reload.notified() => {
                 heads.forget();
                 reload = true;
@@ -281,14 +283,19 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
     }
 }
 
-/// Returns new store contents as inputs. If they are unreadable, still returns the leader's row, so that an older
-/// version does not consider a newer leader dead. The leader skips its own writes unless `reload` is set, which means
-/// it may just have lost leadership.
-fn poll_store(
-    server: &impl ServerContext,
-    mut heads: HeadPoller,
-    reload: bool,
-) -> (Result<Vec<Input>>, Option<Input>, HeadPoller) {
+/// The result of one poll of the store.
+struct StorePoll {
+    /// The store's new contents.
+    updates: Result<Vec<Input>>,
+    /// The leader's row if `updates` is an error, so that an older version does not consider a newer leader dead.
+    leader: Option<Input>,
+    /// The poller, for the next poll.
+    heads: HeadPoller,
+}
+
+/// Reads what is new in the store. The leader skips its own writes unless `reload` is set, which means it may just
+/// have lost leadership.
+fn poll_store(server: &impl ServerContext, mut heads: HeadPoller, reload: bool) -> StorePoll {
     let follows = || reload || server.term().is_none();
     let Peers { store, followed, .. } = server.peers();
     let known = KnownRevisions::capture(server);
@@ -305,8 +312,9 @@ fn poll_store(
             followed.leader_revision.store(before.max(*revision), Ordering::Relaxed);
         }
     }
-    let leader = updates.is_err().then(|| persist::leader(&**store).ok()).flatten();
-    (updates, leader.map(|(revision, leader)| Input::Leader { revision, leader }), heads)
+    let leader = if updates.is_err() { persist::leader(&**store).ok() } else { None };
+    let leader = leader.map(|(revision, leader)| Input::Leader { revision, leader });
+    StorePoll { updates, leader, heads }
 }
 
 /// Returns when `key` changes. A failed or ended watch is reopened on the next call, and polling covers the gap.

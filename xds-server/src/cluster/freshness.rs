@@ -22,7 +22,10 @@ pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
         let streams = engine.streams();
         let context = Arc::clone(&server);
         let tag = tokio::task::spawn_blocking(move || newest(&*context)).await.ok().flatten();
-        settled = tag.map(|tag| engine.confirm_freshness(FreshnessBound { streams, tag })).is_some();
+        if let Some(tag) = tag {
+            engine.confirm_freshness(FreshnessBound { streams, tag });
+        }
+        settled = tag.is_some();
         tokio::time::sleep(PAUSE).await;
     }
 }

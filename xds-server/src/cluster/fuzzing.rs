@@ -14,7 +14,7 @@ pub fn news(data: &[u8]) -> bool {
     let now = Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) };
     let mut others = PeerTable::default();
     others.update_members(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);
-    let Ok(update) = others.apply_response(&name, response, 7, (now, now)) else { return false };
+    let Ok(update) = others.apply_response(&name, response, 7, now, now) else { return false };
     for input in &update.inputs {
         assert!(!matches!(input, Input::RemoteLoad { at, .. } if *at > now.mono), "{input:?}");
     }

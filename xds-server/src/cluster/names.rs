@@ -55,7 +55,9 @@ impl HostCache {
     /// Records a lookup result.
     fn learn(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.in_flight.remove(host);
-        if let Some(name) = self.names.get_mut(host).filter(|_| !addresses.is_empty()) {
+        if !addresses.is_empty()
+            && let Some(name) = self.names.get_mut(host)
+        {
             name.addresses = addresses;
         }
     }
@@ -232,7 +234,8 @@ mod tests {
     #[test]
     fn name_has_one_lookup_in_flight() {
         let mut cache = HostCache::default();
-        let (one, both) = (hosts(&["a.example"]), hosts(&["a.example", "b.example"]));
+        let one = hosts(&["a.example"]);
+        let both = hosts(&["a.example", "b.example"]);
         assert_eq!(cache.start_lookups(&one, at(0)).len(), 1);
         let next = cache.start_lookups(&both, at(5_000));
         assert_eq!(next, [("b.example".to_owned(), 80)], "the other lookup is still in flight");
@@ -268,7 +271,8 @@ mod tests {
     #[tokio::test]
     async fn followers_read_addresses_resolved_by_leader() {
         let store = store();
-        let (leader, follower) = (resolver(&store), resolver(&store));
+        let leader = resolver(&store);
+        let follower = resolver(&store);
         leader.cache.send_modify(|cache| cache.read([("a.example".to_owned(), ip(1))].into(), at(1)));
         follower.read();
         assert!(follower.known().is_empty());

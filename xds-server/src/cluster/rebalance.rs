@@ -23,8 +23,15 @@ pub(crate) struct EdgeRebalancer {
     since: Option<Mono>,
     /// The streams to close; `None` until they are chosen.
     closing: Option<BTreeSet<u64>>,
-    /// Per edge, the number of disconnections and the start of the counting window.
-    disconnects: BTreeMap<String, (u32, Mono)>,
+    /// By edge.
+    disconnects: BTreeMap<String, Disconnects>,
+}
+
+/// How often an edge has been disconnected in the window that began at `since`.
+#[derive(Debug)]
+struct Disconnects {
+    count: u32,
+    since: Mono,
 }
 
 /// Returns how far `own` exceeds the mean of all servers, and whether the excess is over a fifth of the mean. The mean
@@ -54,7 +61,8 @@ impl EdgeRebalancer {
         let too_many = above > 0 && (is_large || self.closing.is_some());
         let lasted = self.since.map_or(Millis(0), |since| now.since(since));
         if !too_many || lasted >= Millis(IMBALANCE_DELAY.0 + REBALANCE_PERIOD.0) {
-            (self.since, self.closing) = (None, None);
+            self.since = None;
+            self.closing = None;
         } else if lasted >= IMBALANCE_DELAY && self.closing.is_none() {
             self.closing = Some(self.choose(streams(), above, now));
         }
@@ -65,12 +73,12 @@ impl EdgeRebalancer {
     }
 
     fn choose(&mut self, mut streams: Vec<(u64, String)>, count: usize, now: Mono) -> BTreeSet<u64> {
-        self.disconnects.retain(|_, (_, since)| now.since(*since) < DISCONNECT_WINDOW);
-        streams.retain(|(_, edge)| self.disconnects.get(edge).is_none_or(|(times, _)| *times < MAX_DISCONNECTS));
+        self.disconnects.retain(|_, recent| now.since(recent.since) < DISCONNECT_WINDOW);
+        streams.retain(|(_, edge)| self.disconnects.get(edge).is_none_or(|recent| recent.count < MAX_DISCONNECTS));
         streams.sort_unstable_by(|a, b| b.cmp(a));
         streams.truncate(count);
         for (_, edge) in &streams {
-            self.disconnects.entry(edge.clone()).or_insert((0, now)).0 += 1;
+            self.disconnects.entry(edge.clone()).or_insert(Disconnects { count: 0, since: now }).count += 1;
         }
         streams.into_iter().map(|(stream, _)| stream).collect()
     }

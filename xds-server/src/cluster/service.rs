@@ -29,7 +29,7 @@ use tidegate_identity::{ComponentRole, Identity, expect, is_local_address};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
-use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
+use tidegate_store::{Condition, Op, Store, StoreError, Txn};
 use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -74,8 +74,7 @@ pub struct Peers {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) engine: Engine,
     clock: fn() -> Now,
-    /// The update log, and the engine's change count when it was last refreshed.
-    updates: Mutex<(Option<u64>, UpdateLog)>,
+    updates: Mutex<OwnUpdates>,
     others: Mutex<PeerTable>,
     /// Handshakes from probers.
     pub handshakes: Arc<ProberHandshakes>,
@@ -87,6 +86,14 @@ pub struct Peers {
     /// Whether this server has left the member list.
     left: Mutex<bool>,
     pub(crate) followed: FollowerState,
+}
+
+/// The updates that other servers poll from this one.
+#[derive(Debug)]
+struct OwnUpdates {
+    log: UpdateLog,
+    /// The engine's change count when the log's edges were last refreshed.
+    refreshed_at: Option<u64>,
 }
 
 fn key(name: &str) -> String {
@@ -107,7 +114,7 @@ impl Peers {
         }
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
         Self {
-            updates: Mutex::new((None, UpdateLog::new(me.name.clone(), process))),
+            updates: Mutex::new(OwnUpdates { log: UpdateLog::new(me.name.clone(), process), refreshed_at: None }),
             me,
             store,
             engine,
@@ -135,13 +142,13 @@ impl Peers {
         if self.store.is_shared() {
             let load = load.clone();
             let now = (self.clock)().mono;
-            lock(&self.updates).1.load(load, now);
+            lock(&self.updates).log.load(load, now);
         }
     }
 
     /// Sets the database routes reported to other servers.
     pub fn set_routes(&self, routes: Vec<PeerRoute>) {
-        lock(&self.updates).1.routes = routes;
+        lock(&self.updates).log.routes = routes;
     }
 
     /// The database routes of reachable servers, with each server's name.
@@ -215,12 +222,14 @@ impl Peers {
 
     /// Redirects edges while other servers serve a newer generation that does not arrive here.
     fn check_lag(&self) {
-        let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let Some(own) = self.engine.tag() else { return };
+        let now = (self.clock)().mono;
         let mut behind = lock(&self.behind);
         let reading = self.followed.reading.load(Ordering::Relaxed);
         let served = behind.update(own, lock(&self.others).generations(now), reading, Duration::from_nanos(now.0));
         self.engine.set_peer_generation(served);
-        if !self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists) {
+        let changed = self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists);
+        if !changed {
             return;
         }
         if served.lag_persists {
@@ -241,7 +250,8 @@ impl Peers {
 
     /// Sheds edges if this server has more than its share.
     fn rebalance(&self) {
-        let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let Some(generation) = self.engine.tag() else { return };
+        let now = (self.clock)().mono;
         let own = self.engine.connected();
         let others = lock(&self.others).shares(generation, now);
         let mut chosen = false;
@@ -310,9 +320,16 @@ impl Peers {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let wall_ms = (self.clock)().wall.0;
         let (_, rows) = self.store.range(keys::SERVERS)?;
-        let read = |(key, row): (String, Row)| Some((key, row.modified, ServerRow::decode(row.value.as_slice()).ok()?));
-        let (own_row, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
-        let own_row = own_row.into_iter().next().map(|(_, written, row)| (written, row));
+        let mut own_row = None;
+        let mut others = Vec::new();
+        for (key, stored) in rows {
+            let Ok(row) = ServerRow::decode(stored.value.as_slice()) else { continue };
+            if key == own {
+                own_row = Some((stored.modified, row));
+            } else {
+                others.push((stored.modified, row));
+            }
+        }
         if lock(&self.duplicate_name).must_exit(start, own_row.as_ref().map(|(written, row)| (*written, row))) {
             *left = true;
             return Ok(own_row.map(|(_, row)| row));
@@ -321,7 +338,6 @@ impl Peers {
         // Write even if the store is nearly full, because unlisted servers are not polled.
         let committed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
         lock(&self.duplicate_name).record_write(committed.revision);
-        let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
         let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
             let key = key(&name);
@@ -447,7 +463,7 @@ impl Peers {
         let response = connected.news(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
-        lock(&self.others).apply_response(name, response, generation, (sent_at, (self.clock)()))
+        lock(&self.others).apply_response(name, response, generation, sent_at, (self.clock)())
     }
 }
 
@@ -463,10 +479,10 @@ impl ServerNews for Peers {
         }
         let mut updates = lock(&self.updates);
         let changes = self.engine.changes();
-        if updates.0 != Some(changes) {
-            updates.1.edges(&self.engine.nodes(), (self.clock)().mono);
-            updates.0 = Some(changes);
+        if updates.refreshed_at != Some(changes) {
+            updates.log.edges(&self.engine.nodes(), (self.clock)().mono);
+            updates.refreshed_at = Some(changes);
         }
-        Ok(Response::new(updates.1.respond(&request, self.engine.tag().unwrap_or(0), (self.clock)())))
+        Ok(Response::new(updates.log.respond(&request, self.engine.tag().unwrap_or(0), (self.clock)())))
     }
 }

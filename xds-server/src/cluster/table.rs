@@ -52,8 +52,15 @@ struct PeerState {
     routes: Vec<PeerRoute>,
     /// When it last served the same generation as this server.
     in_sync_at: Mono,
-    /// Its clock minus this server's, and the margin of error (half the round trip), in milliseconds.
-    ahead: Option<(i64, u64)>,
+    clock_offset: Option<ClockOffset>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ClockOffset {
+    /// The other server's clock minus this server's.
+    ahead_ms: i64,
+    /// The margin of error, which is half the round trip.
+    error_ms: u64,
 }
 
 impl PeerState {
@@ -103,10 +110,11 @@ impl PeerTable {
         for (written, row) in rows {
             let other = self.0.entry(row.name.clone()).or_default();
             other.missed = if other.written == written { other.missed.saturating_add(1) } else { 0 };
-            (other.written, other.row) = (written, row);
+            other.written = written;
+            other.row = row;
         }
-        let long = self.0.iter().filter(|(_, o)| o.missed >= MISSED_POLLS_DELETE && !o.is_reachable(now));
-        long.map(|(name, o)| (name.clone(), o.written)).collect()
+        let long_dead = self.0.iter().filter(|(_, o)| o.missed >= MISSED_POLLS_DELETE && !o.is_reachable(now));
+        long_dead.map(|(name, o)| (name.clone(), o.written)).collect()
     }
 
     /// Names and gRPC addresses of live servers.
@@ -127,7 +135,8 @@ impl PeerTable {
         name: &str,
         mut response: UpdatesReply,
         generation: u64,
-        (sent_at, now): (Now, Now),
+        sent_at: Now,
+        now: Now,
     ) -> anyhow::Result<PeerUpdate> {
         let Some(other) = self.0.get_mut(name) else { return Ok(PeerUpdate::default()) };
         if response.name != name {
@@ -146,10 +155,12 @@ impl PeerTable {
             let at = Mono(answered.0.saturating_sub(age.0.saturating_mul(1_000_000)));
             Input::RemoteLoad { server: Arc::clone(&other.process_id), at, load }
         }));
-        let then = sent_at.wall + Millis(round_trip / 2);
-        let half = round_trip / 2 + 1;
-        other.ahead = Some((response.wall_ms.saturating_sub(then.0), half));
-        (other.process, other.last, other.generation) = (response.process, response.last, response.generation);
+        let answered_wall = sent_at.wall + Millis(round_trip / 2);
+        let ahead_ms = response.wall_ms.saturating_sub(answered_wall.0);
+        other.clock_offset = Some(ClockOffset { ahead_ms, error_ms: round_trip / 2 + 1 });
+        other.process = response.process;
+        other.last = response.last;
+        other.generation = response.generation;
         if response.generation == generation || other.last_seen.is_none() {
             other.in_sync_at = now.mono;
         }
@@ -203,17 +214,23 @@ impl PeerTable {
 
     /// Adds other servers' edges to this server's acknowledgement progress.
     pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
-        let edges = self.reachable(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
-        let holds = |edge: &&PeerEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
-        let (holding, behind): (Vec<&PeerEdge>, Vec<&PeerEdge>) =
-            edges.filter(|edge| !edge.types.is_empty()).partition(holds);
+        let mut acked = BTreeSet::new();
+        for (_, edge) in self.reachable(now).flat_map(|(_, o)| o.edges.values()) {
+            if edge.types.is_empty() {
+                continue;
+            }
+            if edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation)) {
+                acked.insert(edge.node.as_str());
+                own.acked += 1;
+            } else {
+                own.outstanding.push(edge.node.clone());
+            }
+        }
         // An edge that is moving has streams at two servers, and an acknowledgement at either counts.
-        let names: BTreeSet<&str> = holding.iter().map(|edge| edge.node.as_str()).collect();
-        own.outstanding.extend(behind.into_iter().map(|edge| edge.node.clone()));
-        own.outstanding.retain(|node| !names.contains(node.as_str()));
+        own.outstanding.retain(|node| !acked.contains(node.as_str()));
         own.outstanding.sort();
         own.outstanding.dedup();
-        own.acked += holding.len();
+
         own
     }
 
@@ -237,8 +254,8 @@ impl PeerTable {
                 edges: if reachable { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
                 generation: o.generation,
                 diverged_ms: if reachable { now.since(o.in_sync_at).0 } else { 0 },
-                ahead_ms: o.ahead.filter(|_| reachable).map(|(ahead, _)| ahead),
-                ahead_error_ms: o.ahead.map_or(0, |(_, error)| error),
+                ahead_ms: if reachable { o.clock_offset.map(|offset| offset.ahead_ms) } else { None },
+                ahead_error_ms: o.clock_offset.map_or(0, |offset| offset.error_ms),
             }
         };
         self.0.iter().map(line).collect()

@@ -105,7 +105,7 @@ fn peer_table() -> PeerTable {
 /// Polls once at `ms`.
 fn poll(others: &mut PeerTable, updates: &mut UpdateLog, ms: u64) -> Vec<Input> {
     let response = updates.respond(&others.next_request("server-2"), 7, at(ms));
-    others.apply_response("server-2", response, 7, (at(ms), at(ms))).unwrap().inputs
+    others.apply_response("server-2", response, 7, at(ms), at(ms)).unwrap().inputs
 }
 
 /// The load events among `inputs`, each with its age at `ms`.
@@ -178,7 +178,7 @@ fn large_response_is_split_without_duplicates() {
     while more {
         let response = updates.respond(&others.next_request("server-2"), 7, at(10));
         assert!(response.encoded_len() < 2 << 20, "{}", response.encoded_len());
-        let update = others.apply_response("server-2", response, 7, (at(10), at(10))).unwrap();
+        let update = others.apply_response("server-2", response, 7, at(10), at(10)).unwrap();
         (seen, parts, more) = (seen + update.inputs.len(), parts + 1, update.more);
     }
     assert!(seen == 9_000 && parts > 1, "{seen} in {parts}");
@@ -208,13 +208,13 @@ fn clocks_are_compared_by_half_the_round_trip() {
     updates.load(opened("edge-1", 1), at(0).mono);
     let ahead = Now { wall: at(100).wall + Millis(750), ..at(100) };
     let response = updates.respond(&others.next_request("server-2"), 6, ahead);
-    let update = others.apply_response("server-2", response, 7, (at(80), at(120))).unwrap();
+    let update = others.apply_response("server-2", response, 7, at(80), at(120)).unwrap();
     assert_eq!(loads(&update.inputs, 120), [(120, opened("edge-1", 1))], "100 ms there, 20 ms on the way");
     let line = &others.lines(at(120).mono)[0];
     assert_eq!((line.ahead_ms, line.ahead_error_ms, line.state.as_str()), (Some(750), 21, "alive"));
     // It keeps serving a different generation from this server.
     let response = updates.respond(&others.next_request("server-2"), 6, at(4_000));
-    others.apply_response("server-2", response, 7, (at(4_000), at(4_000))).unwrap();
+    others.apply_response("server-2", response, 7, at(4_000), at(4_000)).unwrap();
     assert_eq!(others.lines(at(4_000).mono)[0].diverged_ms, 3_880);
 }
 
@@ -226,7 +226,7 @@ fn successful_requests_reach_the_other_server() {
     let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.load(sent.clone(), at(0).mono);
     let response = updates.respond(&others.next_request("server-2"), 6, at(0));
-    let update = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap();
+    let update = others.apply_response("server-2", response, 7, at(0), at(0)).unwrap();
     let (LoadEvent::Reported { classes: sent, .. }, Some((_, LoadEvent::Reported { classes, .. }))) =
         (sent, loads(&update.inputs, 0).pop())
     else {
@@ -240,7 +240,7 @@ fn response_from_wrong_server_is_rejected() {
     let (mut updates, mut others) = (UpdateLog::new("server-1".to_owned(), 1), peer_table());
     updates.load(opened("edge-1", 1), at(0).mono);
     let response = updates.respond(&others.next_request("server-2"), 7, at(0));
-    let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err().to_string();
+    let why = others.apply_response("server-2", response, 7, at(0), at(0)).unwrap_err().to_string();
     assert!(why.contains("leads to server-1") && why.contains("--xds-url"), "{why}");
     assert!(others.mark_unreachable("server-2", why.clone()));
     assert!(!others.mark_unreachable("server-2", why), "it is reported only once");
@@ -418,7 +418,7 @@ fn peer_traffic_for_thousand_edges_is_bounded() {
         let request = others.next_request("server-2");
         let response = updates.respond(&request, 7, at(ms));
         let bytes = request.encoded_len() + response.encoded_len();
-        others.apply_response("server-2", response, 7, (at(ms), at(ms))).unwrap();
+        others.apply_response("server-2", response, 7, at(ms), at(ms)).unwrap();
         bytes
     };
     exchange(&mut updates, 0);

@@ -24,6 +24,13 @@ enum LogEntry {
     Load(LoadEvent),
 }
 
+#[derive(Debug)]
+struct NumberedEntry {
+    number: u64,
+    at: Mono,
+    entry: LogEntry,
+}
+
 /// The update log of one process.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateLog {
@@ -35,7 +42,7 @@ pub(crate) struct UpdateLog {
     /// The latest change number of each stream.
     numbers: BTreeMap<u64, u64>,
     /// Numbered entries, oldest first.
-    entries: VecDeque<(u64, Mono, LogEntry)>,
+    entries: VecDeque<NumberedEntry>,
     /// The highest number that has been dropped.
     forgotten: u64,
     /// The database routes served here.
@@ -54,14 +61,16 @@ impl UpdateLog {
 
     fn append(&mut self, entry: LogEntry, now: Mono) {
         let number = self.number();
-        self.entries.push_back((number, now, entry));
+        self.entries.push_back(NumberedEntry { number, at: now, entry });
         self.forget(now);
     }
 
     fn forget(&mut self, now: Mono) {
-        let expired = |(_, at, _): &(u64, Mono, LogEntry)| now.since(*at) > RETENTION;
+        let expired = |entry: &NumberedEntry| now.since(entry.at) > RETENTION;
         while self.entries.len() > ENTRIES_MAX || self.entries.front().is_some_and(expired) {
-            self.forgotten = self.entries.pop_front().map_or(self.forgotten, |(number, ..)| number);
+            if let Some(oldest) = self.entries.pop_front() {
+                self.forgotten = oldest.number;
+            }
         }
     }
 
@@ -108,11 +117,11 @@ impl UpdateLog {
             routes: self.routes.clone(),
             ..UpdatesReply::default()
         };
-        let first = self.entries.partition_point(|(number, ..)| *number <= after);
+        let first = self.entries.partition_point(|entry| entry.number <= after);
         let mut names = NameTable::default();
         let mut bytes = 0;
         let revision = self.revision();
-        for (number, at, entry) in self.entries.range(first..) {
+        for NumberedEntry { number, at, entry } in self.entries.range(first..) {
             if bytes >= LOADS_BYTES {
                 response.more = true;
                 break;
@@ -130,13 +139,14 @@ impl UpdateLog {
         if !response.more {
             response.last = self.last;
         }
-        (response.names, response.revision) = (names.all, revision.0.to_vec());
+        response.names = names.all;
+        response.revision = revision.0.to_vec();
         response
     }
 
     /// The fleet revision that the latest report's endpoint indexes refer to.
     fn revision(&self) -> Revision {
-        let newest = self.entries.iter().rev().find_map(|(_, _, entry)| match entry {
+        let newest = self.entries.iter().rev().find_map(|numbered| match &numbered.entry {
             LogEntry::Load(LoadEvent::Reported { endpoints, .. }) => Some(endpoints.revision),
             LogEntry::Load(_) | LogEntry::Gone(_) => None,
         });

@@ -120,9 +120,10 @@ pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revis
             let mut message = bare(LoadEventKind::Reported, names.intern(edge), *stream);
             message.group = names.intern(group);
             message.classes = classes.iter().map(|c| class(names, c)).collect();
-            for row in endpoints.rows.iter().filter(|_| endpoints.revision == revision) {
-                let EndpointLoad { endpoint, issued, errors, timed, took } = *row;
-                message.endpoints.extend([u64::from(endpoint.0), issued, errors, timed, took.0]);
+            if endpoints.revision == revision {
+                for &EndpointLoad { endpoint, issued, errors, timed, took } in &endpoints.rows {
+                    message.endpoints.extend([u64::from(endpoint.0), issued, errors, timed, took.0]);
+                }
             }
             message
         }

@@ -1,7 +1,7 @@
 //! The cost state file `books`: a SHA-256 followed by the record. It is replaced atomically, so a crash leaves either
 //! the old or the new version.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
@@ -24,20 +24,31 @@ pub(crate) fn write(dir: &Path, saved: &SavedCostState) -> Result<()> {
     replace().with_context(|| format!("cannot write the cost state in {}", dir.display()))
 }
 
-/// Reads the saved cost state. A damaged file never blocks startup: losing it only delays cost moves.
+/// Reads the saved cost state. Without it, cost moves are only delayed, whereas a server that refused to start could
+/// not fail over. So a damaged file is logged and renamed, and counts as missing.
 pub(crate) fn read(dir: &Path) -> Option<SavedCostState> {
-    let path = Some(dir.join(FILE)).filter(|path| path.exists())?;
-    let checked = || {
-        let bytes = fs::read(&path)?;
-        let whole = bytes.split_first_chunk::<32>().filter(|(sum, record)| **sum == sha256(record));
-        anyhow::Ok(decode_cost_state(whole.context("its checksum is wrong")?.1)?)
-    };
-    let set_aside = |why: anyhow::Error| {
-        let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");
-        let path = path.display();
-        tracing::error!("{path} is ignored{aside}: {why}; regret and this month's spending restart at zero");
-    };
-    checked().map_err(set_aside).ok()
+    let path = dir.join(FILE);
+    if !path.exists() {
+        return None;
+    }
+    match read_checked(&path) {
+        Ok(saved) => Some(saved),
+        Err(why) => {
+            let is_kept = fs::rename(&path, dir.join("books.damaged")).is_ok();
+            let aside = if is_kept { ", and kept as books.damaged" } else { "" };
+            let path = path.display();
+            tracing::error!("{path} is ignored{aside}: {why}; regret and this month's spending restart at zero");
+            None
+        }
+    }
+}
+
+fn read_checked(path: &Path) -> Result<SavedCostState> {
+    let bytes = fs::read(path)?;
+    match bytes.split_first_chunk::<32>() {
+        Some((sum, record)) if *sum == sha256(record) => Ok(decode_cost_state(record)?),
+        _ => bail!("its checksum is wrong"),
+    }
 }
 
 #[cfg(test)]

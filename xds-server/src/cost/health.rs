@@ -65,30 +65,23 @@ impl Market {
         let over_budget =
             month(model).into_iter().filter(|s| s.over_budget).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
-        let all: [(&str, Vec<String>, String, &str); 6] = [
-            ("the feeds answer", failing.chain(warned).collect(), counted(feeds.len(), "feed"), "feeds"),
-            ("every price is fresh", stale.collect(), counted(pools.len(), "pool"), "feeds"),
-            ("readings are believed", suspect, format!("{accepted} accepted since startup"), "unbelieved"),
-            ("books and history are kept", persistence_errors, "no write errors".to_owned(), "books"),
-            ("budgets hold", over_budget.collect(), "none exceeded".to_owned(), "budget"),
-            ("no machine is being evicted", evicted.collect(), "no notices".to_owned(), "eviction"),
-        ];
-        let lines = all.map(|(name, wrong, ok_message, runbook)| {
-            let hint = format!("see docs/runbooks/{runbook}.md");
-            let (grade, found, hint) = match &wrong[..] {
-                [] => ("ok", ok_message, String::new()),
-                [one] => ("warning", one.clone(), hint),
-                [first, rest @ ..] => ("warning", format!("{first} (and {} more)", rest.len()), hint),
-            };
-            CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, hint }
-        });
-        lines.into()
+        vec![
+            check("the feeds answer", failing.chain(warned), counted(feeds.len(), "feed"), "feeds"),
+            check("every price is fresh", stale, counted(pools.len(), "pool"), "feeds"),
+            check("readings are believed", suspect, format!("{accepted} accepted since startup"), "unbelieved"),
+            check("books and history are kept", persistence_errors, "no write errors".to_owned(), "books"),
+            check("budgets hold", over_budget, "none exceeded".to_owned(), "budget"),
+            check("no machine is being evicted", evicted, "no notices".to_owned(), "eviction"),
+        ]
     }
 
     /// The cost line of `tidegate status`; `None` if [`Self::checks`] is empty.
     #[must_use]
     pub(crate) fn status(&self, model: &Model) -> Option<String> {
-        let checks = Some(self.checks(model)).filter(|checks| !checks.is_empty())?;
+        let checks = self.checks(model);
+        if checks.is_empty() {
+            return None;
+        }
         let mut parts: Vec<String> = checks.into_iter().filter(|c| c.grade != "ok").map(|c| c.found).collect();
         if parts.is_empty() {
             parts.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
@@ -99,6 +92,20 @@ impl Market {
         parts.push(format!("{} evaluated: {moving} moving, {refused} blocked", counted(decisions.len(), "split")));
         Some(parts.join(" · "))
     }
+}
+
+/// A check that passes with `ok_message` if there are no `problems`, and otherwise warns of the first.
+fn check(name: &str, problems: impl IntoIterator<Item = String>, ok_message: String, runbook: &str) -> CheckLine {
+    let name = name.to_owned();
+    let mut problems = problems.into_iter();
+    let Some(first) = problems.next() else {
+        return CheckLine { name, grade: "ok".to_owned(), found: ok_message, hint: String::new() };
+    };
+    let found = match problems.count() {
+        0 => first,
+        more => format!("{first} (and {more} more)"),
+    };
+    CheckLine { name, grade: "warning".to_owned(), found, hint: format!("see docs/runbooks/{runbook}.md") }
 }
 
 fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
@@ -121,7 +128,8 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
     economics.pools.iter().map(line).collect()
 }
 
-/// Explains why a reading was rejected by validating it again, because the controller only counts rejections.
+/// Explains why a reading was rejected, or returns `None` if it was not. The controller only counts its rejections,
+/// which would not tell an operator which figure is wrong, so the reading is validated again here.
 fn rejection_reason(fleet: &Fleet, reading: &FeedReading) -> Option<String> {
     let FeedFact::Region(_, signal) = reading.fact else { return None };
     let why = accept_reading(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;

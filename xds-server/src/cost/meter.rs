@@ -8,31 +8,50 @@ use tidegate_domain::{
 use tidegate_feeds::CostRecord;
 use tidegate_store::record::SavedCostState;
 
-/// Keyed by names rather than indexes, because the configuration can change within an hour.
+/// The costs of the current hour. An index is valid for only one revision, and the configuration can change within an
+/// hour, so everything here is keyed by name.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     evaluations: u64,
     start: Option<Wall>,
-    /// By service, class, region and term.
-    sums: BTreeMap<(Name, Name, RegionName, CostTerm), PicoDollars>,
-    accounts: BTreeMap<(String, Option<Name>), AccountSnapshot>,
+    /// The costs since `start`.
+    sums: BTreeMap<SumKey, PicoDollars>,
+    accounts: BTreeMap<AccountKey, AccountSnapshot>,
+}
+
+/// The subject of one hourly record. Records are sorted in the order of these fields.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SumKey {
+    service: Name,
+    class: Name,
+    region: RegionName,
+    term: CostTerm,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AccountKey {
+    class: String,
+    group: Option<Name>,
 }
 
 /// An account's state at the previous tick.
 #[derive(Debug, Default)]
 struct AccountSnapshot {
+    /// The total cost of its moves.
     moving: PicoDollars,
     shares: BTreeMap<RegionName, Bps>,
-    /// The region that gained most in the last share change. A move is recorded one tick after it starts.
+    /// The region that gained most in the last share change, which is charged for moves. A move's cost appears one tick
+    /// after the shares change, when no region is gaining any more, so the region is remembered.
     receiver: Option<RegionName>,
 }
 
-fn account(fleet: &Fleet, class: ClassIx, group: Option<GroupIx>) -> (String, Option<Name>) {
-    (fleet.class_name(class), group.map(|group| fleet.groups[group.at()].name.clone()))
+fn account(fleet: &Fleet, class: ClassIx, group: Option<GroupIx>) -> AccountKey {
+    AccountKey { class: fleet.class_name(class), group: group.map(|group| fleet.groups[group.at()].name.clone()) }
 }
 
 impl Meter {
-    /// Creates a meter that treats the moves in the saved cost state as already metered.
+    /// Creates a meter for a server that restarts. The cost of moves is metered as the growth of each account's total,
+    /// so the meter starts from the saved totals; from zero, it would record all earlier moves again.
     pub(crate) fn after(saved: &SavedCostState) -> Self {
         let snapshot = |moving| AccountSnapshot { moving, ..AccountSnapshot::default() };
         let accounts = saved.cost_state.accounts.iter();
@@ -64,12 +83,14 @@ impl Meter {
         ended
     }
 
+    /// Adds the cost of running one account for `span`, and of its moves since the last call.
     fn add(&mut self, fleet: &Fleet, breakdown: &CostBreakdown, span: Millis) {
         let class = &fleet.classes[breakdown.class.at()];
         let mut add = |region: &RegionName, term, cost| {
             if cost > PicoDollars::ZERO {
                 let service = fleet.services[class.service.at()].name.clone();
-                *self.sums.entry((service, class.name.clone(), region.clone(), term)).or_default() += cost;
+                let key = SumKey { service, class: class.name.clone(), region: region.clone(), term };
+                *self.sums.entry(key).or_default() += cost;
             }
         };
         let name = |line: &CostLine| &fleet.regions[line.region.at()].name;
@@ -95,7 +116,7 @@ impl Meter {
     /// Returns the records of the current partial hour, up to `end`.
     pub(crate) fn partial_hour(&self, end: Wall) -> Vec<CostRecord> {
         let start = self.start.unwrap_or(end).min(end);
-        let records = self.sums.iter().map(|((service, class, region, term), cost)| {
+        let records = self.sums.iter().map(|(SumKey { service, class, region, term }, cost)| {
             let service = service.to_string();
             let class = class.to_string();
             CostRecord { start, end, service, class, region: region.clone(), term: *term, cost: *cost }
@@ -106,7 +127,8 @@ impl Meter {
     /// Like [`Self::partial_hour`], but also resets the hour.
     pub(crate) fn end(&mut self, end: Wall) -> Vec<CostRecord> {
         let records = self.partial_hour(end);
-        (self.start, self.sums) = Default::default();
+        self.start = None;
+        self.sums.clear();
         records
     }
 }

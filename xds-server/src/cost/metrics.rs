@@ -86,7 +86,8 @@ fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
     Ok(())
 }
 
-/// These are gauges because removing a class removes its totals.
+/// Exports the sums over all classes. They fall when a class is removed, which Prometheus would take for the reset of
+/// a counter, so they are gauges.
 fn totals(page: &Page, model: &Model) -> Result<()> {
     let help = "Cost totals of all classes since cost tracking began, in US dollars.";
     let sums = page.gauges("booked_dollars", help, &["sum"])?;

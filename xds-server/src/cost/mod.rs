@@ -1,7 +1,8 @@
 //! The server's cost and carbon I/O. Passes feed readings and eviction notices to the controller, persists cost state
 //! and history, and renders the cost API (`docs/how-to/cost.md`).
 //!
-//! Every server runs its own, leader or not. The main loop never waits for a provider or a disk.
+//! Every server polls its own feeds and saves its own cost state, whether or not it leads. All of this runs outside the
+//! main loop, so that a slow provider or disk cannot delay a failover.
 
 mod cost_state;
 mod export;
@@ -32,7 +33,8 @@ use tidegate_store::record::SavedCostState;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
 
-/// Interval between polls of the controller's snapshot. No tick is shorter.
+/// Interval between polls of the controller's snapshot. No configured tick of cost evaluation is shorter, so the
+/// meter sees nearly every evaluation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between attempts to end a notice that a feed has withdrawn.
 const WITHDRAWAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,21 +98,18 @@ impl Market {
     /// `inputs` is the controller's input queue.
     #[must_use]
     pub(crate) fn new(inputs: InputSender, now: fn() -> Now) -> Self {
-        let (opened, history, newest, meter, write_error, watchers, notice_history) = Default::default();
-        let computing = Arc::new(Semaphore::new(1));
-        let exporting = Semaphore::new(1);
         Self {
             inputs,
             now,
-            opened,
-            history,
-            newest,
-            meter,
-            write_error,
-            watchers,
-            notice_history,
-            computing,
-            exporting,
+            opened: OnceLock::new(),
+            history: OnceLock::new(),
+            newest: Mutex::default(),
+            meter: Mutex::default(),
+            write_error: Mutex::default(),
+            watchers: Mutex::default(),
+            notice_history: Mutex::default(),
+            computing: Arc::new(Semaphore::new(1)),
+            exporting: Semaphore::new(1),
         }
     }
 
@@ -121,7 +120,8 @@ impl Market {
     ) -> Result<T, JoinError> {
         let permit = Arc::clone(&self.computing).acquire_owned().await;
         tokio::task::spawn_blocking(move || {
-            // The work holds the permit, because it continues after the client disconnects.
+            // When a client disconnects, its request is dropped but this thread runs on. If the request held the
+            // permit, the next query would start beside it, so the thread holds it.
             let _permit = permit;
             work()
         })
@@ -149,7 +149,8 @@ impl Market {
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
         if flags.signals.is_some() {
-            // Record from the first reading on. This does no I/O, so an unusable store cannot delay the start.
+            // Readings are recorded only once the history is open, which would otherwise wait for the first evaluation.
+            // Opening it does no I/O, so an unusable history store cannot delay the start.
             self.history()?;
         }
         Ok((saved.map(Input::CostState), batches))
@@ -239,10 +240,11 @@ impl Market {
     }
 
     async fn forward(&self, readings: Vec<FeedReading>) {
-        // Clamp the arrival time in case the clock moved backwards since they arrived.
+        // A reading that is available only in the future is refused. If the clock has been set back since a reading
+        // arrived, it would look like one, so its arrival time is lowered to now.
         let now = (self.now)().wall;
-        let here = |r: FeedReading| FeedReading { available_at: r.available_at.min(now), ..r }.arrive(now).ok();
-        let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(here).collect())).await;
+        let arrived = |r: FeedReading| FeedReading { available_at: r.available_at.min(now), ..r }.arrive(now).ok();
+        let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(arrived).collect())).await;
     }
 
     async fn persist(self: &Arc<Self>, model: Arc<Model>, what: Persist) {

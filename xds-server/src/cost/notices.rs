@@ -8,11 +8,12 @@ use tidegate_api::{ApiError, Code, Done, METADATA_NOTICE_REASON, NoticeRequest, 
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{FeedFact, FeedReading, Millis, Mono};
 
-/// Minimum duration of a notice that an instance posts for itself, because each start and end causes a decision and a
-/// journal entry.
+/// Minimum duration of a notice that an instance posts for itself. Each start and end of a notice causes a decision
+/// and a journal entry, so an instance that posted short ones in a loop could flood the journal.
 const SELF_NOTICE_MIN: Millis = Millis(60_000);
 
-/// The role required for this request. An instance may only evict itself, which it could also do by stopping.
+/// The role required for this request. An instance's own token may post a notice for that instance, which gives it no
+/// more power than stopping would. Any other notice, and any withdrawal by hand, needs an operator.
 #[must_use]
 pub(crate) fn role_for(request: &NoticeRequest, subject: &str, has: Role) -> Role {
     if request.for_ms > 0 { instance_role(&request.endpoint, subject, has) } else { Role::Operator }
@@ -27,13 +28,15 @@ pub(crate) fn instance_role(endpoint: &str, subject: &str, has: Role) -> Role {
 /// Determines whether a metadata service may end the notice of one endpoint name or host.
 #[derive(Debug, Default)]
 pub(super) struct NoticeHistory {
-    /// End of a notice that was given by hand. An instance cannot override it.
+    /// End of a notice that was given by hand. The metadata service knows nothing of such a notice, so its report that
+    /// there is none must not end it.
     manual_until: Option<Mono>,
     last_withdrawal: Option<Mono>,
 }
 
 impl NoticeHistory {
-    /// Records a withdrawal if it is allowed. Their rate is limited for the same reason as a notice's duration.
+    /// Records a withdrawal if it is allowed. An instance could get around [`SELF_NOTICE_MIN`] by withdrawing each
+    /// notice at once, so it gets one withdrawal in that time.
     fn try_withdraw(&mut self, now: Mono) -> bool {
         let allowed = self.manual_until.is_none_or(|until| until <= now)
             && self.last_withdrawal.is_none_or(|last| now.since(last) >= SELF_NOTICE_MIN);
@@ -44,7 +47,7 @@ impl NoticeHistory {
     }
 }
 
-/// The endpoint whose notice a feed's poll has withdrawn.
+/// The endpoint whose notice a feed's poll has withdrawn. A feed reports that as a lone notice of no duration.
 pub(super) fn withdrawn_endpoint(readings: &[FeedReading]) -> Option<&str> {
     match readings {
         [FeedReading { fact: FeedFact::Eviction { endpoint }, at, fresh_until, .. }] if at == fresh_until => {
@@ -85,32 +88,37 @@ impl Market {
             return Err(ApiError::new(Code::BadRequest, "a notice can last at most one hour", remedy).into());
         }
         let was_active = model.economy.notices.contains_key(&endpoint);
-        let active = duration.0 > 0;
-        let duration = if active && !was_active && by == endpoint { duration.max(SELF_NOTICE_MIN) } else { duration };
-        let changed = was_active != active && !request.dry_run;
-        let message = match (request.dry_run, active) {
-            (true, _) => format!("a notice for {names} would be accepted"),
-            (false, true) => format!("no traffic goes to {names} for at least {duration}"),
-            (false, false) => match overlapping_notice(model, &endpoint) {
-                Some(other) => format!("a notice for {other} is still active: withdraw it by that name"),
-                None => format!("no active notice for {endpoint}"),
-            },
+        let is_active = duration.0 > 0;
+        let is_new_self_notice = is_active && !was_active && by == endpoint;
+        let duration = if is_new_self_notice { duration.max(SELF_NOTICE_MIN) } else { duration };
+        if request.dry_run {
+            let messages = vec![format!("a notice for {names} would be accepted")];
+            return Ok(Done { api_version: VERSION.to_owned(), changed: false, messages });
+        }
+        let message = if is_active {
+            format!("no traffic goes to {names} for at least {duration}")
+        } else if let Some(other) = overlapping_notice(model, &endpoint) {
+            format!("a notice for {other} is still active: withdraw it by that name")
+        } else {
+            format!("no active notice for {endpoint}")
         };
-        if !request.dry_run && !active {
+        if !is_active {
             lock(&self.notice_history).remove(&endpoint);
-            // This is also how an operator retires a watcher.
+            // Withdrawing a notice is also how an operator clears the warning about a watcher that was removed.
             lock(&self.watchers).remove(&endpoint);
-        } else if !request.dry_run && request.reason != METADATA_NOTICE_REASON {
+        } else if request.reason != METADATA_NOTICE_REASON {
             let mut all = lock(&self.notice_history);
             let history = all.entry(endpoint.clone()).or_default();
             history.manual_until = history.manual_until.max(Some((self.now)().mono + duration));
         }
+        // A watcher repeats its notice for as long as it lasts, so only a start or an end is journaled.
+        let changed = was_active != is_active;
         if changed {
             let by = by.to_owned();
             let reason = request.reason.clone();
             let _ = self.inputs.send(Input::EvictionNotice { by, reason, endpoint: endpoint.clone(), duration }).await;
         }
-        if (was_active || active) && !request.dry_run {
+        if was_active || is_active {
             let fact = FeedFact::Eviction { endpoint };
             let at = (self.now)().wall;
             self.ingest(vec![FeedReading { fact, at, available_at: at, fresh_until: at + duration }]).await;

@@ -130,15 +130,17 @@ pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
     let evaluated = all.filter(|(_, (service, _))| service.classes.iter().any(|class| fleet.is_cost_managed(*class)));
     let lines = evaluated.map(|(at, (service, spent))| {
         let budget = fleet.economics.as_ref().and_then(|economics| economics.budget(at.into()));
-        let (moves, total) = budget.map_or((None, None), |b| (b.moves, b.total));
+        let moves_budget = budget.and_then(|budget| budget.moves);
+        let total_budget = budget.and_then(|budget| budget.total);
         let sum = spent.running + spent.moves;
         api::SpentLine {
             service: service.name.to_string(),
             total_micros: micros(sum),
-            total_budget_micros: total.map(micros),
+            total_budget_micros: total_budget.map(micros),
             moves_micros: micros(spent.moves),
-            moves_budget_micros: moves.map(micros),
-            over_budget: total.is_some_and(|most| sum > most) || moves.is_some_and(|most| spent.moves > most),
+            moves_budget_micros: moves_budget.map(micros),
+            over_budget: total_budget.is_some_and(|most| sum > most)
+                || moves_budget.is_some_and(|most| spent.moves > most),
         }
     });
     lines.collect()

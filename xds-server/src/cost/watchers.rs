@@ -13,7 +13,7 @@ use tidegate_process::terminal::escape;
 /// A watcher reports every 10 s, so this allows three lost reports.
 const SILENCE_MAX: Millis = Millis(45_000);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Watcher {
     kind: String,
     reported_at: Mono,
@@ -24,7 +24,8 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// The reason why the next notice may be missed. Silence is normal for an instance that no longer serves.
+    /// The reason why the next notice may be missed. A watcher falls silent whenever its instance is stopped or
+    /// evicted, so silence counts only while that instance still serves.
     fn problem(&self, now: Mono, is_serving: impl FnOnce() -> bool) -> Option<String> {
         let silence = now.since(self.reported_at);
         if silence <= SILENCE_MAX {
@@ -63,29 +64,29 @@ impl Market {
             return Err(unknown_endpoint(endpoint));
         }
         let error = report.error.as_ref().map(|error| escape(&format!("{error:.400}")));
-        {
-            let mut watchers = lock(&self.watchers);
-            let before = watchers.remove(endpoint);
-            if let Some(error) = &error
-                && before.as_ref().is_none_or(|before| before.error.is_none())
-            {
-                tracing::warn!(endpoint, error, "a notice watcher cannot read its metadata service");
-            }
-            let (last_success, reports, failures) =
-                before.map_or((None, 0, 0), |w| (w.last_success, w.reports, w.failures));
-            let watcher = Watcher {
-                kind: escape(&format!("{:.32}", report.kind)),
-                reported_at: now,
-                last_success: if error.is_none() { Some(now) } else { last_success },
-                reports: reports + 1,
-                failures: failures + u64::from(error.is_some()),
-                error,
-            };
-            watchers.insert(endpoint.clone(), watcher);
-        }
+        self.record_report(endpoint, escape(&format!("{:.32}", report.kind)), error, now);
         let changed = report.clear && self.end_withdrawn_notice(model, by, endpoint).await;
         let messages = changed.then(|| format!("the notice for {endpoint} has ended")).into_iter().collect();
         Ok(Done { api_version: VERSION.to_owned(), changed, messages })
+    }
+
+    /// Updates the watcher of `endpoint`. Only the first error of a series is logged, because reports repeat.
+    fn record_report(&self, endpoint: &str, kind: String, error: Option<String>, now: Mono) {
+        let mut watchers = lock(&self.watchers);
+        let watcher = watchers.entry(endpoint.to_owned()).or_default();
+        match &error {
+            None => watcher.last_success = Some(now),
+            Some(error) => {
+                if watcher.error.is_none() {
+                    tracing::warn!(endpoint, error, "a notice watcher cannot read its metadata service");
+                }
+                watcher.failures += 1;
+            }
+        }
+        watcher.kind = kind;
+        watcher.reported_at = now;
+        watcher.reports += 1;
+        watcher.error = error;
     }
 
     /// A failing feed for each watcher that is silent or cannot read its metadata service.
@@ -121,7 +122,8 @@ mod tests {
             reports: 1,
             failures: 0,
         };
-        let (soon, late) = (Mono(0) + SILENCE_MAX, Mono(0) + Millis(60_000));
+        let soon = Mono(0) + SILENCE_MAX;
+        let late = Mono(0) + Millis(60_000);
         assert_eq!((watcher.problem(soon, || true), watcher.problem(late, || false)), (None, None));
         assert!(watcher.problem(late, || true).unwrap().contains("silent for 60 s"));
         let failing = Watcher { error: Some("403".to_owned()), ..watcher };

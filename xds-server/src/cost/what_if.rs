@@ -57,8 +57,14 @@ fn outlook(fleet: &Fleet, prices: Vec<String>, forecast: &WhatIfForecast) -> Cos
     let refused =
         refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), decision_line(fleet, r).message));
     let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = forecast.hourly.map(micros);
-    let moves = moves.collect();
-    let refused = refused.collect();
-    let end = render::splits(fleet, &forecast.end);
-    CostOutlook { prices, hourly_now_micros, hourly_at_once_micros, hourly_end_micros, moves, refused, end }
+
+    CostOutlook {
+        prices,
+        hourly_now_micros,
+        hourly_at_once_micros,
+        hourly_end_micros,
+        moves: moves.collect(),
+        refused: refused.collect(),
+        end: render::splits(fleet, &forecast.end),
+    }
 }

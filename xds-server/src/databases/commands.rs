@@ -47,7 +47,9 @@ impl DatabaseHandle {
         if let (OperatorRequest::Switchover(_), Some(why)) = (intent, lost_slots) {
             return Err(Box::new(ApiError::new(Code::PromotionRefused, why, SLOTS_REMEDY).retryable()));
         }
-        if let Some(preview) = record.as_ref().filter(|_| !request.dry_run) {
+        if !request.dry_run
+            && let Some(preview) = &record
+        {
             if let (OperatorRequest::Switchover(_), Some(primary), DatabaseEngine::Postgresql) =
                 (intent, preview.primary, self.database.engine)
             {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};
 use tidegate_config::Database;
 use tidegate_controller::Model;
-use tidegate_domain::{ClassIx, Millis, Mono, RegionName};
+use tidegate_domain::{ClassIx, EpochStamp, Millis, Mono, RegionName};
 use tidegate_failover::DatabaseSnapshot;
 
 /// Interval between checks, and therefore between attempts.
@@ -19,22 +19,33 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the move a switchover is attempted. A later one would be unexpected, so it is left to an operator.
 const SWITCHOVER_WINDOW: Millis = Millis(60_000);
 
-/// For a single-site class, returns the region that serves all of it and the time a cost move put it there.
-fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Option<Mono>)> {
+/// The region that serves all of a single-site class.
+struct Site<'a> {
+    region: &'a RegionName,
+    /// When a cost move put the class there. `None` if its last move had another cause.
+    cost_move_at: Option<Mono>,
+}
+
+/// The site of the database's class, if it is a single-site class and is not between two regions.
+fn site<'a>(database: &Database, model: &'a Model) -> Option<Site<'a>> {
     let fleet = &model.fleet;
     let mut single_site = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.single_site).map(|w| w.class);
     let class: ClassIx = single_site.find(|class| Some(fleet.class_name(*class)) == database.class)?;
     let plan = model.plan.as_ref()?;
     let mut weights = (0..fleet.groups.len()).filter_map(|g| plan.split(class, g.into())).flat_map(|s| &s.weights);
     let region = weights.next()?.region;
-    let last = |times: &[Option<Mono>]| times.get(class.at()).copied().flatten();
-    let cost_move_at = last(&model.state.moved).filter(|at| Some(*at) > last(&model.state.forced));
-    weights.all(|w| w.region == region).then(|| (&fleet.regions[region.at()].name, cost_move_at))
+    if weights.any(|weight| weight.region != region) {
+        return None;
+    }
+    let moved_at = model.state.moved.get(class.at()).copied().flatten();
+    let forced_at = model.state.forced.get(class.at()).copied().flatten();
+    let cost_move_at = if moved_at > forced_at { moved_at } else { None };
+    Some(Site { region: &fleet.regions[region.at()].name, cost_move_at })
 }
 
 /// Returns an alarm if the primary and its class are in different regions.
 pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot, model: &Model) -> Option<String> {
-    let (site, _) = site(database, model)?;
+    let site = site(database, model)?.region;
     let name = &database.name;
     let primary = database.member(snapshot.record.as_ref()?.primary?)?.region.as_ref()?;
     let remedy = "run `tidegate switchover DB --to LOCATION --reason WHY` to colocate them";
@@ -42,40 +53,79 @@ pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot,
         .then(|| format!("database {name}: its primary is in {primary}, and its class in {site}; {remedy}"))
 }
 
+/// A cost move that the primary should follow.
+#[derive(Debug, Clone, Copy)]
+struct CostMove {
+    at: Mono,
+    /// The database's epoch when the move was first seen.
+    stamp: Option<EpochStamp>,
+}
+
+struct Follower {
+    handle: DatabaseHandle,
+    inputs: InputSender,
+    models: ModelWatch,
+}
+
 /// Runs while this server is the leader.
 pub(crate) async fn follow(handle: DatabaseHandle, inputs: InputSender, models: ModelWatch) {
-    let mut seen = None;
-    let mut refusal = String::new();
-    let journal = |finding: &str, evidence: String| inputs.send(finding_input(&handle.database, finding, evidence));
-    let stamp = || handle.snapshot.borrow().record.as_ref().map(|record| record.stamp);
+    let follower = Follower { handle, inputs, models };
+    let mut last_move: Option<CostMove> = None;
+    // The code of the last refusal that was journaled for that move.
+    let mut refusal = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(model) = models.latest() else { continue };
-        let Some((site, Some(moved))) = site(&handle.database, &model) else { continue };
-        if seen.is_none_or(|(at, _)| at != moved) {
-            (seen, refusal) = (Some((moved, stamp())), String::new());
-        }
-        // A new epoch since the move means that this switchover, or another change of primary, has already happened.
-        let due = || seen == Some((moved, stamp())) && models.latest().is_some_and(|now| now.economic_moves_allowed());
-        if !due() || model.cycled.since(moved) > SWITCHOVER_WINDOW {
+        let Some(model) = follower.models.latest() else { continue };
+        let Some(Site { region, cost_move_at: Some(at) }) = site(&follower.handle.database, &model) else { continue };
+        let cost_move = match last_move {
+            Some(known) if known.at == at => known,
+            _ => {
+                refusal = None;
+                *last_move.insert(CostMove { at, stamp: follower.stamp() })
+            }
+        };
+        if !follower.is_due(cost_move) || model.cycled.since(at) > SWITCHOVER_WINDOW {
             continue;
         }
-        let reason = format!("an economic move took its class to {site}");
-        let command = DatabaseOrder::Switchover { to: site.to_string() };
-        let request = DatabaseRequest { command, reason: reason.clone(), dry_run: false };
+        let reason = format!("an economic move took its class to {region}");
+        let Err(why) = follower.switch_over(region, cost_move, &reason).await else { continue };
+        if refusal.as_ref() == Some(&why.code) {
+            continue;
+        }
+        refusal = Some(why.code.clone());
+        if !follower.journal("staying", format!("{reason}, but {}; {}", why.message, why.remedy)).await {
+            return;
+        }
+    }
+}
+
+impl Follower {
+    fn stamp(&self) -> Option<EpochStamp> {
+        self.handle.snapshot.borrow().record.as_ref().map(|record| record.stamp)
+    }
+
+    /// A new epoch since the move means that this switchover, or another change of primary, has already happened.
+    fn is_due(&self, cost_move: CostMove) -> bool {
+        cost_move.stamp == self.stamp() && self.models.latest().is_some_and(|model| model.economic_moves_allowed())
+    }
+
+    async fn switch_over(&self, to: &RegionName, cost_move: CostMove, reason: &str) -> Result<(), Box<ApiError>> {
+        let command = DatabaseOrder::Switchover { to: to.to_string() };
+        let request = DatabaseRequest { command, reason: reason.to_owned(), dry_run: false };
         // Check again at the last moment, because the preceding checkpoint can be slow.
         let recheck = async {
-            if !due() {
+            if !self.is_due(cost_move) {
                 let why = "the primary was moved or automation was paused in the meantime";
                 return Err(ApiError::new(Code::BadRequest, why, "switch over manually if needed").into());
             }
-            Ok(journal("following", reason.clone()).await.is_ok())
+            self.journal("following", reason.to_owned()).await;
+            Ok(())
         };
-        if let Err(why) = handle.execute(&request, recheck).await
-            && std::mem::replace(&mut refusal, why.code.clone()) != why.code
-            && journal("staying", format!("{reason}, but {}; {}", why.message, why.remedy)).await.is_err()
-        {
-            return;
-        }
+        self.handle.execute(&request, recheck).await.map(drop)
+    }
+
+    /// Returns false if the main loop has ended.
+    async fn journal(&self, finding: &str, evidence: String) -> bool {
+        self.inputs.send(finding_input(&self.handle.database, finding, evidence)).await.is_ok()
     }
 }

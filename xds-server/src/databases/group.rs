@@ -28,7 +28,7 @@ pub(super) fn describe(line: ReplicaLine, member: Option<&GroupMember>) -> Repli
         leased: runs == "primary" && status.writable,
         position: (status.state != GroupState::Stopped)
             .then(|| counted(status.transactions.len() as usize, "transaction")),
-        lag_ms: lag.filter(|_| runs != "primary").map(|lag| lag.0),
+        lag_ms: if runs == "primary" { None } else { lag.map(|lag| lag.0) },
         last_seen_ms: Some(boot_time().since(report.sent_at).0),
         ..line
     }
@@ -47,18 +47,20 @@ pub(super) fn is_lag(why: &CandidateRejection) -> bool {
 pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
     let voting = voting(snapshot).len() as usize;
     let size = database.members.len();
-    let is_fragile = database.engine == DatabaseEngine::Mysql && voting <= size / 2 + 1;
-    let fragile = is_fragile.then(|| {
-        format!("only {voting} of {size} members are online with their agents: losing the primary would stop writes")
-    });
-    let undeclared = snapshot.undeclared.iter();
-    let undeclared = undeclared
-        .map(|uuid| format!("server {uuid} is in the group, but is not a declared member: stop or declare it"));
-    let is_alone =
-        snapshot.group.values().any(|m| m.is_current && m.report.status.writable && m.report.status.view.len() == 1);
-    let alone =
-        is_alone.then(|| "only the primary is left in the group, so no other member has its newest writes".to_owned());
-    alone.into_iter().chain(fragile).chain(undeclared).collect()
+    let mut all = Vec::new();
+    let is_alone = |m: &GroupMember| m.is_current && m.report.status.writable && m.report.status.view.len() == 1;
+    if snapshot.group.values().any(is_alone) {
+        all.push("only the primary is left in the group, so no other member has its newest writes".to_owned());
+    }
+    if database.engine == DatabaseEngine::Mysql && voting <= size / 2 + 1 {
+        all.push(format!(
+            "only {voting} of {size} members are online with their agents: losing the primary would stop writes"
+        ));
+    }
+    for uuid in &snapshot.undeclared {
+        all.push(format!("server {uuid} is in the group, but is not a declared member: stop or declare it"));
+    }
+    all
 }
 
 /// One warning for each member that its transactions keep out of the group.

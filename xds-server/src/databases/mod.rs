@@ -185,49 +185,20 @@ impl Databases {
 
     /// The lines of `tidegate check`: one for each finding, or one that there is none.
     pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
-        let line = |grade: &str, found: String, hint: &str| api::CheckLine {
-            name: "databases can fail over".to_owned(),
-            grade: grade.to_owned(),
-            found,
-            hint: hint.to_owned(),
-        };
-        let mut all: Vec<_> = lock(&self.ignored_changes).iter().map(|why| line("warning", why.clone(), "")).collect();
-        if !model.is_leader && self.configured.load(Ordering::Relaxed) {
-            all.push(line(
-                "warning",
-                "only the leader knows the databases".to_owned(),
-                "run this check against the leader",
-            ));
+        let mut all: Vec<_> =
+            lock(&self.ignored_changes).iter().map(|why| check_line("warning", why.clone(), "")).collect();
+        if model.is_leader {
+            let (grade, hint) = match self.lock_error() {
+                Some(_) => ("failed", "run `tidegate explain runbook global-store-unreachable`"),
+                None => ("warning", "run this check against the owner of the lock"),
+            };
+            all.extend(self.elsewhere().into_values().map(|why| check_line(grade, why, hint)));
+        } else if self.configured.load(Ordering::Relaxed) {
+            let found = "only the leader knows the databases".to_owned();
+            all.push(check_line("warning", found, "run this check against the leader"));
         }
-        let elsewhere = self.elsewhere().into_values().filter(|_| model.is_leader);
-        let (grade, hint) = match self.lock_error() {
-            Some(_) => ("failed", "run `tidegate explain runbook global-store-unreachable`"),
-            None => ("warning", "run this check against the owner of the lock"),
-        };
-        all.extend(elsewhere.map(|why| line(grade, why, hint)));
         for (database, snapshot) in self.snapshots() {
-            let status = render::line(&database, &snapshot);
-            let name = &database.name;
-            let before = all.len();
-            let hint = format!("run `tidegate explain database {name}`");
-            let failures = status.risks.iter().map(|risk| format!("database {name}: {risk}")).chain(status.outage);
-            all.extend(failures.map(|found| line("failed", found, &hint)));
-            let misplaced = database.residency_errors(&model.fleet).into_iter();
-            all.extend(misplaced.map(|(what, hint)| line("failed", format!("database {name}: {what}"), hint)));
-            for api::BlockerLine { member, why, remedy, .. } in status.outlook {
-                let member = member.unwrap_or_default();
-                if database.named(&member).is_some_and(|member| member.promote) {
-                    all.push(line(
-                        "warning",
-                        format!("database {name}: {member} {why}"),
-                        &format!("clears when: {remedy}"),
-                    ));
-                }
-            }
-            all.extend(
-                status.warnings.iter().map(|warning| line("warning", format!("database {name}: {warning}"), "")),
-            );
-            all.extend((all.len() == before).then(|| line("ok", format!("database {name}"), "")));
+            all.extend(database_checks(&database, &snapshot, &model.fleet));
         }
         all
     }
@@ -250,6 +221,41 @@ impl Databases {
     fn set(&self, all: Vec<DatabaseHandle>) {
         *lock(&self.handles) = all;
     }
+}
+
+fn check_line(grade: &str, found: String, hint: &str) -> api::CheckLine {
+    api::CheckLine { name: "databases can fail over".to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
+}
+
+/// The lines of `tidegate check` for one database that this server coordinates.
+fn database_checks(database: &Database, snapshot: &DatabaseSnapshot, fleet: &Fleet) -> Vec<api::CheckLine> {
+    let status = render::line(database, snapshot);
+    let name = &database.name;
+    let mut all = Vec::new();
+    let explain = format!("run `tidegate explain database {name}`");
+    for risk in &status.risks {
+        all.push(check_line("failed", format!("database {name}: {risk}"), &explain));
+    }
+    if let Some(outage) = status.outage {
+        all.push(check_line("failed", outage, &explain));
+    }
+    for (what, hint) in database.residency_errors(fleet) {
+        all.push(check_line("failed", format!("database {name}: {what}"), hint));
+    }
+    for api::BlockerLine { member, why, remedy, .. } in status.outlook {
+        let member = member.unwrap_or_default();
+        if database.named(&member).is_some_and(|member| member.promote) {
+            let hint = format!("clears when: {remedy}");
+            all.push(check_line("warning", format!("database {name}: {member} {why}"), &hint));
+        }
+    }
+    for warning in &status.warnings {
+        all.push(check_line("warning", format!("database {name}: {warning}"), ""));
+    }
+    if all.is_empty() {
+        all.push(check_line("ok", format!("database {name}"), ""));
+    }
+    all
 }
 
 /// The server components that managed databases depend on.
@@ -316,8 +322,10 @@ impl ManagedDatabase {
         let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
         let (transitions, transitions_in) = mpsc::channel(STEP_QUEUE);
         let limits = database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag);
-        let store =
-            guard.as_ref().map_or_else(|| Arc::clone(&deps.global), |guard| guard.over(Arc::clone(&deps.global)));
+        let store = match &guard {
+            Some(guard) => guard.over(Arc::clone(&deps.global)),
+            None => Arc::clone(&deps.global),
+        };
         let task = CoordinatorTask {
             records: DatabaseRecordStore::new(store, database.name.as_str()),
             agents: Arc::clone(&agents),
@@ -447,8 +455,8 @@ impl Supervisor {
 }
 
 fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>> {
-    let (all, skipped) =
-        load_databases(dir).map_err(|errors| anyhow::anyhow!("--databases {}: {errors}", dir.display()))?;
+    let unusable = |errors| anyhow::anyhow!("--databases {}: {errors}", dir.display());
+    let (all, skipped) = load_databases(dir).map_err(unusable)?;
     for warning in skipped {
         tracing::warn!("--databases: {warning}");
     }

@@ -31,13 +31,17 @@ pub(super) async fn watch(
         let store = Arc::clone(&store);
         let before = known.clone();
         let Ok(files) = tokio::task::spawn_blocking(move || read(&dir, &store, &before)).await else { return };
-        if previous.replace(files.clone()).as_ref() == Some(&files)
-            && sent.replace(files.clone()).as_ref() != Some(&files)
-        {
-            known = files.clone().unwrap_or(known);
-            if changes.send(files).await.is_err() {
-                return;
-            }
+        let is_stable = previous.as_ref() == Some(&files);
+        previous = Some(files.clone());
+        if !is_stable || sent.as_ref() == Some(&files) {
+            continue;
+        }
+        sent = Some(files.clone());
+        if let Ok(databases) = &files {
+            known.clone_from(databases);
+        }
+        if changes.send(files).await.is_err() {
+            return;
         }
     }
 }

@@ -3,8 +3,8 @@
 use crate::databases::render::{name, with_names};
 use crate::databases::{group, phase};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_config::{Database, DatabaseEngine};
-use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId, MemberSet};
+use tidegate_config::{Database, DatabaseEngine, DatabaseMember};
+use tidegate_domain::{CandidateRejection, DatabaseRecord, FailoverPhase, Health, MemberId, MemberSet};
 use tidegate_failover::DatabaseSnapshot;
 use tidegate_failover::core::{PostgresState, RecordSummary};
 use tidegate_failover::wire::MemberAudit;
@@ -43,9 +43,17 @@ pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
     enough && primary(snapshot).is_some_and(|id| !is_down(snapshot, id))
 }
 
+/// The record, if the database [`serves`] writes.
+pub(crate) fn serving_record(snapshot: &DatabaseSnapshot) -> Option<&DatabaseRecord> {
+    if serves(snapshot) { snapshot.record.as_ref() } else { None }
+}
+
 /// Explains why a database is not accepting writes.
 pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option<String> {
-    let record = snapshot.record.as_ref().filter(|_| !serves(snapshot))?;
+    if serves(snapshot) {
+        return None;
+    }
+    let record = snapshot.record.as_ref()?;
     let name = &database.name;
     let message = match (&record.phase, &snapshot.held, primary(snapshot)) {
         (FailoverPhase::Blocked(why), ..) => format!("database {name} is BLOCKED and not accepting writes: {why}"),
@@ -72,7 +80,7 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
         };
         return vec![format!("its record cannot be read ({why}): no member can be promoted{more}")];
     }
-    let Some(record) = snapshot.record.as_ref().filter(|_| serves(snapshot)) else { return Vec::new() };
+    let Some(record) = serving_record(snapshot) else { return Vec::new() };
     let mut all = Vec::new();
     let applies = |why: &CandidateRejection| database.engine == DatabaseEngine::Postgresql || !group::is_lag(why);
     if record.primary.is_some_and(|id| database.member(id).is_none()) {
@@ -95,11 +103,10 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
         if rejections.contains(&CandidateRejection::NeverPromoted) {
             continue;
         }
+        let is_synchronous = record.sync.quorum > 0 && record.sync.standbys.contains(*id);
         if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
             all.push(format!("{who} is unresponsive but still counted: writes would stop if the store failed"));
-        } else if let Some(why) =
-            rejections.first().filter(|_| record.sync.quorum > 0 && record.sync.standbys.contains(*id))
-        {
+        } else if is_synchronous && let Some(why) = rejections.first() {
             all.push(format!(
                 "{who} may hold the only other copy of acknowledged writes and {why}: a failover may be BLOCKED"
             ));
@@ -121,27 +128,50 @@ pub(crate) fn unready_slots(database: &Database, snapshot: &DatabaseSnapshot, st
 
 /// The agents' findings, and the settings that differ between members.
 pub(crate) fn warnings(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
-    let audits =
-        || database.members.iter().filter_map(|member| Some((member.name.as_str(), snapshot.audits.get(&member.id)?)));
+    let mut all: Vec<String> = group::errant(database, snapshot).collect();
+    for member in database.members.iter().filter(|member| member.promote) {
+        if let Some(what) = unready_slots(database, snapshot, member.id) {
+            all.push(format!("{what}: {SLOTS_REMEDY}"));
+        }
+    }
+    let audit_of = |member: &DatabaseMember| snapshot.audits.get(&member.id);
+    let audits: Vec<_> =
+        database.members.iter().filter_map(|member| Some((member.name.as_str(), audit_of(member)?))).collect();
+    all.extend(agent_findings(&audits));
+    all.extend(differing_settings(&audits));
+    all
+}
+
+/// One message for each distinct finding, with the members that have it.
+fn agent_findings(audits: &[(&str, &MemberAudit)]) -> Vec<String> {
     let mut found = Vec::<(Vec<&str>, &str)>::new();
-    let mut settings = BTreeMap::<&str, Vec<(&str, &str)>>::new();
-    for (who, audit) in audits() {
+    for (who, audit) in audits {
         for warning in &audit.warnings {
             match found.iter_mut().find(|(_, text)| text == warning) {
                 Some((members, _)) => members.push(who),
                 None => found.push((vec![who], warning)),
             }
         }
-        audit.settings.iter().for_each(|(name, value)| settings.entry(name).or_default().push((who, value)));
+    }
+    found.into_iter().map(|(members, text)| format!("{}: {text}", members.join(", "))).collect()
+}
+
+/// One message for each setting that the members disagree on.
+fn differing_settings(audits: &[(&str, &MemberAudit)]) -> Vec<String> {
+    let mut settings = BTreeMap::<&str, Vec<(&str, &str)>>::new();
+    for (who, audit) in audits {
+        for (name, value) in &audit.settings {
+            settings.entry(name).or_default().push((who, value));
+        }
     }
     settings.remove(MemberAudit::FAILOVER_SLOTS);
-    settings.retain(|_, values| values.iter().map(|(_, value)| value).collect::<BTreeSet<_>>().len() > 1);
-    let differences = settings.into_iter().map(|(name, values)| {
-        let values: Vec<String> = values.iter().map(|(who, value)| format!("`{value}` on {who}")).collect();
-        format!("{name} differs ({}): make it equal", values.join(", "))
-    });
-    let found = found.into_iter().map(|(members, text)| format!("{}: {text}", members.join(", ")));
-    let slots = database.members.iter().filter(|m| m.promote).filter_map(|m| unready_slots(database, snapshot, m.id));
-    let slots = slots.map(|what| format!("{what}: {SLOTS_REMEDY}"));
-    group::errant(database, snapshot).chain(slots).chain(found).chain(differences).collect()
+    let mut messages = Vec::new();
+    for (name, values) in settings {
+        let distinct: BTreeSet<_> = values.iter().map(|(_, value)| value).collect();
+        if distinct.len() > 1 {
+            let values: Vec<String> = values.iter().map(|(who, value)| format!("`{value}` on {who}")).collect();
+            messages.push(format!("{name} differs ({}): make it equal", values.join(", ")));
+        }
+    }
+    messages
 }

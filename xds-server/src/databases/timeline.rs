@@ -13,22 +13,32 @@ const NEAR_MS: u64 = 30_000;
 pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLine> {
     let steps = steps(database, events);
     let Some(first) = steps.first() else { return Vec::new() };
-    let near = || events.iter().filter(|event| event.at_ms.abs_diff(first.at_ms) <= NEAR_MS);
-    let regions: Vec<String> = database.members.iter().filter_map(|m| Some(m.region.as_ref()?.to_string())).collect();
-    let holds_a_member =
-        |location: &str| regions.iter().any(|r| r == location || r.split('/').next() == Some(location));
-    let went_down = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
-    let verdicts: Vec<&EventLine> = near().filter(went_down).collect();
-    // Endpoints may fail and lose traffic one cycle before their location is declared down.
-    let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.as_str());
-    let moves = near().filter(is_safety).filter(|_| !verdicts.is_empty());
-    let decisions: BTreeSet<u64> = moves.chain(verdicts.iter().copied()).filter_map(|e| e.decision).collect();
-    let traffic = near().filter(|e| {
-        matches!(e.kind.as_str(), "decision" | "acked" | "nacked")
-            && e.decision.is_some_and(|id| decisions.contains(&id))
+    let near: Vec<&EventLine> = events.iter().filter(|event| event.at_ms.abs_diff(first.at_ms) <= NEAR_MS).collect();
+    let verdicts: Vec<&EventLine> = near.iter().copied().filter(|event| is_down_verdict(database, event)).collect();
+    let mut decisions: BTreeSet<u64> = verdicts.iter().filter_map(|event| event.decision).collect();
+    if !verdicts.is_empty() {
+        // Endpoints may fail and lose traffic one cycle before their location is declared down.
+        decisions.extend(near.iter().filter(|event| is_safety_move(event)).filter_map(|event| event.decision));
+    }
+    let traffic = near.into_iter().filter(|event| {
+        matches!(event.kind.as_str(), "decision" | "acked" | "nacked")
+            && event.decision.is_some_and(|id| decisions.contains(&id))
     });
     let chosen: Vec<&EventLine> = traffic.chain(verdicts).chain(steps.iter().copied()).collect();
     events.iter().filter(|event| chosen.contains(event)).cloned().collect()
+}
+
+/// Whether `event` declares the region or the provider of a member down.
+fn is_down_verdict(database: &Database, event: &EventLine) -> bool {
+    if event.kind != "verdict" || !event.text.contains(" to down (") {
+        return false;
+    }
+    let mut regions = database.members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string()));
+    regions.any(|region| region == event.about || region.split('/').next() == Some(event.about.as_str()))
+}
+
+fn is_safety_move(event: &EventLine) -> bool {
+    event.kind == "decision" && event.text.starts_with(MoveKind::Safety.as_str())
 }
 
 /// The events of the latest failover. It starts with the command or fence that stopped writes, and ends when the
@@ -78,9 +88,12 @@ mod tests {
             step(true, 142, "steady"),
             step(false, 150, "rebuilding"),
         ];
-        let (mut events, mut expected) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut expected = Vec::new();
         for (sequence, (wanted, second, kind, about, decision, text)) in (1..).zip(scenario) {
-            let (kind, text, about) = (kind.to_owned(), format!("{about} {text}"), about.to_owned());
+            let kind = kind.to_owned();
+            let text = format!("{about} {text}");
+            let about = about.to_owned();
             let at_ms = second * 1000;
             events.push(EventLine { sequence, at_ms, mono_ns: 0, kind, decision, about, by: None, text });
             expected.extend(wanted.then_some(sequence));

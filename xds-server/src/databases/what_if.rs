@@ -4,7 +4,7 @@
 //! It lists all possible successors, because the choice depends on log positions read after fencing.
 
 use crate::databases::render::{name, with_names};
-use crate::databases::risks::{replicating, running, serves};
+use crate::databases::risks::{replicating, running, serving_record};
 use anyhow::{anyhow, bail};
 use tidegate_config::{Database, DatabaseEngine};
 use tidegate_domain::MemberSet;
@@ -20,7 +20,7 @@ pub(crate) fn what_if(
     let is_lost = |region: String| locations.iter().any(|p| *p == region || region.split('/').next() == Some(p));
     let there = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
     let lost: MemberSet = there.map(|member| member.id).collect();
-    let serving = snapshot.record.as_ref().filter(|_| serves(snapshot));
+    let serving = serving_record(snapshot);
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
         bail!("is already not accepting writes");
     };

@@ -10,7 +10,7 @@ use tidegate_proto::v1::{self, DesiredState, DesiredWorkload, VolumeOrder};
 pub(super) fn desired_state(model: &Model, records: &VolumeRecords, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
-    let term = scaling_term(model, fleet.kubernetes.clusters[index].region).filter(|_| model.is_leader);
+    let term = if model.is_leader { scaling_term(model, fleet.kubernetes.clusters[index].region) } else { None };
     let plan = model.plan.as_deref().filter(|plan| term.is_some() && plan.fleet == fleet.revision);
     let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
         .map(|(pool, _)| {

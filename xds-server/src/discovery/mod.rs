@@ -167,14 +167,15 @@ impl Discovery {
 
     fn close(&self, cluster: &Name, stream: u64) {
         if let Some(mut agent) = self.agents.get_mut(cluster).filter(|agent| agent.stream == stream) {
-            (agent.connected, agent.closed) = (false, Some(clock::mono()));
+            agent.connected = false;
+            agent.closed = Some(clock::mono());
         }
     }
 
     /// Lets saved state replace a pool whose agent has been away from this server for longer than `after`.
     fn expire(&self, key: &PoolKey, after: Millis, now: Mono) {
         let away = self.agent(&key.0).closed.is_some_and(|at| now.since(at) > after);
-        if let Some(mut pool) = self.pools.get_mut(key).filter(|_| away) {
+        if away && let Some(mut pool) = self.pools.get_mut(key) {
             pool.live = false;
         }
     }
@@ -185,16 +186,18 @@ impl Discovery {
         let mut agent = self.agents.get_mut(cluster).filter(|a| a.stream == stream).ok_or(ReportError::Replaced)?;
         let workloads: Vec<_> = report.workloads.into_iter().map(wire::workload).collect::<Result<_, _>>()?;
         let mut known = agent.workloads;
-        for (deployment, _, change) in &workloads {
+        for wire::Workload { deployment, change, .. } in &workloads {
             let pool = self.pools.get(&(cluster.clone(), deployment.clone()));
             known += usize::from(pool.is_none());
-            let retained = pool.filter(|_| !change.reset).map_or(0, |pool| pool.addresses.reported());
+            let retained = if change.reset { 0 } else { pool.map_or(0, |pool| pool.addresses.reported()) };
             let addresses = (retained + change.added.len()).saturating_sub(change.removed.len());
             if known > WORKLOADS_MAX || addresses > ADDRESSES_MAX {
                 return Err(ReportError::TooLarge { workloads: WORKLOADS_MAX, addresses: ADDRESSES_MAX });
             }
         }
-        (agent.workloads, agent.version, agent.free) = (known, wire::printable(&report.agent_version), report.free);
+        agent.workloads = known;
+        agent.version = wire::printable(&report.agent_version);
+        agent.free = report.free;
         Ok(ClusterUpdate {
             cluster: cluster.clone(),
             first: false,
@@ -206,7 +209,7 @@ impl Discovery {
 
     /// Stores the state of one pool. Saved state never replaces an agent's live report.
     fn set(&self, cluster: &Name, workload: wire::Workload, live: bool) -> Option<(DeploymentName, PoolObservation)> {
-        let (deployment, report, change) = workload;
+        let wire::Workload { deployment, report, change } = workload;
         let mut pool = self.pools.entry((cluster.clone(), deployment.clone())).or_default();
         if pool.live && !live {
             return None;
@@ -216,7 +219,8 @@ impl Discovery {
             self.dirty.store(true, Ordering::Release);
         }
         let observed = wire::observation(&report, live, !pool.addresses.published().all.is_empty());
-        (pool.report, pool.live) = (report, live);
+        pool.report = report;
+        pool.live = live;
         Some((deployment, observed))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<In
         let workload = wire::workload(WorkloadReport::decode(row.value.as_slice()).ok()?).ok()?;
         // An agent that has left this server may still report to the leader. Once it has been away for two save
         // intervals, a stored row that differs from this server's copy is newer.
-        let key = (cluster.clone(), workload.0.clone());
+        let key = (cluster.clone(), workload.deployment.clone());
         if encode(discovery, &key).as_ref() != Some(&row.value) {
             discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), clock::mono());
         }

@@ -70,7 +70,7 @@ fn saved_addresses_replace_reported_ones_only_after_the_agent_has_left() {
     assert!(discovery.set(&cluster(), saved(), false).is_some_and(|(_, observed)| !observed.fresh));
     discovery.apply(&cluster(), 2, report(vec![workload("api", &["10.0.0.1:80"])])).unwrap();
     let restore = |after: u64| {
-        discovery.expire(&(cluster(), saved().0), Millis(30_000), clock::mono() + Millis(after));
+        discovery.expire(&(cluster(), saved().deployment), Millis(30_000), clock::mono() + Millis(after));
         discovery.set(&cluster(), saved(), false);
         published(&discovery)
     };

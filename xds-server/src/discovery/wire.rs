@@ -24,8 +24,13 @@ pub(super) enum ReportError {
     TooLarge { workloads: usize, addresses: usize },
 }
 
-/// One workload of a report: its name, the report without addresses, and the address changes.
-pub(super) type Workload = (DeploymentName, WorkloadReport, AddressChange);
+/// One workload of a report.
+pub(super) struct Workload {
+    pub(super) deployment: DeploymentName,
+    /// The report, without its addresses.
+    pub(super) report: WorkloadReport,
+    pub(super) change: AddressChange,
+}
 
 pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportError> {
     let deployment = DeploymentName { namespace: printable(&report.namespace), name: printable(&report.deployment) };
@@ -43,7 +48,7 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
     report.problems.truncate(PROBLEMS_MAX);
     report.problems.iter_mut().for_each(|problem| problem.message = printable(&problem.message));
     clean_volumes(&mut report);
-    Ok((deployment, report, change))
+    Ok(Workload { deployment, report, change })
 }
 
 fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {

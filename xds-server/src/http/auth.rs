@@ -27,11 +27,12 @@ impl FromRequestParts<Arc<App>> for Caller {
         let operator = peer.and_then(Peer::operator);
         let tokens = app.tokens.load();
         let holder = tokens.admit(token, operator, clock::wall()).map_err(|why| {
-            let who =
-                peer.filter(|_| token.is_none()).and_then(|peer| peer.component.as_ref()).map(ToString::to_string);
-            let why = expect(who.as_deref(), ComponentRole::Operator, None)
-                .err()
-                .map_or_else(|| why.to_string(), |e| e.to_string());
+            // Without a token, a certificate of another role is the likelier mistake, so the error names that.
+            let component = if token.is_none() { peer.and_then(|peer| peer.component.as_ref()) } else { None };
+            let why = match expect(component.map(ToString::to_string).as_deref(), ComponentRole::Operator, None) {
+                Ok(()) => why.to_string(),
+                Err(wrong_role) => wrong_role.to_string(),
+            };
             let remedy =
                 "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
             ApiError::new(Code::Unauthenticated, why, remedy)

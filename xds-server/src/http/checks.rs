@@ -49,6 +49,6 @@ async fn directory(app: &App, model: &Model) -> Option<String> {
     let dir = app.flags.config.clone()?;
     let revision = model.fleet.revision;
     let policy = model.bundle.clone();
-    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), (revision, &policy));
+    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), revision, &policy);
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

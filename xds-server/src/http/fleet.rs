@@ -136,35 +136,49 @@ pub(super) struct ServiceQuery {
     limit: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/services", params(ServiceQuery), responses((status = 200, body = api::Services)))]
+/// The endpoints of one service, by health.
+#[derive(Debug, Clone, Copy, Default)]
+struct EndpointCounts {
+    all: u32,
+    healthy: u32,
+    unknown: u32,
+}
+
+impl EndpointCounts {
+    fn has_failing(self) -> bool {
+        self.all > self.healthy + self.unknown
+    }
+}
+
+#[utoipa::path(get, path = "/v1/services",  params(ServiceQuery), responses((status = 200, body = api::Services)))]
 pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQuery>) -> JsonResult<api::Services> {
     let model = app.model()?;
     let ServiceQuery { search, offset, limit } = query.0;
     let fleet = &model.fleet;
     let shares = Shares::new(&model);
     let search = search.unwrap_or_default().to_lowercase();
-    let mut endpoints: BTreeMap<usize, (u32, u32, u32)> = BTreeMap::new();
+    let mut endpoints: BTreeMap<usize, EndpointCounts> = BTreeMap::new();
     for (i, endpoint) in fleet.endpoints.iter().enumerate() {
-        let (all, healthy, unknown) = endpoints.entry(endpoint.service.at()).or_default();
-        *all += 1;
+        let counts = endpoints.entry(endpoint.service.at()).or_default();
+        counts.all += 1;
         let health = model.state.endpoints.get(i).map_or(Health::Unknown, |state| state.health);
-        *healthy += u32::from(health == Health::Healthy);
-        *unknown += u32::from(health == Health::Unknown);
+        counts.healthy += u32::from(health == Health::Healthy);
+        counts.unknown += u32::from(health == Health::Unknown);
     }
     let matches = |s: &Service| s.name.as_str().contains(&search) || s.domains.iter().any(|d| d.contains(&search));
     let found = fleet.services.iter().enumerate().filter(|(_, service)| matches(service));
     let mut found: Vec<_> = found.map(|(i, s)| (s, endpoints.get(&i).copied().unwrap_or_default())).collect();
-    found
-        .sort_by_key(|(service, (all, healthy, unknown))| (service.name.as_str() != search, *all == healthy + unknown));
+    // An exact name comes first, and then the services that have a failing endpoint.
+    found.sort_by_key(|(service, counts)| (service.name.as_str() != search, !counts.has_failing()));
     let page = found.iter().skip(offset.unwrap_or(0)).take(limit.map_or(PAGE_MAX, |limit| limit.min(PAGE_MAX)));
     let class = |c: &ClassIx| api::ClassLine { name: fleet.class_name(*c), permitted: permitted(fleet, &[*c]) };
-    let lines = page.map(|(service, (all, healthy, unknown))| api::ServiceLine {
+    let lines = page.map(|(service, counts)| api::ServiceLine {
         name: service.name.to_string(),
         domains: service.domains.clone(),
         classes: service.classes.iter().map(class).collect(),
-        endpoints: *all,
-        endpoints_healthy: *healthy,
-        endpoints_unknown: *unknown,
+        endpoints: counts.all,
+        endpoints_healthy: counts.healthy,
+        endpoints_unknown: counts.unknown,
         shares: shares.of(&service.classes, None),
     });
     let services = lines.collect();

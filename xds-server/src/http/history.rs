@@ -141,17 +141,14 @@ pub(super) async fn read<T: Send + 'static>(
     f: impl FnOnce(&dyn Store) -> Result<T> + Send + 'static,
 ) -> Result<T, HttpError> {
     let store = Arc::clone(&app.store);
-    tokio::task::spawn_blocking(move || f(&*store)).await.map_err(store_unavailable)?.map_err(|error| match error
-        .downcast_ref::<ArchiveError>(
-    ) {
-        Some(error) => {
-            let remedy = "try another server, or see `tidegate explain runbook archive`";
-            let code =
-                if matches!(error, ArchiveError::Io { .. }) { Code::ArchiveUnreadable } else { Code::ChainBroken };
-            ApiError::new(code, error.to_string(), remedy).into()
-        }
-        None => store_unavailable(format!("{error:#}")),
-    })
+    let result = tokio::task::spawn_blocking(move || f(&*store)).await.map_err(store_unavailable)?;
+    result.map_err(|error| read_error(&error))
+}
+
+fn read_error(error: &anyhow::Error) -> HttpError {
+    let Some(error) = error.downcast_ref::<ArchiveError>() else { return store_unavailable(format!("{error:#}")) };
+    let code = if matches!(error, ArchiveError::Io { .. }) { Code::ArchiveUnreadable } else { Code::ChainBroken };
+    ApiError::new(code, error.to_string(), "try another server, or see `tidegate explain runbook archive`").into()
 }
 
 /// Pagination parameters.
@@ -215,7 +212,8 @@ pub(super) async fn decisions(
     let newest = current.max(model.rollout.as_ref().map_or(0, |r| r.decision));
     let limit = page.limit.unwrap_or(DECISIONS_PAGE_SIZE);
     let found = read(&app, move |store| {
-        if let Some(after) = page.after.filter(|_| source.archived)
+        if source.archived
+            && let Some(after) = page.after
             && let Some(archived) = retention.archived_decisions(store, after, limit)?
         {
             return Ok(archived);

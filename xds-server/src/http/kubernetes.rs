@@ -95,7 +95,7 @@ fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
         Alarm::Workload { pool: affected, problem } if *affected == pool => Some(problem),
         _ => None,
     });
-    let observed = model.pods.pools.get(pool.at()).filter(|_| status != PoolStatus::Forbidden);
+    let observed = if status == PoolStatus::Forbidden { None } else { model.pods.pools.get(pool.at()) };
     let warnings =
         observed.into_iter().flat_map(|o| &o.problems).filter(|problem| problem.kind == ProblemKind::Warning);
     let problems = alarms

@@ -24,7 +24,8 @@ impl ApiListener {
     /// Serves until `ending` is cancelled. `plain_too` accepts plaintext as well as TLS.
     pub(crate) async fn serve(
         self,
-        (address, plain_too): (SocketAddr, bool),
+        address: SocketAddr,
+        plain_too: bool,
         identity: Option<Arc<Identity>>,
         ending: CancellationToken,
     ) -> Result<()> {

@@ -24,8 +24,13 @@ pub(super) async fn locks(_: Caller, app: Shared) -> JsonResult<api::Locks> {
 }
 
 fn line(app: &App, name: String, record: LockRecord) -> Result<api::LockLine, StoreError> {
-    let blocked_by = name.strip_prefix(LOCK_PREFIX).map(|database| blocker(app, database)).transpose()?.flatten();
-    let blocked_by = blocked_by.or_else(|| app.volumes.blocker(name.strip_prefix(tidegate_volumes::LOCK_PREFIX)?));
+    let blocked_by = if let Some(database) = name.strip_prefix(LOCK_PREFIX) {
+        blocker(app, database)?
+    } else if let Some(workload) = name.strip_prefix(tidegate_volumes::LOCK_PREFIX) {
+        app.volumes.blocker(workload)
+    } else {
+        None
+    };
     let LockRecord { owner, token, possible_holders, last_move_ms, .. } = record;
     let possible_holders = possible_holders.map(Vec::from_iter);
     Ok(api::LockLine { name, owner, token, possible_holders, last_move_ms, blocked_by })

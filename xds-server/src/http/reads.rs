@@ -167,9 +167,13 @@ fn explanation(
     let now = clock::mono();
     let verdicts = model.verdicts.iter().filter(|v| concerns(v.subject));
     let verdicts = verdicts.map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
-    let verdicts = verdicts.collect();
-    let would_change = Vec::new();
-    let recent_events = Vec::new();
-    let api_version = api::VERSION.to_owned();
-    api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }
+    api::Explanation {
+        api_version: api::VERSION.to_owned(),
+        about,
+        messages,
+        locations,
+        verdicts: verdicts.collect(),
+        would_change: Vec::new(),
+        recent_events: Vec::new(),
+    }
 }

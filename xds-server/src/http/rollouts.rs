@@ -44,7 +44,9 @@ fn line(rollout: &Rollout, active: Option<u64>) -> api::RolloutLine {
 /// controller instead of the store.
 async fn rows(app: &Arc<App>, model: &Model) -> Result<(Vec<Rollout>, Option<u64>), HttpError> {
     let mut rows = read(app, |store| Ok(persist::rollouts(store)?)).await?;
-    if let Some(newest) = model.rollout.as_ref().filter(|_| model.is_leader) {
+    if model.is_leader
+        && let Some(newest) = &model.rollout
+    {
         rows.retain(|r| r.id != newest.id);
         rows.push(newest.clone());
     }
@@ -149,6 +151,20 @@ enum NarrowingStep {
     First(Box<ReloadCommand>),
 }
 
+impl NarrowingStep {
+    /// Tells the operator how the change reaches the edges.
+    fn note(&self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Whole => Some("it narrows residency, so all edges get it at once"),
+            Self::Inseparable => Some(
+                "it narrows residency in a way that needs the other changes, so all edges get all of it at once, without a canary",
+            ),
+            Self::First(_) => Some("all edges get the narrowing of residency first; it stays if the rest fails"),
+        }
+    }
+}
+
 /// Applies a configuration. A narrowing goes to all edges as a revision of its own before anything else is tried, so
 /// nothing can delay it or roll it back. That revision is returned with the reply.
 pub(super) async fn apply(
@@ -163,18 +179,15 @@ pub(super) async fn apply(
     let discovered = Arc::clone(&app.discovery.samples().borrow());
     let mut changed = changed_targets(&model.fleet, &command.candidate.fleet, &discovered);
     // A follower only redirects the command.
-    changed.retain(|_| !skip_probes && model.is_leader);
+    if skip_probes || !model.is_leader {
+        changed.clear();
+    }
     let has_steps = model.is_leader && (command.mode != RolloutMode::All || !changed.is_empty());
     let step = if has_steps { narrowing_step(app, model, &command).await? } else { NarrowingStep::None };
     let at_once = |command: &ReloadCommand, dry_run| {
         OperatorCommand::Reload(Box::new(ReloadCommand { mode: RolloutMode::All, dry_run, ..command.clone() }))
     };
-    notes.extend(match step {
-        NarrowingStep::None => None,
-        NarrowingStep::Whole => Some("it narrows residency, so all edges get it at once"),
-        NarrowingStep::Inseparable => Some("it narrows residency in a way that needs the other changes, so all edges get all of it at once, without a canary"),
-        NarrowingStep::First(_) => Some("all edges get the narrowing of residency first; it stays if the rest fails"),
-    }.map(str::to_owned));
+    notes.extend(step.note().map(str::to_owned));
     if command.dry_run && !changed.is_empty() {
         notes.push(format!("the probers try {}", counted(changed.len(), "new or changed endpoint")));
         changed.clear();
@@ -188,10 +201,12 @@ pub(super) async fn apply(
             write.submit(at_once(&first, false)).await?;
             let narrowed = &first.candidate.fleet;
             let applied = format!("the narrowing of residency is in force as revision {}", narrowed.revision);
-            (command.from, narrowed_to) = (narrowed.revision, Some(narrowed.revision));
+            narrowed_to = Some(narrowed.revision);
+            command.from = narrowed.revision;
             command.from_policy = Some(first.candidate.bundle.hash());
             let rest = tidegate_config::compare(narrowed, &command.candidate.fleet);
-            command.changes = rest.to_string().lines().filter(|_| !rest.same).map(str::to_owned).collect();
+            command.changes =
+                if rest.same { Vec::new() } else { rest.to_string().lines().map(str::to_owned).collect() };
             if matches!(&command.mode, RolloutMode::Canary { edges, .. } if !edges.is_empty()) {
                 // The canary's baseline must include the requests that the narrowing refuses, or they count as harm.
                 tokio::time::sleep(Duration::from_millis(TrafficStats::WINDOW.0)).await;
@@ -244,8 +259,9 @@ async fn narrowing_step(
     let Ok((first, _)) = prepare(app, documents, model, options, true).await else {
         return Ok(NarrowingStep::Inseparable);
     };
-    let [narrowed, whole] = [&first, command].map(|c| (c.candidate.fleet.revision, c.candidate.bundle.hash()));
-    Ok(if narrowed == whole { NarrowingStep::Whole } else { NarrowingStep::First(Box::new(first)) })
+    let is_whole = first.candidate.fleet.revision == command.candidate.fleet.revision
+        && first.candidate.bundle.hash() == command.candidate.bundle.hash();
+    Ok(if is_whole { NarrowingStep::Whole } else { NarrowingStep::First(Box::new(first)) })
 }
 
 /// Submits the command, unless a changed target fails its probes.

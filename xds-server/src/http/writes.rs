@@ -334,8 +334,11 @@ pub(super) async fn prepare(
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.
 async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
     let hosts = hosts::hosts(new);
+    if hosts.is_empty() {
+        return Ok(None);
+    }
     // A follower rejects the request anyway.
-    let Some(term) = app.model.leader_term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
+    let Some(term) = app.model.leader_term() else { return Ok(None) };
     app.names.look_up(&hosts).await;
     app.names.persist(term).await;
     hosts::validate(old, new, &app.names.known()).map_err(|services| {

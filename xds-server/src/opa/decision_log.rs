@@ -99,10 +99,13 @@ impl ActivePolicy {
 
     pub(crate) fn plan_event(&self, decision: &Decision) -> DecisionEvent {
         let one_move = |MoveSummary { class, group, kind, share, why }: &MoveSummary| {
-            let group = group.as_str();
-            let kind = kind.as_str();
-            let share = share.get();
-            json!({"class": class, "client_group": group, "kind": kind, "share_bps": share, "why": why})
+            json!({
+                "class": class,
+                "client_group": group.as_str(),
+                "kind": kind.as_str(),
+                "share_bps": share.get(),
+                "why": why,
+            })
         };
         let Decision { id, at, generation, term, fleet, policy, moves, summary, .. } = decision;
         let input = json!({"decision": id, "term": term, "revision": fleet.to_string()});
@@ -121,7 +124,7 @@ impl ActivePolicy {
     ) -> DecisionEvent {
         let mut labels = self.labels.clone();
         labels.insert("policy".to_owned(), hex(&policy));
-        let revision = self.bundle_revision.as_ref().filter(|_| policy == self.hash);
+        let revision = if policy == self.hash { self.bundle_revision.as_ref() } else { None };
         DecisionEvent {
             decision_id: uuid(&json!([labels.get("cell"), labels["policy"], at.0, path, input]).to_string()),
             labels,
@@ -142,6 +145,8 @@ fn result(PolicyAnswer { allow, reason }: &PolicyAnswer) -> Value {
 /// A name-based UUID of version 8, as in RFC 9562.
 fn uuid(name: &str) -> String {
     let mut bytes = digest(&SHA256, name.as_bytes()).as_ref().to_vec();
-    (bytes[6], bytes[8]) = ((bytes[6] & 0x0f) | 0x80, (bytes[8] & 0x3f) | 0x80);
+    // The version and the variant.
+    bytes[6] = (bytes[6] & 0x0f) | 0x80;
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
     [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-")
 }

@@ -83,7 +83,9 @@ impl Poller {
     pub(crate) async fn poll(&mut self) -> bool {
         let error = self.update().await.err().map(|error| format!("{error:#}"));
         let before = std::mem::replace(&mut lock(&self.opa.bundle).error, error.clone());
-        if let Some(error) = error.as_ref().filter(|_| before != error) {
+        if before != error
+            && let Some(error) = &error
+        {
             tracing::warn!("{error}");
         }
         error.is_none()
@@ -97,7 +99,8 @@ impl Poller {
             tokio::task::spawn_blocking(move || VerifiedBundle::open(&archive, &verifier).map(Arc::new)).await?;
         {
             let mut state = lock(&self.opa.bundle);
-            (state.offered, state.downloaded) = (opened.as_ref().ok().cloned(), Some(clock::wall()));
+            state.offered = opened.as_ref().ok().cloned();
+            state.downloaded = Some(clock::wall());
         }
         let bundle = opened.with_context(|| format!("the policy bundle {url} is invalid"))?;
         self.apply(&bundle).await.with_context(|| format!("the policy bundle {url} cannot be applied yet"))

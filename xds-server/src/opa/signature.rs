@@ -27,8 +27,12 @@ pub(super) struct KeyFile {
 
 impl KeyFile {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let named = text.split_once('=').filter(|_| !text.starts_with(['/', '.']));
-        let (id, file) = named.map_or((None, text), |(id, file)| (Some(id), file));
+        // A path may contain `=`.
+        let is_path = text.starts_with(['/', '.']);
+        let (id, file) = match text.split_once('=') {
+            Some((id, file)) if !is_path => (Some(id), file),
+            _ => (None, text),
+        };
         ensure!(id != Some("") && !file.is_empty(), "use FILE or ID=FILE");
         Ok(Self { id: id.map(str::to_owned), file: file.into() })
     }

@@ -126,10 +126,13 @@ pub(super) async fn deliver<F: Future<Output = bool>>(mut events: &[String], fit
     let mut dropped = 0;
     while !events.is_empty() {
         let (part, rest) = events.split_at(count.min(events.len()));
-        match (fits(format!("[{}]", part.join(","))).await, part.len()) {
-            (true, _) => events = rest,
-            (false, 1) => (events, dropped) = (rest, dropped + 1),
-            (false, length) => count = length / 2,
+        if fits(format!("[{}]", part.join(","))).await {
+            events = rest;
+        } else if part.len() == 1 {
+            events = rest;
+            dropped += 1;
+        } else {
+            count = part.len() / 2;
         }
     }
     dropped

@@ -37,7 +37,8 @@ impl References {
     pub(super) fn walk(
         &mut self,
         store: &dyn Store,
-        (mut from, last): (Position, u64),
+        mut from: Position,
+        last: u64,
         mut visit: impl FnMut(Item) -> ControlFlow<()>,
     ) -> Result<()> {
         while from.link.sequence < last {
@@ -121,7 +122,7 @@ fn fetch(store: &dyn Store, wanted: impl IntoIterator<Item = BlobHash>, blobs: &
 pub(super) fn segment(store: &dyn Store, span: Span) -> Result<Segment> {
     let mut segment = Segment::default();
     let mut end = span.after;
-    References::default().walk(store, (span.after, span.last.link.sequence), |item| {
+    References::default().walk(store, span.after, span.last.link.sequence, |item| {
         end = item.position;
         segment.entries.push(item.entry);
         segment.rollouts.extend(item.rollout);

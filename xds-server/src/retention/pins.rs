@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn commit_waits_only_for_the_deletion_of_its_own_blob() {
-        let (pins, deleted) = (Arc::new(Pins::default()), AtomicBool::new(false));
+        let pins = Arc::new(Pins::default());
+        let deleted = AtomicBool::new(false);
         thread::scope(|scope| {
             let commit = pins.pin(&[]).delete_unpinned(vec![A], |_| {
                 drop(pins.pin(&[(B, vec![])]));

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tidegate_controller::{Now, history, keys};
-use tidegate_domain::Wall;
+use tidegate_domain::{Millis, Wall};
 use tidegate_store::archive::{Position, Span, decision_in};
 use tidegate_store::record::{encode_entry, encode_rollout};
 use tidegate_store::{BlobHash, Op, Store};
@@ -51,27 +51,33 @@ impl Step {
 struct OpenSegment {
     span: Span,
     bytes: u64,
-    /// Times of the first entry and of the newest.
-    times: Option<(Wall, Wall)>,
+    /// `None` while it has no entry.
+    times: Option<EntryTimes>,
     references: References,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct EntryTimes {
+    first: Wall,
+    newest: Wall,
+}
+
 impl OpenSegment {
-    /// Reads up to the journal's end, or until `is_full` holds for the size and the times.
-    fn extend(&mut self, store: &dyn Store, is_full: impl Fn(u64, (Wall, Wall)) -> bool) -> Result<()> {
+    /// Reads up to the journal's end, or until `is_full` holds for the size and for the time that the entries span.
+    fn extend(&mut self, store: &dyn Store, is_full: impl Fn(u64, Millis) -> bool) -> Result<()> {
         let Self { span, bytes, times, references } = self;
         let end = history::end(store)?.sequence;
         ensure!(end >= span.last.link.sequence, "the journal became shorter");
-        references.walk(store, (span.last, end), |item| {
+        references.walk(store, span.last, end, |item| {
             let entry = keys::journal(0).len() + encode_entry(&item.entry).len();
             let index = decision_in(&item.entry).map_or(0, |_| keys::decision(0).len() + size_of::<u64>());
             let rollout = item.rollout.map_or(0, |rollout| keys::config(0).len() + encode_rollout(&rollout).len());
             *bytes += (entry + index + rollout + item.blobs.values().map(Vec::len).sum::<usize>()) as u64;
             span.last = item.position;
             let at = item.entry.at;
-            let (first, newest) = times.unwrap_or((at, at));
-            let full = is_full(*bytes, *times.insert((first, newest.max(at))));
-            if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let times = times.get_or_insert(EntryTimes { first: at, newest: at });
+            times.newest = times.newest.max(at);
+            if is_full(*bytes, times.newest - times.first) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })
     }
 }
@@ -102,10 +108,15 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(name: &str, store: Arc<dyn Store>, shared: Arc<Retention>, flags: Flags) -> Self {
-        let name = name.to_owned();
-        let archived = BTreeMap::new();
-        let leadership = Leadership::default();
-        Self { name, store, shared, flags, setting: None, archived, leadership }
+        Self {
+            name: name.to_owned(),
+            store,
+            shared,
+            flags,
+            setting: None,
+            archived: BTreeMap::new(),
+            leadership: Leadership::default(),
+        }
     }
 
     /// Does a bounded amount of work. `term` is set on the leader. A stage that fails does not hold up the others, so
@@ -113,7 +124,7 @@ impl Worker {
     pub(super) fn step(&mut self, term: Option<u64>, now: Now) -> Step {
         let mut step = Step::default();
         let loaded = self.load(&mut step);
-        let term = term.filter(|_| step.setting.is_some());
+        let term = if step.setting.is_some() { term } else { None };
         if term != Some(self.leadership.term) {
             self.leadership = Leadership { term: term.unwrap_or(0), ..Leadership::default() };
         }
@@ -139,13 +150,18 @@ impl Worker {
         step.setting = self.setting.filter(|setting| setting.enabled);
         let stored = state::get(&*self.store, keys::RETENTION, Setting::decode)?;
         let setting = self.flags.applied_to(stored.or(self.setting));
-        if let Some(changed) = setting.filter(|_| setting != stored) {
+        if setting != stored
+            && let Some(changed) = setting
+        {
             state::commit(&*self.store, Vec::new(), vec![Op::put(keys::RETENTION, changed.encode())])?;
         }
-        if let Some(Setting { enabled, max_age, max_bytes }) = setting.filter(|_| setting != self.setting) {
+        if setting != self.setting
+            && let Some(Setting { enabled, max_age, max_bytes }) = setting
+        {
             tracing::info!(enabled, %max_age, max_bytes, "retention setting");
         }
-        (self.flags, self.setting) = (Flags::default(), setting);
+        self.flags = Flags::default();
+        self.setting = setting;
         step.setting = setting.filter(|setting| setting.enabled);
         let Some(setting) = step.setting else { return Ok(None) };
         let sealed = state::sealed(&*self.store)?;
@@ -217,13 +233,15 @@ impl Worker {
 
     /// Seals the open segment if it is large or old enough.
     fn seal(&mut self, setting: Setting, now: Wall) -> Result<bool> {
-        let is_full = |bytes, (first, at)| bytes >= setting.segment_bytes() || at - first >= setting.segment_age();
+        let is_full = |bytes, age| bytes >= setting.segment_bytes() || age >= setting.segment_age();
         let mut open = self.take_open(&state::sealed(&*self.store)?)?;
         open.extend(&*self.store, is_full)?;
-        let Some((_, newest)) = open.times.filter(|(first, newest)| is_full(open.bytes, (*first, now.max(*newest))))
-        else {
-            self.leadership.open = open;
-            return Ok(false);
+        let newest = match open.times {
+            Some(EntryTimes { first, newest }) if is_full(open.bytes, now.max(newest) - first) => newest,
+            _ => {
+                self.leadership.open = open;
+                return Ok(false);
+            }
         };
         let sealed = Sealed { span: open.span, bytes: open.bytes, newest };
         let row = Op::put(sealed.key(), sealed.encode());

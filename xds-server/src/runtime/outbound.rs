@@ -66,13 +66,18 @@ impl ProxySettings {
 /// used for this host, or for plaintext, which would show it the credentials.
 pub(crate) fn client(url: &str, cas: Option<Vec<Certificate>>, proxy: &ProxySettings) -> Result<ClientBuilder> {
     // A login page must not count as a successful delivery.
-    let builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+    let mut builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
     let is_plaintext = url.starts_with("http://");
-    // Plaintext needs no root certificates, and some hosts have none.
-    let builder = cas.or(is_plaintext.then(Vec::new)).into_iter().fold(builder, ClientBuilder::tls_certs_only);
-    let Some(address) = proxy.https.as_ref().filter(|_| !is_plaintext && !is_local_address(url)) else {
+    if let Some(cas) = cas {
+        builder = builder.tls_certs_only(cas);
+    } else if is_plaintext {
+        // Plaintext needs no root certificates, and some hosts have none.
+        builder = builder.tls_certs_only(Vec::new());
+    }
+    if is_plaintext || is_local_address(url) {
         return Ok(builder);
-    };
+    }
+    let Some(address) = &proxy.https else { return Ok(builder) };
     // The cause would quote the address, which may hold a password.
     let through = Proxy::https(address).ok().context("HTTPS_PROXY is not a URL such as http://HOST:3128")?;
     Ok(builder.proxy(through.no_proxy(proxy.exceptions.as_deref().and_then(NoProxy::from_string))))
@@ -147,7 +152,8 @@ mod tests {
     /// Requests `SCHEME://HOST:PORT`. Returns which listener got the connection, and its first bytes.
     async fn first_hop(scheme: &str, host: &str, exceptions: Option<&str>) -> Result<(&'static str, String)> {
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let (proxy, origin) = (TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?);
+        let proxy = TcpListener::bind("127.0.0.1:0").await?;
+        let origin = TcpListener::bind("127.0.0.1:0").await?;
         let https = Some(format!("http://me:secret@{}", proxy.local_addr()?));
         let settings = ProxySettings { https, exceptions: exceptions.map(str::to_owned) };
         let url = format!("{scheme}://{host}:{}", origin.local_addr()?.port());

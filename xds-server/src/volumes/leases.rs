@@ -1,5 +1,8 @@
-//! The gRPC service with which nodes renew and release their leases. It reads only the record, so followers answer too,
-//! and a workload that leaves the configuration stays fenced.
+//! The gRPC service with which nodes renew and release their leases.
+//!
+//! A node that cannot renew its lease may be fenced, so renewals should not depend on a leader. The service uses only
+//! the record in the global store, and any server can answer. It does not consult the configuration either, so a
+//! workload that is removed from it stays fenced.
 
 use super::Volumes;
 use std::sync::Arc;

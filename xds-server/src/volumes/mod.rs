@@ -1,5 +1,9 @@
-//! Managed volumes. Every server follows each workload's record, so that it knows the holder and can grant leases. The
-//! leader also changes the record, under the workload's migration lock.
+//! Managed volumes: the I/O around the state machine of `tidegate-volumes`.
+//!
+//! Each workload has a record in the global store, which names the cluster that holds its volumes. Every server reads
+//! it continually, because each routes traffic to that holder and sends orders to the cluster agents that are connected
+//! to it. Only the leader starts or advances a move. It writes under the workload's lock, so that a server that still
+//! takes itself for the leader cannot advance the same move.
 
 mod leases;
 mod metrics;

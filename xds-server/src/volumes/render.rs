@@ -44,10 +44,8 @@ impl Volumes {
             ..api::VolumeLine::default()
         };
         let record = self.observed.records.borrow().get(workload).cloned();
-        let Some((facts, record)) = record.and_then(|r| Some((self.deps.facts(model, workload, r.incarnation)?, r)))
-        else {
-            return line;
-        };
+        let Some(record) = record else { return line };
+        let Some(facts) = self.deps.facts(model, workload, record.incarnation) else { return line };
         let claim = |claim: &Claim| api::ClaimLine {
             name: claim.name.clone(),
             bytes: claim.bytes,
@@ -70,7 +68,8 @@ impl Volumes {
         }
     }
 
-    /// The workloads that mount claims and have no `volumes`.
+    /// Describes the workloads that mount claims and have no `volumes`. Their data cannot follow them, so they
+    /// cannot move.
     fn pinned(&self, fleet: &Fleet) -> Vec<String> {
         let describe = |(index, placement): (usize, &Placement)| {
             let reports =
@@ -120,7 +119,9 @@ impl Volumes {
         };
         let mut all: Vec<_> = self.problems(model).into_iter().map(|problem| line("failed", problem.message)).collect();
         let managed = super::managed(&model.fleet).count();
-        all.extend((all.is_empty() && managed > 0).then(|| line("ok", api::render::counted(managed, "workload"))));
+        if all.is_empty() && managed > 0 {
+            all.push(line("ok", api::render::counted(managed, "workload")));
+        }
         all.extend(self.pinned(&model.fleet).into_iter().map(|found| line("warning", found)));
         all
     }
@@ -141,9 +142,11 @@ impl Volumes {
                 continue;
             }
             let settings = &facts.settings;
-            let outlook = match settings.backup_location.regions.iter().all(|region| is_lost(*region)) {
-                true => Err("the bucket would be lost too; use one at another provider".to_owned()),
-                false => failover_outlook(&record, &facts),
+            let is_bucket_lost = settings.backup_location.regions.iter().all(|region| is_lost(*region));
+            let outlook = if is_bucket_lost {
+                Err("the bucket would be lost too; use one at another provider".to_owned())
+            } else {
+                failover_outlook(&record, &facts)
             };
             let after = settings.failover_after;
             let copy = settings.copy_time(record.bytes());
@@ -162,9 +165,11 @@ impl Volumes {
 
 fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
     let mut all = Vec::from_iter(record.backup_error.clone());
-    if record.phase == Phase::Serving {
-        let outlook = failover_outlook(record, facts).err().filter(|why| !all.contains(why));
-        all.extend(outlook.map(|why| format!("it could not fail over: {why}")));
+    if record.phase == Phase::Serving
+        && let Err(why) = failover_outlook(record, facts)
+        && !all.contains(&why)
+    {
+        all.push(format!("it could not fail over: {why}"));
     }
     let copy = facts.settings.copy_time(record.bytes());
     let limit = facts.settings.copy_timeout;
@@ -187,6 +192,7 @@ fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
 pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::MigrationLine> {
     let migration = record.migration.as_ref()?;
     let cluster = if record.phase == Phase::Restoring { &migration.to } else { &migration.from };
+    // The agent may still report on an earlier task, whose progress is not this migration's.
     let task = facts.report(cluster).and_then(|(_, report)| report.task.clone());
     let task = task.filter(|task| record.task.as_ref().is_some_and(|own| own.name == task.name)).unwrap_or_default();
     Some(api::MigrationLine {
@@ -198,7 +204,7 @@ pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::Migra
 }
 
 pub(crate) fn ended(Outcome { migration, ended_ms, error }: &Outcome) -> api::MigrationLine {
-    let loss_ms = migration.loss_ms.filter(|_| error.is_none());
+    let loss_ms = if error.is_none() { migration.loss_ms } else { None };
     let line = migration_line(migration, Wall(*ended_ms));
     api::MigrationLine { ended_ms: Some(*ended_ms), error: error.clone(), loss_ms, ..line }
 }

@@ -32,7 +32,9 @@ impl Acks {
 
     /// Sums each server's report on its proxies. Returns true exactly once, when the wait ends.
     pub(crate) fn count<'a>(&mut self, servers: impl Iterator<Item = (&'a str, &'a PeerRoute)>, now: Mono) -> bool {
-        (self.all, self.acked, self.late) = (0, 0, BTreeSet::new());
+        self.all = 0;
+        self.acked = 0;
+        self.late.clear();
         for (server, report) in servers.filter(|(_, report)| report.proxies > 0) {
             self.all = self.all.saturating_add(report.proxies);
             if Target::from_report(report).writer == self.writer {

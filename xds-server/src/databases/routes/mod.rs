@@ -83,8 +83,9 @@ impl Routes {
     /// Takes the members and addresses of a changed file. Returns false if the database's routes are not served.
     pub(crate) fn reconfigure(&self, database: &Arc<Database>) -> bool {
         let mut all = self.all();
-        let routed = all.iter_mut().find(|routed| routed.database.name == database.name);
-        routed.map(|routed| routed.database = Arc::clone(database)).is_some()
+        let Some(routed) = all.iter_mut().find(|routed| routed.database.name == database.name) else { return false };
+        routed.database = Arc::clone(database);
+        true
     }
 
     /// Records that `engine` now serves the last offered routes.
@@ -163,7 +164,8 @@ impl Routes {
                     let target = Target::of(&persisted.record, persisted.store);
                     failing_over = matches!(persisted.record.phase, Fencing | Promoting(_) | Routing);
                     let routed = &mut routes.all()[at];
-                    (routed.read, routed.failing_over) = (started, failing_over);
+                    routed.read = started;
+                    routed.failing_over = failing_over;
                     if std::mem::replace(&mut routed.target, target) != target {
                         // Wakes the main loop. If its queue is full, it is already awake.
                         let _ = inputs.try_send(Input::Tick);
@@ -271,10 +273,16 @@ impl Routed {
     /// Adopts the newest target among other servers if the store is unavailable here. Returns whether the target
     /// changed.
     fn catch_up(&mut self, others: impl Iterator<Item = Target>, now: Mono) -> bool {
-        let newer = others.max_by_key(|other| other.writer).filter(|other| other.writer > self.target.writer);
-        let Some(newer) = newer.filter(|_| now.since(self.read) >= STALE) else { return false };
-        self.target = newer;
-        true
+        if now.since(self.read) < STALE {
+            return false;
+        }
+        match others.max_by_key(|other| other.writer) {
+            Some(newest) if newest.writer > self.target.writer => {
+                self.target = newest;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Reports this server's published route and which of its proxies have acknowledged it.
