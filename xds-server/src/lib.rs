@@ -2,13 +2,21 @@
 //!
 //! This crate holds the sockets, flags and wiring. Its main loop turns events into inputs for `tidegate-controller` and
 //! runs the resulting effects.
+//!
+//! The modules form layers, and none imports a later one:
+//!
+//! 1. `runtime` has the handles that all others share.
+//! 2. The subsystems are `alerting`, `cells`, `cluster`, `cost`, `databases`, `discovery`, `opa`, `retention` and
+//!    `volumes`. Each takes the handles that it needs, and returns its tasks, its gRPC service and its problems. They
+//!    do not import each other: `adapters` connects them.
+//! 3. `app` constructs them, `http` serves the operator API from them, and `run` starts their tasks.
 
+mod adapters;
 mod admission;
 mod alerting;
 mod app;
 pub mod backup;
 mod cells;
-mod clock;
 pub mod cluster;
 mod cost;
 mod databases;
@@ -21,10 +29,11 @@ mod metrics;
 mod observations;
 mod opa;
 mod outages;
-mod outbound;
 mod preflight;
+mod protection;
 mod retention;
 mod run;
+mod runtime;
 mod service_history;
 mod shares;
 mod start;
@@ -34,7 +43,7 @@ mod volumes;
 use anyhow::{Context, Result};
 use flags::{Cli, Verb};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use runtime::clock;
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
 
@@ -69,11 +78,6 @@ pub fn main() -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Locks a mutex even if a thread panicked while holding it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Derives the active alerts from the controller's latest snapshot.
 
+use crate::outages::unreachable_regions;
+use crate::runtime::Problem;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use tidegate_controller::{Model, Now, StoreState};
@@ -16,27 +18,15 @@ pub(crate) struct Key {
     pub(crate) labels: BTreeMap<&'static str, String>,
 }
 
-/// Problems that the controller's snapshot does not show.
-#[derive(Debug, Default)]
-pub(crate) struct OtherProblems {
-    pub(crate) database_outages: Vec<String>,
-    pub(crate) global_store: Option<String>,
-    pub(crate) cells: Vec<(crate::cells::problems::ProblemKind, String)>,
-    /// The volumes that are blocked, and those at risk.
-    pub(crate) volumes: [Vec<String>; 2],
-    pub(crate) opa: crate::opa::Problems,
-}
-
-/// All active alerts, each with its message.
-pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> BTreeMap<Key, String> {
+/// All active alerts, each with its message. `problems` are those of the server's subsystems.
+pub(crate) fn active_alerts(model: &Model, problems: &[Problem], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
-    let mut add = |rule, labels: Vec<(&'static str, String)>, message: String| {
-        all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
+    all.extend(down_locations(model));
+    all.extend(failing_paths(model));
+    let mut add = |rule, labels, message: String| {
+        all.insert(Key::new(rule, labels), message);
     };
     let fleet = &model.fleet;
-    for (rule, labels, message) in down_locations(model).into_iter().chain(failing_paths(model)) {
-        add(rule, labels, message);
-    }
     for line in &model.alarms {
         let (rule, labels) = alarm(fleet, &line.alarm);
         add(rule, labels, line.text.clone());
@@ -51,29 +41,12 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
             add("TidegateStoreNotWell", vec![], format!("the store was rolled back: {message}"));
         }
     }
-    if !other.database_outages.is_empty() {
-        add("TidegateDatabaseDown", vec![], other.database_outages.join("; "));
+    let mut messages_by_rule = BTreeMap::<_, Vec<&str>>::new();
+    for problem in problems {
+        messages_by_rule.entry(problem.alert).or_default().push(&problem.message);
     }
-    for (rule, messages) in ["TidegateVolumeBlocked", "TidegateVolumeAtRisk"].into_iter().zip(&other.volumes) {
-        if !messages.is_empty() {
-            add(rule, vec![], messages.join("; "));
-        }
-    }
-    for (rule, problem) in [
-        ("TidegateGlobalStoreUnreachable", &other.global_store),
-        ("TidegateBundleFailing", &other.opa.bundle_failing),
-        ("TidegateBundleWaiting", &other.opa.bundle_waiting),
-        ("TidegateDecisionLogFailing", &other.opa.decision_log_failing),
-        ("TidegateEconomicsPolicyFailing", &other.opa.economics_failing),
-    ] {
-        problem.iter().for_each(|message| add(rule, vec![], message.clone()));
-    }
-    for kind in crate::cells::problems::ProblemKind::ALL {
-        let messages: Vec<&str> =
-            other.cells.iter().filter(|(of, _)| *of == kind).map(|(_, text)| text.as_str()).collect();
-        if !messages.is_empty() {
-            add(kind.names().1, vec![], messages.join("; "));
-        }
+    for (rule, messages) in messages_by_rule {
+        add(rule, vec![], messages.join("; "));
     }
     if model.is_leaderless() {
         add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
@@ -88,7 +61,14 @@ pub(crate) fn active_alerts(model: &Model, other: &OtherProblems, now: Now) -> B
     all
 }
 
-type Line = (&'static str, Vec<(&'static str, String)>, String);
+/// An alert with its message.
+type Line = (Key, String);
+
+impl Key {
+    fn new(rule: &'static str, labels: Vec<(&'static str, String)>) -> Self {
+        Self { rule, labels: labels.into_iter().collect() }
+    }
+}
 
 /// Alerts for providers that are down, and for down regions whose provider is not.
 fn down_locations(model: &Model) -> Vec<Line> {
@@ -101,10 +81,10 @@ fn down_locations(model: &Model) -> Vec<Line> {
         let evidence = verdict.evidence(fleet, &findings);
         let message = format!("{name} is down: {evidence}");
         match verdict.subject {
-            Subject::Provider(_) => Some(("TidegateProviderDown", vec![("provider", name)], message)),
+            Subject::Provider(_) => Some((Key::new("TidegateProviderDown", vec![("provider", name)]), message)),
             Subject::Region(region) if !gone(fleet.provider_of(region)) => {
                 let provider = fleet.providers[fleet.provider_of(region).at()].name.to_string();
-                Some(("TidegateRegionDown", vec![("provider", provider), ("region", name)], message))
+                Some((Key::new("TidegateRegionDown", vec![("provider", provider), ("region", name)]), message))
             }
             Subject::Region(_) | Subject::Endpoint(_) => None,
         }
@@ -115,7 +95,7 @@ fn down_locations(model: &Model) -> Vec<Line> {
 /// Alerts for failing paths. A region that no prober reaches gets a second one, which pages.
 fn failing_paths(model: &Model) -> Vec<Line> {
     let fleet = &model.fleet;
-    let lost = crate::outages::unreachable_regions(model);
+    let lost = unreachable_regions(model);
     let mut lines = Vec::new();
     for same in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
         let from = match same[0].from {
@@ -126,9 +106,9 @@ fn failing_paths(model: &Model) -> Vec<Line> {
         let message = format!("{} is unreachable from {from}", region.1);
         if lost.contains(&same[0].to) {
             let message = format!("{} is unreachable, and no prober sees it healthy", region.1);
-            lines.push(("TidegateRegionUnreachable", vec![region.clone()], message));
+            lines.push((Key::new("TidegateRegionUnreachable", vec![region.clone()]), message));
         }
-        lines.push(("TidegatePathFailing", vec![("from", from.to_string()), region], message));
+        lines.push((Key::new("TidegatePathFailing", vec![("from", from.to_string()), region]), message));
     }
     lines
 }

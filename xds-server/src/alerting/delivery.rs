@@ -1,11 +1,11 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::active::{OtherProblems, active_alerts};
+use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
-use crate::lock;
-use crate::outbound::{self, ProxySettings};
+use crate::runtime::outbound::{self, ProxySettings};
+use crate::runtime::{ModelWatch, Problem, lock};
 use anyhow::{Context, Result, ensure};
 use backon::BackoffBuilder;
 use reqwest::Url;
@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// resolves an alert after five minutes without an update.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum and maximum retry delay.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Alertmanager flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -95,8 +95,15 @@ impl AlertmanagerFlags {
 #[derive(Debug)]
 struct AlertmanagerTarget {
     address: String,
-    /// The start time and cause of the current delivery failure.
-    error: Mutex<Option<(Mono, String)>>,
+    /// `None` while deliveries succeed.
+    error: Mutex<Option<DeliveryFailure>>,
+}
+
+#[derive(Debug)]
+struct DeliveryFailure {
+    since: Mono,
+    /// The latest cause.
+    why: String,
 }
 
 /// A server's Alertmanagers and their delivery status.
@@ -115,7 +122,7 @@ impl Paging {
         let since = clock().mono;
         let target = |address: &String| AlertmanagerTarget {
             address: address.trim_end_matches('/').to_owned(),
-            error: Mutex::new(Some((since, "not contacted yet".to_owned()))),
+            error: Mutex::new(Some(DeliveryFailure { since, why: "not contacted yet".to_owned() })),
         };
         let targets = flags.alertmanagers.iter().map(target).collect();
         Self { server: server.to_owned(), flags: flags.clone(), clock, targets }
@@ -127,7 +134,8 @@ impl Paging {
         let now = (self.clock)().mono;
         let status = |target: &AlertmanagerTarget| {
             let failure = lock(&target.error);
-            let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
+            let failure =
+                failure.as_ref().map(|DeliveryFailure { since, why }| format!("{why}, for {}", now.since(*since)));
             AlertmanagerStatus { address: target.address.clone(), error: failure }
         };
         self.targets.iter().map(status).collect()
@@ -143,9 +151,13 @@ impl Paging {
         )
     }
 
-    /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
-    /// one message per database that is not accepting writes.
-    pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, OtherProblems)>) -> Result<()> {
+    /// Sends the active alerts to every Alertmanager until the program exits. `problems` returns those of the
+    /// server's subsystems under a snapshot.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        models: ModelWatch,
+        problems: impl Fn(&Model) -> Vec<Problem>,
+    ) -> Result<()> {
         if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
@@ -161,8 +173,8 @@ impl Paging {
         loop {
             ticks.tick().await;
             let now = (self.clock)();
-            if let Some((model, other)) = model() {
-                tracker.update(active_alerts(&model, &other, now), now);
+            if let Some(model) = models.latest() {
+                tracker.update(active_alerts(&model, &problems(&model), now), now);
             }
             let next = tracker.alerts(now.mono);
             out.send_if_modified(|held| {
@@ -177,7 +189,7 @@ impl Paging {
     async fn deliver(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
         let target = &self.targets[at];
         let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
-        let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
+        let backoff = backoff.with_min_delay(RETRY_DELAY_MIN).with_max_delay(RETRY_DELAY_MAX);
         let mut delays = backoff.build();
         let mut client = None;
         loop {
@@ -194,7 +206,7 @@ impl Paging {
             } else {
                 // Rebuild the client, so that the next attempt uses renewed files.
                 client = None;
-                sleep(delays.next().unwrap_or(RETRY_DELAYS[1])).await;
+                sleep(delays.next().unwrap_or(RETRY_DELAY_MAX)).await;
             }
         }
     }
@@ -230,11 +242,11 @@ impl Paging {
             }
             Err(error) => {
                 let why = format!("{error:#}");
-                if failure.as_ref().is_none_or(|(_, before)| *before != why) {
+                if failure.as_ref().is_none_or(|before| before.why != why) {
                     tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
                 }
-                let since = failure.as_ref().map_or(now, |(since, _)| *since);
-                *failure = Some((since, why));
+                let since = failure.as_ref().map_or(now, |before| before.since);
+                *failure = Some(DeliveryFailure { since, why });
             }
         }
     }

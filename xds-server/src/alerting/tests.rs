@@ -4,6 +4,7 @@ use crate::alerting::active::Key;
 use crate::alerting::rules::{Rule, shipped};
 use crate::alerting::tracker::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::{AlertmanagerFlags, Paging};
+use crate::runtime::ModelWatch;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +27,10 @@ fn flags(addresses: &[&str]) -> AlertmanagerFlags {
     AlertmanagerFlags { alertmanagers: addresses.iter().map(|&url| url.into()).collect(), ..Default::default() }
 }
 
+fn no_model() -> ModelWatch {
+    ModelWatch::new(&tokio::sync::watch::Sender::new(None))
+}
+
 fn tracker() -> AlertTracker {
     AlertTracker::new("server-1".to_owned(), shipped().unwrap())
 }
@@ -39,7 +44,15 @@ fn update(tracker: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) 
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let sent: Vec<&str> = include_str!("active.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
+    let sources = [
+        include_str!("active.rs"),
+        include_str!("../databases/mod.rs"),
+        include_str!("../global/health.rs"),
+        include_str!("../opa/mod.rs"),
+        include_str!("../volumes/render.rs"),
+    ];
+    let sent: Vec<&str> =
+        sources.iter().flat_map(|source| source.split('"')).filter(|w| w.starts_with("Tidegate")).collect();
     assert!(sent.len() > 10, "{sent:?}");
     for name in sent {
         let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));
@@ -140,7 +153,7 @@ async fn hung_alertmanager_does_not_block_others() {
     let hangs = format!("http://{}", silent.local_addr().unwrap());
     let paging = Arc::new(Paging::new("server-1", &flags(&[&hangs, &address]), || at(0)));
     let errors = || paging.statuses().into_iter().map(|p| p.error).collect::<Vec<_>>();
-    let running = tokio::spawn(Arc::clone(&paging).run(|| None));
+    let running = tokio::spawn(Arc::clone(&paging).run(no_model(), |_| Vec::new()));
     let until = async |what: &dyn Fn(&[Option<String>]) -> bool| {
         let waited = tokio::time::timeout(Duration::from_secs(20), async {
             while !what(&errors()) {
@@ -175,7 +188,7 @@ async fn tenant_and_token_are_sent_once_the_token_file_appears() {
     tokio::spawn(axum::serve(listener, routes).into_future());
     flags.check(false).expect("a missing token does not stop the server");
     let paging = Arc::new(Paging::new("server-1", &flags, || at(0)));
-    tokio::spawn(Arc::clone(&paging).run(|| None));
+    tokio::spawn(Arc::clone(&paging).run(no_model(), |_| Vec::new()));
     let received = tokio::time::timeout(Duration::from_secs(30), async {
         while !paging.statuses()[0].error.as_ref().is_some_and(|why| why.starts_with("--alertmanager-token")) {
             tokio::time::sleep(Duration::from_millis(10)).await;

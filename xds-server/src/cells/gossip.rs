@@ -1,11 +1,11 @@
 //! Exchanges the cell's stored state with the servers of the other cells.
 //!
-//! Followers take part too. They store nothing, but know which cells are silent, and so does the next leader.
+//! Followers take part too, although they store nothing that they receive. A follower that becomes the leader then
+//! already knows how long each cell has been silent.
 
-use super::send;
-use crate::app::App;
-use crate::cluster::status_message;
-use crate::{clock, lock};
+use super::Cells;
+use crate::runtime::server_client::status_message;
+use crate::runtime::{clock, lock};
 use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -24,24 +24,32 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+/// The longest pause between exchanges on one link. A newly stored state is sent at once.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Short, so that a connection that a partition has stalled is replaced soon after it heals.
+/// The limit for one exchange. A connection that a partition has stalled may stay stalled after the partition heals,
+/// so the link drops it this soon and connects again.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A stored state, encoded when it is first needed.
 #[derive(Debug)]
 struct Encoded {
     state: Arc<CellState>,
-    bytes_and_digest: OnceLock<(Vec<u8>, String)>,
+    encoding: OnceLock<Encoding>,
+}
+
+#[derive(Debug)]
+struct Encoding {
+    bytes: Vec<u8>,
+    digest: String,
 }
 
 impl Encoded {
     /// The bytes, unless their digest is `known`.
     fn unless_known(&self, known: &str) -> Vec<u8> {
-        let (bytes, digest) = self.bytes_and_digest.get_or_init(|| {
+        let Encoding { bytes, digest } = self.encoding.get_or_init(|| {
             let bytes = self.state.message().as_ref().map(codec::encode).unwrap_or_default();
             let digest = codec::digest(&bytes);
-            (bytes, digest)
+            Encoding { bytes, digest }
         });
         if digest == known { Vec::new() } else { bytes.clone() }
     }
@@ -56,7 +64,7 @@ impl Outgoing {
         self.0.send_if_modified(|sent| {
             let is_new = sent.as_ref().is_none_or(|sent| !Arc::ptr_eq(&sent.state, &cell.state));
             if is_new {
-                *sent = Some(Arc::new(Encoded { state: Arc::clone(&cell.state), bytes_and_digest: OnceLock::new() }));
+                *sent = Some(Arc::new(Encoded { state: Arc::clone(&cell.state), encoding: OnceLock::new() }));
             }
             is_new
         });
@@ -64,13 +72,21 @@ impl Outgoing {
 }
 
 /// This server's half of an exchange with one that has the state `known`.
-fn outgoing(app: &App, known: &str) -> CellExchange {
-    let encoded = app.cells.outgoing.0.borrow().clone();
+fn outgoing(cells: &Cells, known: &str) -> CellExchange {
+    let encoded = cells.outgoing.0.borrow().clone();
     let state = encoded.map(|encoded| encoded.unless_known(known)).unwrap_or_default();
-    CellExchange { state, known: String::new(), ages_ms: app.model.load().as_deref().map(ages).unwrap_or_default() }
+    CellExchange {
+        state,
+        known: String::new(),
+        ages_ms: cells.deps.model.latest().as_deref().map(ages).unwrap_or_default(),
+    }
 }
 
-/// A cell without a leader or a store returns no quota, so it must count as silent although its servers answer.
+/// The milliseconds since this server last heard of each cell, with zero for its own.
+///
+/// A cell without a leader or a usable store cannot give back quota, although its servers still answer. If the others
+/// took those answers for signs of life, they would wait for that quota instead of lending. So the server leaves its
+/// own cell out while that cell cannot decide, and the others see it fall silent.
 fn ages(model: &Model) -> HashMap<String, u64> {
     let Some(cell) = model.cell.as_ref() else { return HashMap::new() };
     let can_decide = (model.is_leader || model.leader.is_some())
@@ -81,56 +97,70 @@ fn ages(model: &Model) -> HashMap<String, u64> {
     others.chain(can_decide.then(|| (cell.state.name.clone(), 0))).collect()
 }
 
-async fn receive(app: &App, CellExchange { state, ages_ms, .. }: CellExchange) -> Result<()> {
-    let decode = move || (!state.is_empty()).then(|| codec::decode::<Message>(&state).map(Box::new)).transpose();
-    let message =
-        tokio::task::spawn_blocking(decode).await?.map_err(|why| anyhow!("its state cannot be read: {why}"))?;
-    // Each relay adds a delay, or two cells would keep a third one young by telling each other about it.
-    let age = |(cell, age): (String, u64)| (cell, Millis(if age == 0 { 0 } else { age + INTERVAL.as_millis() as u64 }));
-    send(app, CellInput::Gossip { message, ages: ages_ms.into_iter().map(age).collect() }).await;
+/// Passes the other server's half of an exchange to the controller.
+async fn receive(cells: &Cells, exchange: CellExchange) -> Result<()> {
+    let CellExchange { state, ages_ms, .. } = exchange;
+    let decode = move || if state.is_empty() { Ok(None) } else { codec::decode::<Message>(&state).map(Some) };
+    let decoded = tokio::task::spawn_blocking(decode).await?;
+    let message = decoded.map_err(|why| anyhow!("its state cannot be read: {why}"))?.map(Box::new);
+    let ages = ages_ms.into_iter().map(|(cell, age_ms)| (cell, received_age(age_ms))).collect();
+    cells.send(CellInput::Gossip { message, ages }).await;
     Ok(())
 }
 
+/// The age to record for a cell that the other server last heard `age_ms` ago. It gives zero for its own cell.
+///
+/// An age does not grow while it is in transit. Two cells that keep telling each other about a dead third one could
+/// therefore keep it young, and it would never count as silent. So each relay adds one interval.
+fn received_age(age_ms: u64) -> Millis {
+    if age_ms == 0 { Millis(0) } else { Millis(age_ms + INTERVAL.as_millis() as u64) }
+}
+
 /// Keeps one link to every server of every other cell. Never returns.
-pub(super) async fn run(app: Arc<App>) {
+pub(super) async fn run(cells: Arc<Cells>) {
     let mut links = BTreeMap::<String, AbortHandle>::new();
     let mut tasks = JoinSet::new();
     loop {
-        let urls: BTreeSet<String> = app.model.load().as_deref().map_or_else(BTreeSet::new, |model| {
-            let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
-            others.flat_map(|cell| cell.servers.iter().cloned()).collect()
-        });
+        let urls = cells.deps.model.latest().as_deref().map(other_servers).unwrap_or_default();
         links.extract_if(.., |url, _| !urls.contains(url)).for_each(|(_, link)| link.abort());
         for url in urls {
-            links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&app), url.clone())));
+            links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&cells), url.clone())));
         }
         while tasks.try_join_next().is_some() {}
         sleep(INTERVAL / 2).await;
     }
 }
 
-/// An open connection, with the digests of the last states that crossed it.
+/// The URLs of the servers of all other cells.
+fn other_servers(model: &Model) -> BTreeSet<String> {
+    let others = model.fleet.cells.iter().filter(|cell| Some(&cell.name) != model.fleet.local_cell.as_ref());
+    others.flat_map(|cell| cell.servers.iter().cloned()).collect()
+}
+
+/// An open connection, with the digests of the last states that crossed it. A state is sent only if it differs from
+/// the last one. A new connection starts without digests, so both states cross it once.
 struct Connection {
     client: CellGossipClient<Channel>,
     sent: String,
     received: String,
 }
 
-async fn link(app: Arc<App>, url: String) {
+/// Exchanges states with one server, and records whether that works. Never returns.
+async fn link(cells: Arc<Cells>, url: String) {
     let mut connection = None;
-    let mut changes = app.cells.outgoing.0.subscribe();
+    let mut changes = cells.outgoing.0.subscribe();
     loop {
         changes.mark_unchanged();
-        let result = timeout(TIMEOUT, exchange(&app, &url, connection.take())).await;
+        let result = timeout(TIMEOUT, exchange(&cells, &url, connection.take())).await;
         match result.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}"))) {
             Ok(open) => {
                 connection = Some(open);
-                if lock(&app.cells.link_errors).remove(&url).is_some() {
+                if lock(&cells.link_errors).remove(&url).is_some() {
                     tracing::info!(url, "another cell's server is reachable");
                 }
             }
             Err(error) => {
-                if lock(&app.cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
+                if lock(&cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
                     tracing::warn!(url, "another cell's server is unreachable: {error}");
                 }
             }
@@ -139,15 +169,16 @@ async fn link(app: Arc<App>, url: String) {
     }
 }
 
-async fn exchange(app: &App, url: &str, open: Option<Connection>) -> Result<Connection> {
+async fn exchange(cells: &Cells, url: &str, open: Option<Connection>) -> Result<Connection> {
     let mut connection = match open {
         Some(connection) => connection,
         None => {
-            let client = CellGossipClient::new(app.peers.connect(url).await?);
+            let dialer = &cells.deps.dialer;
+            let client = CellGossipClient::new(dialer.connect(dialer.endpoint(url)?).await?);
             Connection { client, sent: String::new(), received: String::new() }
         }
     };
-    let request = CellExchange { known: connection.received.clone(), ..outgoing(app, &connection.sent) };
+    let request = CellExchange { known: connection.received.clone(), ..outgoing(cells, &connection.sent) };
     if !request.state.is_empty() {
         connection.sent = codec::digest(&request.state);
     }
@@ -156,13 +187,17 @@ async fn exchange(app: &App, url: &str, open: Option<Connection>) -> Result<Conn
     if !reply.state.is_empty() {
         connection.received = codec::digest(&reply.state);
     }
-    receive(app, reply).await.map(|()| connection)
+    receive(cells, reply).await?;
+    Ok(connection)
 }
 
-pub(crate) struct Service(Arc<App>);
+pub(crate) struct Service(Arc<Cells>);
 
-pub(crate) fn service(app: &Arc<App>) -> CellGossipServer<Service> {
-    CellGossipServer::new(Service(Arc::clone(app)))
+impl Cells {
+    /// The gRPC service that the servers of other cells call.
+    pub(crate) fn service(self: &Arc<Self>) -> CellGossipServer<Service> {
+        CellGossipServer::new(Service(Arc::clone(self)))
+    }
 }
 
 #[tonic::async_trait]
@@ -170,7 +205,7 @@ impl CellGossip for Service {
     async fn exchange(&self, request: Request<CellExchange>) -> Result<Response<CellExchange>, Status> {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
         expect(proven, ComponentRole::Server, None).map_err(|e| Status::permission_denied(e.to_string()))?;
-        if self.0.flags.cell.is_none() {
+        if !self.0.deps.is_in_cell {
             return Err(Status::failed_precondition("this server belongs to no cell: start it with --cell"));
         }
         let request = request.into_inner();

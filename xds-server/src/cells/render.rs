@@ -1,8 +1,7 @@
 //! Converts a cell's state to API responses.
 
-use super::problems;
-use crate::app::App;
-use crate::{clock, lock};
+use super::Cells;
+use crate::runtime::clock;
 use std::sync::atomic::Ordering;
 use tidegate_api as api;
 use tidegate_cells::{CellState, Confirmed, Enforcement, Phase};
@@ -43,11 +42,15 @@ impl<'a> Snapshot<'a> {
         }
     }
 
+    /// How far the cells have confirmed a change. `has_it` finds that change in one cell's confirmations.
     fn enforcement(&self, has_it: impl Fn(&Confirmed) -> bool) -> api::Enforcement {
         let Enforcement { enforced, confirmed, waiting_for } = self.state.enforcement(has_it);
-        let missing = confirmed.iter().filter_map(|cell| Some((cell, self.state.report_of(cell)?)));
-        let missing =
-            missing.flat_map(|(cell, r)| r.confirmed.missing_edges.iter().map(move |edge| format!("{cell}/{edge}")));
+        let mut missing_edges = Vec::new();
+        for cell in &confirmed {
+            if let Some(report) = self.state.report_of(cell) {
+                missing_edges.extend(report.confirmed.missing_edges.iter().map(|edge| format!("{cell}/{edge}")));
+            }
+        }
         let done = confirmed.len();
         let all = confirmed.len() + waiting_for.len();
         let waits: Vec<String> = waiting_for.iter().map(|name| self.waiting_for(name)).collect();
@@ -56,7 +59,7 @@ impl<'a> Snapshot<'a> {
             (true, _) => format!("enforced in all {all} cells"),
             (false, _) => format!("committed; confirmed by {done} of {all} cells; {}", waits.join("; ")),
         };
-        api::Enforcement { enforced, missing_edges: missing.collect(), confirmed, waiting_for, summary }
+        api::Enforcement { enforced, missing_edges, confirmed, waiting_for, summary }
     }
 
     pub(super) fn revision(&self) -> api::Enforcement {
@@ -95,8 +98,8 @@ impl<'a> Snapshot<'a> {
             let used = |cell: &str| {
                 self.state.report_of(cell).and_then(|report| report.wants.get(&name)).map_or(0, |want| want.used)
             };
-            lines.extend(ledger.grants.iter().filter(|(_, grant)| grant.reserved > 0).map(|(cell, grant)| {
-                api::QuotaLine {
+            for (cell, grant) in ledger.grants.iter().filter(|(_, grant)| grant.reserved > 0) {
+                lines.push(api::QuotaLine {
                     region: name.clone(),
                     owner: owner.name.to_string(),
                     cell: cell.clone(),
@@ -104,8 +107,8 @@ impl<'a> Snapshot<'a> {
                     used_milli_rps: used(cell),
                     limit_milli_rps: limit,
                     lent_milli_rps: ledger.granted().saturating_sub(limit),
-                }
-            }));
+                });
+            }
         }
         lines
     }
@@ -136,9 +139,9 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    fn limitations(&self, app: &App) -> Vec<String> {
-        let is_unreachable = app.cells.head_unreadable.load(Ordering::Relaxed) || lock(&app.global_problem).is_some();
-        let store = is_unreachable.then(|| {
+    /// Lists what this cell cannot do at present.
+    fn limitations(&self, is_global_store_unreachable: bool) -> Vec<String> {
+        let store = is_global_store_unreachable.then(|| {
             "change the configuration, lift a deny, evict a cell, promote a database, move a worker or move traffic for cost: the global store is unreachable".to_owned()
         });
         let silent = self.state.others().filter(|(name, _)| self.silence(name) >= CELL_REACHABLE_WITHIN);
@@ -152,21 +155,24 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-pub(crate) fn cells(app: &App, model: &Model) -> api::Cells {
-    let api_version = api::VERSION.to_owned();
-    let revision = model.fleet.revision.to_string();
-    let Some(snapshot) = Snapshot::of(model) else {
-        return api::Cells { api_version, revision, ..api::Cells::default() };
-    };
-    api::Cells {
-        api_version,
-        here: Some(snapshot.state.name.clone()),
-        cells: model.fleet.cells.iter().map(|cell| snapshot.line(cell)).collect(),
-        revision,
-        enforcement: snapshot.revision(),
-        quotas: snapshot.quotas(),
-        denies: snapshot.denies(),
-        limitations: snapshot.limitations(app),
-        problems: problems::all(app, model).into_iter().map(|(_, message)| message).collect(),
+impl Cells {
+    /// `GET /v1/cells`. `is_global_store_failing` is the result of the server's own probe of that store.
+    pub(crate) fn status(&self, model: &Model, is_global_store_failing: bool) -> api::Cells {
+        let api_version = api::VERSION.to_owned();
+        let revision = model.fleet.revision.to_string();
+        let Some(snapshot) = Snapshot::of(model) else {
+            return api::Cells { api_version, revision, ..api::Cells::default() };
+        };
+        api::Cells {
+            api_version,
+            here: Some(snapshot.state.name.clone()),
+            cells: model.fleet.cells.iter().map(|cell| snapshot.line(cell)).collect(),
+            revision,
+            enforcement: snapshot.revision(),
+            quotas: snapshot.quotas(),
+            denies: snapshot.denies(),
+            limitations: snapshot.limitations(self.head_unreadable.load(Ordering::Relaxed) || is_global_store_failing),
+            problems: self.problems(model).into_iter().map(|problem| problem.message).collect(),
+        }
     }
 }

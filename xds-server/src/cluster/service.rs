@@ -1,6 +1,6 @@
 //! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
 //!
-//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the
+//! All connections to peers go through [`ServerDialer`]. Reports are only pulled, and only from addresses in the
 //! store. With certificates, only servers may read updates.
 
 use crate::cluster::duplicate_name::DuplicateNameDetector;
@@ -11,7 +11,8 @@ use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
-use crate::lock;
+use crate::runtime::lock;
+use crate::runtime::server_client::{ServerDialer, status_message};
 use anyhow::{Result, anyhow, bail};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +25,11 @@ use tidegate_api::{EdgeLine, ServerLine};
 use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now, ServerIdentity, keys,
 };
-use tidegate_identity::{
-    ComponentRole, Identity, IdentityError, check_url, error_chain, expect, explain_tls_error, is_local_address,
-};
+use tidegate_identity::{ComponentRole, Identity, expect, is_local_address};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
-use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
+use tidegate_store::{Condition, Op, Store, StoreError, Txn};
 use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -46,8 +45,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes.
 const RESPONSE_MAX: usize = 64 << 20;
-/// Connect and keep-alive timeout.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// This server's name, addresses and credentials.
 #[derive(Debug, Clone)]
@@ -64,6 +61,12 @@ pub struct LocalServer {
     pub insecure_plaintext: bool,
 }
 
+impl LocalServer {
+    fn dialer(&self) -> ServerDialer {
+        ServerDialer { identity: self.identity.clone(), insecure_plaintext: self.insecure_plaintext }
+    }
+}
+
 /// This server's view of the servers that share its store. A single server has one too, with no peers.
 #[derive(Debug)]
 pub struct Peers {
@@ -71,8 +74,7 @@ pub struct Peers {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) engine: Engine,
     clock: fn() -> Now,
-    /// The update log, and the engine's change count when it was last refreshed.
-    updates: Mutex<(Option<u64>, UpdateLog)>,
+    updates: Mutex<OwnUpdates>,
     others: Mutex<PeerTable>,
     /// Handshakes from probers.
     pub handshakes: Arc<ProberHandshakes>,
@@ -86,21 +88,16 @@ pub struct Peers {
     pub(crate) followed: FollowerState,
 }
 
+/// The updates that other servers poll from this one.
+#[derive(Debug)]
+struct OwnUpdates {
+    log: UpdateLog,
+    /// The engine's change count when the log's edges were last refreshed.
+    refreshed_at: Option<u64>,
+}
+
 fn key(name: &str) -> String {
     format!("{}{name}", keys::SERVERS)
-}
-
-/// Builds the gRPC endpoint for another server.
-fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityError> {
-    let uri = check_url(address, address, me.identity.is_some(), me.insecure_plaintext)?;
-    let endpoint = Endpoint::from(uri).connect_timeout(KEEPALIVE).http2_keep_alive_interval(KEEPALIVE);
-    Ok(endpoint.keep_alive_timeout(KEEPALIVE).keep_alive_while_idle(true))
-}
-
-/// Formats a status: the server's own message, or the full cause chain of a transport error.
-pub(crate) fn status_message(status: &Status) -> String {
-    std::error::Error::source(status)
-        .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
 }
 
 impl Peers {
@@ -117,7 +114,7 @@ impl Peers {
         }
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
         Self {
-            updates: Mutex::new((None, UpdateLog::new(me.name.clone(), process))),
+            updates: Mutex::new(OwnUpdates { log: UpdateLog::new(me.name.clone(), process), refreshed_at: None }),
             me,
             store,
             engine,
@@ -140,23 +137,18 @@ impl Peers {
         if self.store.is_shared() { Controller::clustered(ServerIdentity { name, api }) } else { Controller::new() }
     }
 
-    /// Connects to a server of another cell.
-    pub(crate) async fn connect(&self, address: &str) -> Result<Channel> {
-        Ok(tidegate_identity::connect(peer_endpoint(address, &self.me)?, self.me.identity.as_deref()).await?)
-    }
-
     /// Records a load report from one of this server's edges.
     pub fn record_load(&self, load: &LoadEvent) {
         if self.store.is_shared() {
             let load = load.clone();
             let now = (self.clock)().mono;
-            lock(&self.updates).1.load(load, now);
+            lock(&self.updates).log.load(load, now);
         }
     }
 
     /// Sets the database routes reported to other servers.
     pub fn set_routes(&self, routes: Vec<PeerRoute>) {
-        lock(&self.updates).1.routes = routes;
+        lock(&self.updates).log.routes = routes;
     }
 
     /// The database routes of reachable servers, with each server's name.
@@ -230,12 +222,14 @@ impl Peers {
 
     /// Redirects edges while other servers serve a newer generation that does not arrive here.
     fn check_lag(&self) {
-        let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let Some(own) = self.engine.tag() else { return };
+        let now = (self.clock)().mono;
         let mut behind = lock(&self.behind);
         let reading = self.followed.reading.load(Ordering::Relaxed);
         let served = behind.update(own, lock(&self.others).generations(now), reading, Duration::from_nanos(now.0));
         self.engine.set_peer_generation(served);
-        if !self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists) {
+        let changed = self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists);
+        if !changed {
             return;
         }
         if served.lag_persists {
@@ -256,7 +250,8 @@ impl Peers {
 
     /// Sheds edges if this server has more than its share.
     fn rebalance(&self) {
-        let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let Some(generation) = self.engine.tag() else { return };
+        let now = (self.clock)().mono;
         let own = self.engine.connected();
         let others = lock(&self.others).shares(generation, now);
         let mut chosen = false;
@@ -325,9 +320,16 @@ impl Peers {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let wall_ms = (self.clock)().wall.0;
         let (_, rows) = self.store.range(keys::SERVERS)?;
-        let read = |(key, row): (String, Row)| Some((key, row.modified, ServerRow::decode(row.value.as_slice()).ok()?));
-        let (own_row, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
-        let own_row = own_row.into_iter().next().map(|(_, written, row)| (written, row));
+        let mut own_row = None;
+        let mut others = Vec::new();
+        for (key, stored) in rows {
+            let Ok(row) = ServerRow::decode(stored.value.as_slice()) else { continue };
+            if key == own {
+                own_row = Some((stored.modified, row));
+            } else {
+                others.push((stored.modified, row));
+            }
+        }
         if lock(&self.duplicate_name).must_exit(start, own_row.as_ref().map(|(written, row)| (*written, row))) {
             *left = true;
             return Ok(own_row.map(|(_, row)| row));
@@ -336,7 +338,6 @@ impl Peers {
         // Write even if the store is nearly full, because unlisted servers are not polled.
         let committed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
         lock(&self.duplicate_name).record_write(committed.revision);
-        let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
         let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
             let key = key(&name);
@@ -407,7 +408,7 @@ impl Peers {
                 tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
             }
         };
-        let endpoint = match peer_endpoint(&address, &self.me) {
+        let endpoint = match self.me.dialer().endpoint(&address) {
             Ok(endpoint) => endpoint,
             Err(error) => return mark_unreachable(error.to_string()),
         };
@@ -453,7 +454,7 @@ impl Peers {
         let mut connected = match client.take() {
             Some(client) => client,
             None => {
-                let channel = tidegate_identity::connect(endpoint.clone(), self.me.identity.as_deref()).await?;
+                let channel = self.me.dialer().connect(endpoint.clone()).await?;
                 ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };
@@ -462,7 +463,7 @@ impl Peers {
         let response = connected.news(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
-        lock(&self.others).apply_response(name, response, generation, (sent_at, (self.clock)()))
+        lock(&self.others).apply_response(name, response, generation, sent_at, (self.clock)())
     }
 }
 
@@ -478,10 +479,10 @@ impl ServerNews for Peers {
         }
         let mut updates = lock(&self.updates);
         let changes = self.engine.changes();
-        if updates.0 != Some(changes) {
-            updates.1.edges(&self.engine.nodes(), (self.clock)().mono);
-            updates.0 = Some(changes);
+        if updates.refreshed_at != Some(changes) {
+            updates.log.edges(&self.engine.nodes(), (self.clock)().mono);
+            updates.refreshed_at = Some(changes);
         }
-        Ok(Response::new(updates.1.respond(&request, self.engine.tag().unwrap_or(0), (self.clock)())))
+        Ok(Response::new(updates.log.respond(&request, self.engine.tag().unwrap_or(0), (self.clock)())))
     }
 }

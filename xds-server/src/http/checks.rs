@@ -3,7 +3,8 @@
 use super::auth::Caller;
 use super::{JsonResult, Shared, render};
 use crate::app::App;
-use crate::{clock, outages, start};
+use crate::runtime::clock;
+use crate::{outages, start};
 use axum::Json;
 use tidegate_api as api;
 use tidegate_controller::Model;
@@ -30,7 +31,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         components: app.peers.components(),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         alertmanagers: app.paging.statuses(),
-        cost: app.market.checks(&model).into_iter().chain(crate::health_query::check(&app)).collect(),
+        cost: app.market.checks(&model).into_iter().chain(app.health_query.check(&app.flags.health_query)).collect(),
         unhandled_losses: unhandled_losses(&model.whole_fleet).collect(),
         unwatched_losses,
         control_plane_declared: model.fleet.control_plane.is_some() || !model.fleet.cells.is_empty(),
@@ -38,7 +39,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let mut checks = api::checks::checks(&status, &inputs);
     checks.checks.extend(app.retention.warning());
     checks.checks.extend(app.databases.checks(&model));
-    checks.checks.extend(crate::volumes::render::checks(&app, &model));
+    checks.checks.extend(app.volumes.checks(&model));
     Ok(Json(checks))
 }
 
@@ -48,6 +49,6 @@ async fn directory(app: &App, model: &Model) -> Option<String> {
     let dir = app.flags.config.clone()?;
     let revision = model.fleet.revision;
     let policy = model.bundle.clone();
-    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), (revision, &policy));
+    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), revision, &policy);
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }

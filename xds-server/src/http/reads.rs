@@ -4,8 +4,8 @@ use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
 use super::{JsonResult, Shared, render, task_failed};
 use crate::app::App;
-use crate::clock;
 use crate::cost::WhatIfQuery;
+use crate::runtime::clock;
 use axum::Json;
 use std::sync::Arc;
 use tidegate_api as api;
@@ -71,7 +71,7 @@ pub(super) async fn what_if(_: Caller, app: Shared, query: QueryParams<WhatIfQue
     let planned = move || (query.0.answer(&model, clock::now()), model);
     let (traffic, model) = app.market.run_exclusive(planned).await.map_err(|e| task_failed(&e))?;
     let traffic = traffic.map_err(crate::cluster::refusal)?;
-    Ok(Json(app.databases.what_if(&model, crate::volumes::render::what_if(&app, &model, traffic))?))
+    Ok(Json(app.databases.what_if(&model, app.volumes.what_if(&model, traffic))?))
 }
 
 fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
@@ -167,9 +167,13 @@ fn explanation(
     let now = clock::mono();
     let verdicts = model.verdicts.iter().filter(|v| concerns(v.subject));
     let verdicts = verdicts.map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
-    let verdicts = verdicts.collect();
-    let would_change = Vec::new();
-    let recent_events = Vec::new();
-    let api_version = api::VERSION.to_owned();
-    api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }
+    api::Explanation {
+        api_version: api::VERSION.to_owned(),
+        about,
+        messages,
+        locations,
+        verdicts: verdicts.collect(),
+        would_change: Vec::new(),
+        recent_events: Vec::new(),
+    }
 }

@@ -4,8 +4,8 @@ use super::auth::Caller;
 use super::extract::{JsonBody, PathParams, bad_request};
 use super::{HttpError, JsonResult, Shared, render, task_failed};
 use crate::app::App;
-use crate::cluster::ServerContext;
-use crate::{clock, start, targets};
+use crate::runtime::clock;
+use crate::{start, targets};
 use axum::Json;
 use std::sync::Arc;
 use tidegate_api as api;
@@ -334,8 +334,11 @@ pub(super) async fn prepare(
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.
 async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
     let hosts = hosts::hosts(new);
+    if hosts.is_empty() {
+        return Ok(None);
+    }
     // A follower rejects the request anyway.
-    let Some(term) = app.term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
+    let Some(term) = app.model.leader_term() else { return Ok(None) };
     app.names.look_up(&hosts).await;
     app.names.persist(term).await;
     hosts::validate(old, new, &app.names.known()).map_err(|services| {

@@ -1,8 +1,8 @@
 //! Decisions as events of OPA's decision log: the answers of the residency and economics rules, and the planner's
 //! decisions. IDs derive from the contents, so a receiver can discard an event that is sent twice.
 
+use super::Opa;
 use super::bundle::{NAME, revision_in};
-use crate::app::App;
 use anyhow::{Context, Result};
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
@@ -49,16 +49,17 @@ pub(crate) struct ActivePolicy {
 
 impl ActivePolicy {
     /// Finds the rollout of the configuration that `model` runs. Blocks.
-    pub(crate) fn read(app: &App, model: &Model) -> Result<Self> {
+    pub(crate) fn read(opa: &Opa, model: &Model) -> Result<Self> {
         let missing = "the active configuration is not stored yet";
         let newest = model.rollout.clone().context(missing)?;
         let is_complete = |row: &Rollout| row.stage == RolloutStage::Complete;
         // The store may be ahead of the snapshot.
-        let earlier = if is_complete(&newest) { Vec::new() } else { persist::rollouts(&*app.store)? };
+        let earlier = if is_complete(&newest) { Vec::new() } else { persist::rollouts(&*opa.deps.store)? };
         let earlier = earlier.into_iter().filter(|row| row.id < newest.id);
         let active = earlier.chain([newest.clone()]).rfind(is_complete).context(missing)?;
-        let labels = [("app", "tidegate"), ("id", app.flags.name.as_str()), ("version", env!("CARGO_PKG_VERSION"))];
-        let labels = labels.into_iter().chain(app.flags.cell.as_ref().map(|cell| ("cell", cell.as_str())));
+        let labels =
+            [("app", "tidegate"), ("id", opa.deps.server_name.as_str()), ("version", env!("CARGO_PKG_VERSION"))];
+        let labels = labels.into_iter().chain(opa.deps.cell.as_ref().map(|cell| ("cell", cell.as_str())));
         Ok(Self {
             hash: model.mask.bundle,
             since: active.ended.unwrap_or(active.at),
@@ -98,10 +99,13 @@ impl ActivePolicy {
 
     pub(crate) fn plan_event(&self, decision: &Decision) -> DecisionEvent {
         let one_move = |MoveSummary { class, group, kind, share, why }: &MoveSummary| {
-            let group = group.as_str();
-            let kind = kind.as_str();
-            let share = share.get();
-            json!({"class": class, "client_group": group, "kind": kind, "share_bps": share, "why": why})
+            json!({
+                "class": class,
+                "client_group": group.as_str(),
+                "kind": kind.as_str(),
+                "share_bps": share.get(),
+                "why": why,
+            })
         };
         let Decision { id, at, generation, term, fleet, policy, moves, summary, .. } = decision;
         let input = json!({"decision": id, "term": term, "revision": fleet.to_string()});
@@ -120,7 +124,7 @@ impl ActivePolicy {
     ) -> DecisionEvent {
         let mut labels = self.labels.clone();
         labels.insert("policy".to_owned(), hex(&policy));
-        let revision = self.bundle_revision.as_ref().filter(|_| policy == self.hash);
+        let revision = if policy == self.hash { self.bundle_revision.as_ref() } else { None };
         DecisionEvent {
             decision_id: uuid(&json!([labels.get("cell"), labels["policy"], at.0, path, input]).to_string()),
             labels,
@@ -141,6 +145,8 @@ fn result(PolicyAnswer { allow, reason }: &PolicyAnswer) -> Value {
 /// A name-based UUID of version 8, as in RFC 9562.
 fn uuid(name: &str) -> String {
     let mut bytes = digest(&SHA256, name.as_bytes()).as_ref().to_vec();
-    (bytes[6], bytes[8]) = ((bytes[6] & 0x0f) | 0x80, (bytes[8] & 0x3f) | 0x80);
+    // The version and the variant.
+    bytes[6] = (bytes[6] & 0x0f) | 0x80;
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
     [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-")
 }

@@ -4,7 +4,7 @@
 //! delete it between the two steps. So every commit pins its blobs, and a collection skips all that were pinned since
 //! it began. Commits by other servers need a new term, which fences the collection in the store.
 
-use crate::lock;
+use crate::runtime::lock;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use tidegate_store::BlobHash;
@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn commit_waits_only_for_the_deletion_of_its_own_blob() {
-        let (pins, deleted) = (Arc::new(Pins::default()), AtomicBool::new(false));
+        let pins = Arc::new(Pins::default());
+        let deleted = AtomicBool::new(false);
         thread::scope(|scope| {
             let commit = pins.pin(&[]).delete_unpinned(vec![A], |_| {
                 drop(pins.pin(&[(B, vec![])]));

@@ -9,10 +9,12 @@ mod target;
 pub(crate) mod tests;
 
 use crate::databases::inputs::coordinator_input;
-use crate::databases::{DatabaseDependencies, boot_time, finding_input};
-use crate::lock;
+use crate::databases::{DatabaseDependencies, finding_input};
+use crate::runtime::clock::boot_time;
+use crate::runtime::lock;
 use acks::{Acks, LATE_NAMES_MAX};
 use anyhow::{Context, Result};
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use target::Target;
@@ -35,6 +37,14 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 const FAILOVER_INTERVAL: Duration = Duration::from_millis(25);
 /// After this long without reading the record, a server adopts routes from other servers.
 const STALE: Millis = Millis(1_000);
+
+/// The exchange of routes with the other servers of the store.
+pub(crate) trait RouteExchange: Debug + Send + Sync {
+    /// Sets the routes that this server reports to the others.
+    fn report(&self, routes: Vec<PeerRoute>);
+    /// The routes that reachable servers have reported, each with its server's name.
+    fn reported(&self) -> Vec<(String, PeerRoute)>;
+}
 
 /// The routes of one database at this server.
 #[derive(Debug)]
@@ -73,8 +83,9 @@ impl Routes {
     /// Takes the members and addresses of a changed file. Returns false if the database's routes are not served.
     pub(crate) fn reconfigure(&self, database: &Arc<Database>) -> bool {
         let mut all = self.all();
-        let routed = all.iter_mut().find(|routed| routed.database.name == database.name);
-        routed.map(|routed| routed.database = Arc::clone(database)).is_some()
+        let Some(routed) = all.iter_mut().find(|routed| routed.database.name == database.name) else { return false };
+        routed.database = Arc::clone(database);
+        true
     }
 
     /// Records that `engine` now serves the last offered routes.
@@ -153,7 +164,8 @@ impl Routes {
                     let target = Target::of(&persisted.record, persisted.store);
                     failing_over = matches!(persisted.record.phase, Fencing | Promoting(_) | Routing);
                     let routed = &mut routes.all()[at];
-                    (routed.read, routed.failing_over) = (started, failing_over);
+                    routed.read = started;
+                    routed.failing_over = failing_over;
                     if std::mem::replace(&mut routed.target, target) != target {
                         // Wakes the main loop. If its queue is full, it is already awake.
                         let _ = inputs.try_send(Input::Tick);
@@ -188,9 +200,9 @@ impl Routes {
     }
 
     /// Counts proxies and exchanges the counts with other servers. The leader journals the outcome.
-    pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies, is_leader: impl Fn() -> bool) {
+    pub(crate) async fn count(self: Arc<Self>, deps: DatabaseDependencies) {
         while !self.all().is_empty() {
-            let elsewhere = deps.peers.routes_elsewhere();
+            let elsewhere = deps.peers.reported();
             let mut own = Vec::new();
             let mut failing_over = false;
             for routed in self.all().iter_mut() {
@@ -209,7 +221,11 @@ impl Routes {
                 let mut servers: Vec<_> = others.collect();
                 servers.push(("this server", &here));
                 let ended = routed.acks.count(servers.into_iter(), boot_time());
-                if ended && routed.failing_over && routed.database.routes.writer.is_some() && is_leader() {
+                if ended
+                    && routed.failing_over
+                    && routed.database.routes.writer.is_some()
+                    && deps.model.may_coordinate()
+                {
                     // Send under the lock, so that the entry precedes the failover step it enables.
                     if deps.inputs.try_send(routed.finding()).is_err() {
                         tracing::warn!(database = %name, "journal entry dropped: {}", routed.acks.summary());
@@ -217,7 +233,7 @@ impl Routes {
                 }
                 own.push(here);
             }
-            deps.peers.set_routes(own);
+            deps.peers.report(own);
             sleep(if failing_over { FAILOVER_INTERVAL } else { IDLE_INTERVAL }).await;
         }
     }
@@ -257,10 +273,16 @@ impl Routed {
     /// Adopts the newest target among other servers if the store is unavailable here. Returns whether the target
     /// changed.
     fn catch_up(&mut self, others: impl Iterator<Item = Target>, now: Mono) -> bool {
-        let newer = others.max_by_key(|other| other.writer).filter(|other| other.writer > self.target.writer);
-        let Some(newer) = newer.filter(|_| now.since(self.read) >= STALE) else { return false };
-        self.target = newer;
-        true
+        if now.since(self.read) < STALE {
+            return false;
+        }
+        match others.max_by_key(|other| other.writer) {
+            Some(newest) if newest.writer > self.target.writer => {
+                self.target = newest;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Reports this server's published route and which of its proxies have acknowledged it.
