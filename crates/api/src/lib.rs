@@ -2,9 +2,15 @@
 //!
 //! Every body carries `api_version`. Within a version, fields may be added but never renamed or removed.
 
+// The corpus test shares its check with the fuzz target, which names this crate from outside.
+#[cfg(test)]
+extern crate self as tidegate_api;
+
 pub mod bundle;
 pub mod cells;
 pub mod checks;
+#[cfg(test)]
+mod corpus_tests;
 pub mod cost;
 pub mod databases;
 pub mod document;

@@ -1,6 +1,6 @@
 //! Replays the fuzz corpus for the token file parser.
 
-#[path = "corpus/mod.rs"]
+#[path = "../tests/corpus/mod.rs"]
 mod check;
 #[path = "../../../fuzz/replay.rs"]
 mod replay;
