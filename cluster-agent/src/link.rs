@@ -45,7 +45,8 @@ impl Link {
             let Err(error) = self.sync().await;
             self.desired.send_modify(|desired| desired.disconnect(self.index));
             if started.elapsed() > 2 * CONNECT_TIMEOUT {
-                (delay, logged) = (RETRY_MIN, String::new());
+                delay = RETRY_MIN;
+                logged = String::new();
             }
             let error = explain_tls_error(&format!("{error:#}"));
             if error != logged {

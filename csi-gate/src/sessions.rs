@@ -114,7 +114,8 @@ impl Task {
                     tracing::info!(workload, epoch, session = id, grant.lease_ms, "lease granted");
                 }
                 self.update(|session| {
-                    (session.renewed_ns, session.lease_ms) = (Some(sent.0), grant.lease_ms);
+                    session.renewed_ns = Some(sent.0);
+                    session.lease_ms = grant.lease_ms;
                     session.witnesses = grant.witnesses.into_iter().collect();
                     session.witness_version = grant.witness_version;
                     session.error.clear();

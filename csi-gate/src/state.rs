@@ -118,7 +118,8 @@ impl State {
         let id = format!("{node}/{:016x}", fastrand::u64(..));
         let mut session = Session { token: token.clone(), ..Session::default() };
         if token.epoch == 0 {
-            (session.ended, session.released) = (true, true);
+            session.ended = true;
+            session.released = true;
             session.denial = Some("this cluster does not hold the workload's volumes".to_owned());
         }
         self.sessions.insert(id.clone(), session);

@@ -20,7 +20,8 @@ impl TokenVerifier {
     pub(crate) fn claims(&self, token: &str) -> Option<Value> {
         let header = jsonwebtoken::decode_header(token).ok()?;
         let mut validation = Validation::new(header.alg);
-        (validation.leeway, validation.validate_nbf) = (CLOCK_SKEW_SECONDS, true);
+        validation.leeway = CLOCK_SKEW_SECONDS;
+        validation.validate_nbf = true;
         validation.set_issuer(&[&self.issuer]);
         validation.validate_aud = !self.audiences.is_empty();
         validation.aud = validation.validate_aud.then(|| self.audiences.iter().cloned().collect());

@@ -225,7 +225,9 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> anyhow::Result<State>
     let generation = saved.generation;
     let server = &saved.server;
     shared.update_origin(|origin| {
-        (origin.disk_good_at, origin.generation, origin.ready) = (Some(good_at), generation, true)
+        origin.disk_good_at = Some(good_at);
+        origin.generation = generation;
+        origin.ready = true;
     });
     tracing::warn!(generation, server, "serving the state on disk until a server responds");
     Ok(state)

@@ -564,12 +564,14 @@ impl Controller {
             self.set_cell(after);
         }
         if let Some(intents) = pending.intents {
-            (self.current.intents, self.current.intents_stored) = (intents, true);
+            self.current.intents = intents;
+            self.current.intents_stored = true;
         }
         if let (Some(canary), Some(decision)) = (pending.canary, &pending.decision) {
             let sequence = pending.end.sequence;
             let fleet = self.current.fleet();
-            (self.decisions.decision_id, self.decisions.last_decision_sequence) = (decision.id, sequence);
+            self.decisions.decision_id = decision.id;
+            self.decisions.last_decision_sequence = sequence;
             self.rollouts.begin_canary(*canary, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
         }
         if let Some(mut output) = pending.output {
@@ -662,7 +664,8 @@ impl Controller {
         // Restart all settle times, because no leader has watched the last moves. This does not delay safety moves.
         let all = vec![Some(now.mono); self.current.state.moved.len()];
         let state = Arc::make_mut(&mut self.current.state);
-        (state.moved, state.forced) = (all.clone(), all);
+        state.moved = all.clone();
+        state.forced = all;
         self.schedule.mark_dirty();
     }
 
@@ -750,7 +753,8 @@ impl Controller {
             self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
         let is_new = is_new && self.current.cell.as_ref().is_none_or(|cell| cell.may_publish());
         let decision = committed.decision;
-        (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(canary_decision));
+        self.decisions.generation = committed.generation;
+        self.decisions.decision_id = decision.max(canary_decision);
         self.decisions.remember_decision(committed.generation, decision);
         let plan =
             recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);

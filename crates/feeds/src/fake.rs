@@ -284,7 +284,9 @@ async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::
     let mut response = Response::builder().header("date", http_date(snapshot.date));
     match &snapshot.failure {
         Some(Failure::Throttled(seconds)) => {
-            (status, body, response) = (429, "Too Many Requests".into(), response.header("retry-after", *seconds));
+            status = 429;
+            body = "Too Many Requests".into();
+            response = response.header("retry-after", *seconds);
         }
         Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", request.head.headers)),
         Some(Failure::Slow) => std::future::pending().await,

@@ -303,7 +303,8 @@ impl Executor {
             ..known
         };
         if !obeyed || self.marked.as_ref().is_none_or(|marked| marked.mounts != input.mounts) {
-            (self.marked, self.output.prepared) = (None, None);
+            self.marked = None;
+            self.output.prepared = None;
         }
         self.publish();
         if !obeyed || !input.listed {
@@ -311,7 +312,8 @@ impl Executor {
         }
         if self.marked.as_ref() != Some(input) {
             context.mark(order, &input.mounts.clone().unwrap_or_default()).await?;
-            (self.marked, self.output.prepared) = (Some(input.clone()), Some(order.clone()));
+            self.marked = Some(input.clone());
+            self.output.prepared = Some(order.clone());
             self.publish();
         }
         let Some(task) = task.filter(|_| self.task.0.state() == State::Running) else { return Ok(()) };

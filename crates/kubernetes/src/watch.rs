@@ -122,7 +122,8 @@ impl<T: Projection> Watcher<T> {
             let Err(error) = self.list_and_watch().await;
             let before = self.store.state();
             if before == ListState::Current && started.elapsed() > RETRY_MAX {
-                (delay, refused_since) = (RETRY_MIN, None);
+                delay = RETRY_MIN;
+                refused_since = None;
             }
             let answered = !matches!(error, WatchError::Transport(_));
             refused_since = answered.then(|| refused_since.unwrap_or_else(Instant::now));

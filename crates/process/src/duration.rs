@@ -44,7 +44,8 @@ fn nanos(mut text: &str) -> Option<u128> {
         if rest.is_empty() {
             return Some(sum);
         }
-        (text, previous_unit) = (rest, micros);
+        text = rest;
+        previous_unit = micros;
     }
 }
 

@@ -105,7 +105,9 @@ impl Health {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome {
             Outcome::Good => {
-                (failures.server, failures.gateway, failures.probation) = (0, 0, false);
+                failures.server = 0;
+                failures.gateway = 0;
+                failures.probation = false;
                 self.has_failures.store(false, Ordering::Relaxed);
                 return false;
             }
@@ -132,7 +134,8 @@ impl Health {
         let duration = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
         let until = now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         self.ejected_until_ms.store(until.max(1), Ordering::Relaxed);
-        (failures.server, failures.gateway) = (0, 0);
+        failures.server = 0;
+        failures.gateway = 0;
         true
     }
 
@@ -142,7 +145,8 @@ impl Health {
             return;
         }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        (failures.probation, failures.readmitted_ms) = (true, now_ms);
+        failures.probation = true;
+        failures.readmitted_ms = now_ms;
         self.has_failures.store(true, Ordering::Relaxed);
         self.ejected_until_ms.store(0, Ordering::Relaxed);
     }

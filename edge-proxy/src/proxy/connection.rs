@@ -91,7 +91,8 @@ pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: 
         }
         let Some(reusable) = Box::pin(serve_http1(&client, stream, buffer, &stopping)).await else { return };
         let (next, pipelined) = reusable.into_parts();
-        (stream, buffer) = (next, pipelined.unwrap_or_default());
+        stream = next;
+        buffer = pipelined.unwrap_or_default();
     }
 }
 

@@ -114,7 +114,8 @@ impl<'a> Exchange<'a> {
         loop {
             match self.next().await? {
                 HttpTask::Header(head, end) if !head.status.is_informational() || self.upstream.is_upgraded() => {
-                    (self.responding, self.attempt_deadline) = (true, None);
+                    self.responding = true;
+                    self.attempt_deadline = None;
                     self.attempt.headers_received(self.shared);
                     return Ok((head, end));
                 }
@@ -241,7 +242,8 @@ impl<'a> Exchange<'a> {
     /// Advances the timers after a part of the request was sent, or could not be.
     fn sent(&mut self, result: pingora::Result<()>) {
         let now = Instant::now();
-        (self.last_upload, self.attempt_deadline) = (now, None);
+        self.last_upload = now;
+        self.attempt_deadline = None;
         match result {
             Ok(()) if self.upload == Upload::Open => return,
             Ok(()) => {

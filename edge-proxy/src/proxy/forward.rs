@@ -192,7 +192,8 @@ impl<'a> Forwarding<'a> {
             }
             // A pooled connection that the backend had closed says nothing about its health.
             Stop::Backend(Failure::Reset) if reused && is_repeatable && !self.stale_used => {
-                (self.stale_used, self.permit) = (true, attempt.take_permit());
+                self.stale_used = true;
+                self.permit = attempt.take_permit();
                 Ok(Step::Retry)
             }
             Stop::Backend(failure) => self.retry_or_fail(session, attempt, failure),

@@ -326,7 +326,8 @@ impl EventLoop {
             }
             return;
         }
-        (self.last_record, self.record_is_stale) = (Some(stored), false);
+        self.last_record = Some(stored);
+        self.record_is_stale = false;
         let Some(summary) = summary else { return };
         self.handle(AgentEvent::Recorded(summary)).await;
         let database = self.deps.me.database();
@@ -423,7 +424,8 @@ impl EventLoop {
 
     fn read(&mut self) {
         if self.reading.is_none() {
-            (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
+            self.reading = Some(self.machine.seen);
+            self.read_at = Instant::now();
             let records = self.deps.records.clone();
             let inputs = self.signals.inputs.clone();
             self.jobs.spawn(async move {

@@ -271,7 +271,8 @@ impl Frames {
                 self.left = (u32::from_be_bytes(length) as usize)
                     .checked_sub(4)
                     .ok_or_else(|| malformed("invalid message length"))?;
-                (self.have, self.matched) = (0, 0);
+                self.have = 0;
+                self.matched = 0;
             }
         }
         Ok(())

@@ -100,8 +100,8 @@ impl Mysql {
             let why = error.map(|error| format!("could not {}: {}", operation.as_str(), describe(&error)));
             why.iter().for_each(|why| tracing::error!("{why}"));
             let mut state = this.state();
-            (state.running, state.failure) =
-                (None, why.map(|why| Failure { operation, epoch, at: Instant::now(), why }));
+            state.running = None;
+            state.failure = why.map(|why| Failure { operation, epoch, at: Instant::now(), why });
         });
     }
 
@@ -140,7 +140,8 @@ impl Mysql {
         }
         state.failure.take_if(|failure| failure.operation == Operation::TakeOver && status.is_primary());
         if was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver) {
-            (status.state, status.primary) = (GroupState::Joining, None);
+            status.state = GroupState::Joining;
+            status.primary = None;
         }
         if status.is_primary() && state.last_heartbeat.is_none_or(|at| at.elapsed() > HEARTBEAT_TTL) {
             status.heartbeat = None;

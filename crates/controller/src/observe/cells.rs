@@ -62,7 +62,8 @@ impl CellObservations {
             CellInput::GlobalStore { answers } => self.global_store_answers = answers,
             CellInput::Acknowledged(acknowledged) => self.acknowledged = acknowledged,
             CellInput::Layouts { layouts, holds_lock } => {
-                (self.layouts, self.holds_workers_lock) = (layouts, holds_lock)
+                self.layouts = layouts;
+                self.holds_workers_lock = holds_lock;
             }
         }
         true
@@ -159,7 +160,8 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
             None if is_owner => total.saturating_sub(others),
             None => ready.min(total),
         };
-        (real.replicas, real.autoscaler_min) = (part(real.replicas), real.autoscaler_min.map(part));
+        real.replicas = part(real.replicas);
+        real.autoscaler_min = real.autoscaler_min.map(part);
         real.running = real.running.saturating_sub(others).min(real.replicas).max(real.ready);
         let in_cluster = own.unwrap_or(0).saturating_add(cluster.pods_max.saturating_sub(claimed[pool.cluster.at()]));
         real.replicas_max =

@@ -35,8 +35,9 @@ impl Clusters {
         }
         let answered = update.api_age.map(|age| Mono(now.0.saturating_sub(age.0.saturating_mul(1_000_000))));
         if answered.is_some() || !update.api_error.is_empty() {
-            (state.reported, state.answered, state.api_error) =
-                (Some(now), answered.or(state.answered), update.api_error);
+            state.reported = Some(now);
+            state.answered = answered.or(state.answered);
+            state.api_error = update.api_error;
         }
         state.pools.extend(update.pools);
     }

@@ -111,18 +111,21 @@ impl PairDemand {
         let floor = declared.saturating_add(noise.clamp(declared / 8, declared / 4).max(MIN_EXCESS));
         let wanted = (rate > floor).then(|| step_up(rate));
         let Some(level) = self.level else {
-            (self.level, self.lower) = (wanted, None);
+            self.level = wanted;
+            self.lower = None;
             return;
         };
         if rate > level.saturating_add(level / 32) {
-            (self.level, self.lower) = (wanted, None);
+            self.level = wanted;
+            self.lower = None;
         } else if step_up(rate).saturating_add(level / 16) >= level && wanted.is_some() {
             self.lower = None;
         } else {
             let (since, peak) = self.lower.unwrap_or((now, 0));
             let peak = peak.max(rate);
             if now.since(since) >= FALL_DELAY {
-                (self.level, self.lower) = ((peak > floor).then(|| step_up(peak)), None);
+                self.level = (peak > floor).then(|| step_up(peak));
+                self.lower = None;
             } else {
                 self.lower = Some((since, peak));
             }

@@ -109,7 +109,8 @@ impl Economy {
     /// Runs one cost evaluation, with the quotes stored here and the bundle's economics rule.
     pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
         let (previous, answers) = &*self.solved;
-        (self.policy_hash, self.evaluated_at) = (bundle.hash(), input.view.wall);
+        self.policy_hash = bundle.hash();
+        self.evaluated_at = input.view.wall;
         let rule = EconomicsRule::of(bundle);
         let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
         let input = CostInput { quotes: &self.quotes, policy, ..input };
@@ -125,7 +126,8 @@ impl Economy {
             solved.0.extend((same || resolve).then_some(problem));
         }
         self.solved = Arc::new(solved);
-        (self.evaluation.decisions, self.evaluation.cheapest) = (Arc::new(result.decisions), result.cheapest);
+        self.evaluation.decisions = Arc::new(result.decisions);
+        self.evaluation.cheapest = result.cheapest;
         self.instance_prices = result.instance_prices;
         self.evaluations += 1;
     }

@@ -247,12 +247,14 @@ impl Loads {
                 if edge.fresh(now) {
                     group.measured = Some(rate.saturating_add(group.measured.unwrap_or(0)));
                 } else if now.since(edge.last_seen) < LAST_USE {
-                    (group.lost, group.stalled) = (group.lost.saturating_add(rate), group.stalled || edge.open);
+                    group.lost = group.lost.saturating_add(rate);
+                    group.stalled = group.stalled || edge.open;
                 }
             }
             for (key, row) in edge.rows.iter().filter(|_| now.since(edge.last_seen) < LAST_USE) {
                 let (receiving, in_flight) = keys.entry(key).or_default();
-                (*receiving, *in_flight) = (*receiving || row.issued > 0, *in_flight || row.open > 0);
+                *receiving = *receiving || row.issued > 0;
+                *in_flight = *in_flight || row.open > 0;
             }
         }
         // Sidecars come and go all the time, so a small loss does not count.
@@ -291,9 +293,13 @@ impl Loads {
         }
         let known = Arc::make_mut(known);
         if known.server.as_ref() != server || known.stream != stream {
-            (known.server, known.stream, known.opened, known.covered) = (server.cloned(), stream, now, None);
+            known.server = server.cloned();
+            known.stream = stream;
+            known.opened = now;
+            known.covered = None;
         }
-        (known.open, known.last_seen) = (!matches!(load, LoadEvent::Gone { .. }), now);
+        known.open = !matches!(load, LoadEvent::Gone { .. });
+        known.last_seen = now;
         if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
             // The extra eighth makes up for clock drift and dropped reports.

@@ -182,7 +182,8 @@ impl WantInputs<'_> {
         for priority in splits.iter().map(|split| split.priority).collect::<BTreeSet<u8>>() {
             let splits = || splits.iter().filter(|split| split.priority == priority);
             for (region, load) in splits().flat_map(|split| split.planned.iter().flatten()) {
-                (loads[region.at()], used[region.at()]) = (loads[region.at()] + load, used[region.at()] + load);
+                loads[region.at()] = loads[region.at()] + load;
+                used[region.at()] = used[region.at()] + load;
             }
             claim(2 * u16::from(priority), &loads);
             for split in splits() {

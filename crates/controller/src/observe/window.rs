@@ -170,8 +170,9 @@ fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
         {
             let slowness = baseline::Slowness::of(baseline_us, own.latency);
             row.slow = row.edges - row.degraded - row.failing;
-            (row.slow_requests, row.slow_duration, row.slow_baseline) =
-                (slowness.requests, slowness.took, slowness.baseline);
+            row.slow_requests = slowness.requests;
+            row.slow_duration = slowness.took;
+            row.slow_baseline = slowness.baseline;
         }
     }
 }

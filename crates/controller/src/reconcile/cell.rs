@@ -188,7 +188,8 @@ impl CellSync {
         let mut limits = BTreeMap::new();
         if let (Phase::Standalone, Some(ConfigSwitch { live: new, .. })) = (cell.phase, &change.config_change) {
             let mut view = cx.whole_view(&Default::default(), now);
-            (view.pods, view.measured_demand) = (cx.observed.clusters.view(&new.fleet, now.mono), Vec::new());
+            view.pods = cx.observed.clusters.view(&new.fleet, now.mono);
+            view.measured_demand = Vec::new();
             let fleet = &*new.fleet;
             let whole = &*new.whole;
             let mask = &*new.mask;

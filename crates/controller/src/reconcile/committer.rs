@@ -102,8 +102,9 @@ impl Committer {
         draft.puts.push((keys::END.to_owned(), keys::encode_end(&draft.end)));
         draft.puts.extend(rows);
         out.journal.sent(&draft);
-        (pending.end, pending.notifications, pending.phase) =
-            (draft.end, draft.notifications, WritePhase::InFlight(now.mono));
+        pending.end = draft.end;
+        pending.notifications = draft.notifications;
+        pending.phase = WritePhase::InFlight(now.mono);
         let number = pending.number;
         let safety = pending.safety;
         let end_revision = self.end_revision;

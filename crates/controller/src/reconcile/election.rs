@@ -262,7 +262,8 @@ impl Election {
             // Another server's heartbeat or takeover came first, and its row will arrive.
             CampaignResult::Lost => *next_attempt = now.mono + HEARTBEAT_INTERVAL,
             CampaignResult::Unavailable { .. } => {
-                (*next_attempt, *may_have_won) = (now.mono + HEARTBEAT_INTERVAL, true)
+                *next_attempt = now.mono + HEARTBEAT_INTERVAL;
+                *may_have_won = true;
             }
         }
         None

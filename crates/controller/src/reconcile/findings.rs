@@ -49,7 +49,8 @@ impl Findings {
         self.pods = Arc::default();
         let new_subjects = by_name(new);
         let carry_over = |(name, was)| Some((*new_subjects.get(&name)?, *self.announced.get(&was)?));
-        (self.announced, self.reindexed) = (by_name(old).into_iter().filter_map(carry_over).collect(), true);
+        self.announced = by_name(old).into_iter().filter_map(carry_over).collect();
+        self.reindexed = true;
         let alive = self.announced.iter().filter(|(_, health)| matches!(health, Health::Healthy | Health::Degraded));
         self.seen_alive = alive.map(|(subject, _)| *subject).collect();
     }

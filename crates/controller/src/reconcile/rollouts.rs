@@ -157,7 +157,8 @@ impl Rollouts {
     ) {
         let ValidatedConfig { row, config_change, .. } = &canary.config;
         let served = canary_plan(row, Arc::clone(&config_change.live.fleet), Arc::clone(&canary.plan));
-        (canary.sent, canary.before) = (now.mono, window.request_stats(&served.edge, now.mono));
+        canary.sent = now.mono;
+        canary.before = window.request_stats(&served.edge, now.mono);
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();
         self.canary = Some(canary);

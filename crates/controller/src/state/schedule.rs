@@ -34,7 +34,8 @@ impl Schedule {
 
     pub(crate) fn mark_cycled(&mut self, now: Now) {
         self.dirty = false;
-        (self.cycled, self.cycled_at) = (now.mono, now.wall);
+        self.cycled = now.mono;
+        self.cycled_at = now.wall;
         self.cycles += 1;
     }
 }

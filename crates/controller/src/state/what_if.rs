@@ -123,7 +123,9 @@ impl Model {
                     moves.push(ForecastMove { after: Millis(HORIZON.0 * step / steps), decision: *decision });
                 }
             }
-            (input.state, input.now, input.view.wall) = (output.state, input.now + tick, input.view.wall + tick);
+            input.state = output.state;
+            input.now = input.now + tick;
+            input.view.wall = input.view.wall + tick;
             input.view.reports.iter_mut().flatten().for_each(|report| report.arrived = report.arrived + tick);
         }
         let breakdowns = cost_breakdowns(&input, &economy);

@@ -139,7 +139,8 @@ impl Sealer {
 
     /// Switches to a new sender hash, which must never have been used.
     pub(crate) fn become_sender(&mut self, from: u64) {
-        (self.from, self.counter) = (from, 0);
+        self.from = from;
+        self.counter = 0;
     }
 
     pub(crate) fn sender(&self) -> u64 {

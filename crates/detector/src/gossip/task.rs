@@ -377,7 +377,8 @@ impl Task {
     }
 
     fn refresh_snapshot(&mut self) {
-        (self.accepts_left, self.members_changed) = (ACCEPTS, false);
+        self.accepts_left = ACCEPTS;
+        self.members_changed = false;
         let members = self.node.members();
         let counters = *self.node.counters();
         let outputs_dropped = self.outputs_dropped;

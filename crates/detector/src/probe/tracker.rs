@@ -180,7 +180,9 @@ impl TargetTracker {
     pub(crate) fn record_skipped(&mut self, check: &HealthCheck) {
         self.skipped = self.skipped.saturating_add(1);
         if self.skipped >= check.unhealthy_after.max(1) {
-            (self.failed, self.slow, self.healthy) = (0, 0, 0);
+            self.failed = 0;
+            self.slow = 0;
+            self.healthy = 0;
             self.history = History::default();
             self.state = TargetState::Unseen;
         }
@@ -189,7 +191,10 @@ impl TargetTracker {
     /// Clears streaks and history but keeps latency estimates. A slow or failing target becomes unseen; returns true in
     /// that case.
     pub(crate) fn forget(&mut self) -> bool {
-        (self.failed, self.slow, self.healthy, self.late) = (0, 0, 0, false);
+        self.failed = 0;
+        self.slow = 0;
+        self.healthy = 0;
+        self.late = false;
         self.history = History::default();
         let was_unhealthy = matches!(self.state, TargetState::Failing | TargetState::Slow);
         if was_unhealthy {

@@ -175,7 +175,8 @@ impl<S: Source<Value: Clone>> Watched<S> {
                 if state.value.replace(value).is_some() {
                     tracing::info!(files = ?self.source.paths(), "reloaded TLS files");
                 }
-                (state.stamps, state.logged) = (stamps, None);
+                state.stamps = stamps;
+                state.logged = None;
             }
             Err(error) if state.logged.as_ref() == Some(&error) => {}
             Err(error) => {

@@ -53,7 +53,8 @@ impl ListenerTls {
         config.alpn_protocols = settings.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         if settings.client_ca_file.is_some() {
             // A resumed session would outlive its client's certificate or CA.
-            (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
         }
         Ok(Self { settings, config: Arc::new(config) })
     }

@@ -184,9 +184,11 @@ impl AdsClientState {
     /// Records a new connection and returns its initial requests, in make-before-break order.
     pub fn on_connected(&mut self) -> Vec<DeltaDiscoveryRequest> {
         self.connection += 1;
-        (self.connected, self.node_sent) = (true, false);
+        self.connected = true;
+        self.node_sent = false;
         for subscription in self.subscriptions.values_mut() {
-            (subscription.started, subscription.pending) = (false, None);
+            subscription.started = false;
+            subscription.pending = None;
         }
         let wanted: Vec<TypeUrl> = self.subscriptions.iter().filter(|(_, s)| s.is_wanted()).map(|(t, _)| *t).collect();
         wanted.into_iter().filter_map(|t| self.first_request(t)).collect()

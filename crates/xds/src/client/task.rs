@@ -337,7 +337,8 @@ impl ClientTask {
             Ok(Err(status)) => (false, status_text(&status)),
             Ok(Ok(response)) => self.stream(&address, response.into_inner()).await?,
         };
-        (self.requests, self.leaving) = (None, None);
+        self.requests = None;
+        self.leaving = None;
         self.state.on_disconnected();
         self.disconnected(address, &reason)?;
         Ok(served)

@@ -381,7 +381,9 @@ impl Engine {
                 (s.redirect_up_to, s.redirected_at_ms)
             };
             let modified = (s.peer_generation, s.redirect_up_to) != (served, redirect_up_to);
-            (s.peer_generation, s.redirect_up_to, s.redirected_at_ms) = (served, redirect_up_to, at);
+            s.peer_generation = served;
+            s.redirect_up_to = redirect_up_to;
+            s.redirected_at_ms = at;
             modified
         });
     }
@@ -412,7 +414,8 @@ impl Engine {
         self.shared.signal.send_if_modified(|s| {
             let modified = *s.rebalanced != streams;
             if modified {
-                (s.rebalanced, s.rebalance_spread) = (Arc::new(streams), spread);
+                s.rebalanced = Arc::new(streams);
+                s.rebalance_spread = spread;
             }
             modified
         });

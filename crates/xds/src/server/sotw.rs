@@ -120,7 +120,8 @@ impl SotwAdapter {
     /// Records a NACK of the response that carried `entries`.
     pub(crate) fn rejected(&mut self, entries: Vec<SentEntry>) {
         if self.type_url.full_state() {
-            (self.unconfirmed, self.may_hold_others) = (entries, true);
+            self.unconfirmed = entries;
+            self.may_hold_others = true;
         }
     }
 }

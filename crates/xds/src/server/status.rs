@@ -127,7 +127,8 @@ impl TypeRecord {
     /// Updates the subscription state and returns whether it changed.
     pub(crate) fn update_state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
         let before = (self.wildcard, self.synced);
-        (self.wildcard, self.synced) = (wildcard, synced);
+        self.wildcard = wildcard;
+        self.synced = synced;
         before != (wildcard, synced)
     }
 

@@ -134,7 +134,8 @@ impl StreamState {
         self.published = Arc::clone(published);
         if self.variant != *variant {
             // Earlier ACKs applied to a different variant.
-            (self.variant, self.synced) = (variant.clone(), [None; TypeUrl::COUNT]);
+            self.variant = variant.clone();
+            self.synced = [None; TypeUrl::COUNT];
             for outstanding in self.subscriptions.iter_mut().flatten().filter_map(|s| s.outstanding.as_mut()) {
                 outstanding.complete = false;
             }

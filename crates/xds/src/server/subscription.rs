@@ -236,7 +236,8 @@ impl Subscription {
             self.named.set(at, true);
         } else {
             let entry = self.missing.entry(name.into()).or_default();
-            (entry.named, entry.needs_response) = (true, true);
+            entry.named = true;
+            entry.needs_response = true;
         }
         self.adopt_outstanding();
     }
@@ -263,7 +264,8 @@ impl Subscription {
     pub(crate) fn unsubscribe(&mut self, name: &str) {
         self.dirty = true;
         if name == "*" {
-            (self.wildcard, self.unanswered) = (false, false);
+            self.wildcard = false;
+            self.unanswered = false;
             for at in 0..self.held.len() {
                 self.forget_unwanted(at);
             }
@@ -394,7 +396,8 @@ impl Subscription {
     pub(crate) fn skip_removals(&mut self) {
         self.unanswered = false;
         self.missing.retain(|_, entry| {
-            (entry.held, entry.needs_response) = (false, false);
+            entry.held = false;
+            entry.needs_response = false;
             entry.named
         });
     }
@@ -467,7 +470,8 @@ impl Subscription {
                 if entry.held {
                     removed.push(Arc::clone(name));
                 }
-                (entry.held, entry.needs_response) = (false, false);
+                entry.held = false;
+                entry.needs_response = false;
                 if !entry.named {
                     self.missing.remove(name);
                 }
@@ -538,7 +542,8 @@ impl Subscription {
             let named = self.missing.get(name).is_some_and(|entry| entry.named);
             if self.table.position(name).is_none() && (self.wildcard || named) {
                 let entry = self.missing.entry(Arc::clone(name)).or_default();
-                (entry.held, entry.refused) = (true, Some(Arc::clone(rejection)));
+                entry.held = true;
+                entry.refused = Some(Arc::clone(rejection));
             }
         }
     }

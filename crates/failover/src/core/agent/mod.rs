@@ -140,7 +140,8 @@ impl Agent {
             AgentEvent::ConfirmationRequested(request) => self.confirmation_requested(request, now, &mut effects),
             AgentEvent::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut effects),
             AgentEvent::Stopped => {
-                (self.postgres, self.handing_over) = (PostgresRole::Stopped, false);
+                self.postgres = PostgresRole::Stopped;
+                self.handing_over = false;
                 self.drop_lease(&mut effects);
                 self.reset_membership();
                 effects.push(AgentEffect::Read);
@@ -326,7 +327,8 @@ impl Agent {
         }
         self.adopt_stamp(stamp, effects);
         if self.postgres == PostgresRole::Standby {
-            (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
+            self.postgres = PostgresRole::Primary(stamp);
+            self.last_primary_stamp = stamp;
             self.reset_membership();
             // No standby replicates from it yet, and the inherited setting names the old primary's standbys.
             effects.push(AgentEffect::WaitFor(SyncMode { standbys: MemberSet::NONE, ..self.settings.sync }));
@@ -356,8 +358,10 @@ impl Agent {
             self.postgres = PostgresRole::Standby;
             effects.push(AgentEffect::StartStandby);
         } else if self.promised <= now {
-            (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
-            (self.membership, self.required) = (membership, membership.acknowledged);
+            self.postgres = PostgresRole::Primary(stamp);
+            self.last_primary_stamp = stamp;
+            self.membership = membership;
+            self.required = membership.acknowledged;
             // Writes acknowledged before this start may have waited for fewer standbys.
             self.unsynced |= quorum < self.settings.sync.quorum;
             effects.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
@@ -369,7 +373,8 @@ impl Agent {
     /// A seal that lets a serving primary shut down cleanly. Writers are cut just as early as with any other seal.
     fn hand_over(&mut self, stamp: EpochStamp, effects: &mut Vec<AgentEffect>) {
         if stamp != self.seen && self.lease.is_some() {
-            (self.seen, self.handing_over) = (stamp, true);
+            self.seen = stamp;
+            self.handing_over = true;
             effects.push(AgentEffect::Persist(stamp));
             self.drop_lease(effects);
             effects.push(AgentEffect::ShutDown);

@@ -182,8 +182,8 @@ impl GroupQuery<'_> {
             let is_online = view.is_online(*id).unwrap_or(record.membership.acknowledged.contains(*id));
             is_online && view.info(*id).is_some_and(|info| info.promotable)
         };
-        (next.membership.members, next.membership.acknowledged) =
-            (view.ids().collect(), view.ids().filter(serves_readers).collect());
+        next.membership.members = view.ids().collect();
+        next.membership.acknowledged = view.ids().filter(serves_readers).collect();
         next.membership.leaving = record.membership.leaving.iter().filter(|id| !self.runs(*id)).collect();
         if next != *record {
             return Some((next, "the group's membership changed"));
