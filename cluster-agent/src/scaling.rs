@@ -226,7 +226,10 @@ impl Failed {
 
 /// Problems that show in the objects alone, before any write.
 fn setup_problems(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
-    let Some(deployment) = targets.deployment.as_ref().filter(|_| !goal.forbidden) else { return Vec::new() };
+    if goal.forbidden {
+        return Vec::new();
+    }
+    let Some(deployment) = &targets.deployment else { return Vec::new() };
     match (goal.scaler, &targets.autoscaler) {
         (Scaler::Tidegate, None) => problems::set_by_manifest(deployment).into_iter().collect(),
         (Scaler::Tidegate, Some(hpa)) => vec![problems::competing_autoscaler(hpa, deployment)],
@@ -236,7 +239,7 @@ fn setup_problems(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
             let surplus = is_hpa && goal.replicas == Some(0) && deployment.value > 0;
             let found = [
                 problems::set_by_manifest(autoscaler),
-                problems::set_by_manifest(deployment).filter(|_| is_hpa),
+                if is_hpa { problems::set_by_manifest(deployment) } else { None },
                 surplus.then(|| problems::floor_cannot_empty(autoscaler)),
                 (goal.replicas > autoscaler.max).then(|| problems::above_maximum(autoscaler)),
                 (autoscaler.pause == Pause::Other).then(|| problems::paused(autoscaler)),

@@ -123,7 +123,10 @@ impl Task {
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 tracing::warn!(workload, epoch, session = id, reason = status.message(), "lease denied");
-                self.update(|session| (session.ended, session.denial) = (true, Some(status.message().to_owned())));
+                self.update(|session| {
+                    session.ended = true;
+                    session.denial = Some(status.message().to_owned());
+                });
             }
             Err(status) => {
                 if before.error.is_empty() {

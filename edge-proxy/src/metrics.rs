@@ -162,8 +162,9 @@ impl Metrics {
     pub(crate) fn region_meters(&self, class: &str, region: &str) -> Arc<RegionMeters> {
         let mut regions = self.regions.lock().unwrap_or_else(PoisonError::into_inner);
         let known = regions.contains_key(&(class.to_owned(), region.to_owned()));
-        let (class, region) =
-            if known || regions.len() < LABEL_PAIRS_MAX { (class, region) } else { ("other", "other") };
+        let has_own_labels = known || regions.len() < LABEL_PAIRS_MAX;
+        let class = if has_own_labels { class } else { "other" };
+        let region = if has_own_labels { region } else { "other" };
         let key = (class.to_owned(), region.to_owned());
         let make = || {
             let labels = [class, region];

@@ -30,8 +30,10 @@ pub(crate) fn listeners(added: &[AddedResource], state: &State, sockets: &Listen
     let problem = |spec: &ListenerSpec| {
         let new = spec.service()?;
         let old = state.listeners.get(&spec.name).and_then(ListenerSpec::service);
-        let tls = new.tls.as_ref().filter(|_| old.is_none_or(|old| old.tls != new.tls));
-        let log = new.access_log.as_ref().filter(|_| old.is_none_or(|old| old.access_log != new.access_log));
+        let tls_changed = old.is_none_or(|old| old.tls != new.tls);
+        let log_changed = old.is_none_or(|old| old.access_log != new.access_log);
+        let tls = if tls_changed { new.tls.as_ref() } else { None };
+        let log = if log_changed { new.access_log.as_ref() } else { None };
         let unwritable = log.and_then(|path| {
             Some(format!("the access log {path} cannot be written: {}", access_log::open(path).err()?))
         });
@@ -50,9 +52,10 @@ pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Reject
     let mut handshakes = JoinSet::new();
     for spec in added.iter().filter_map(|resource| model::cluster(&resource.name, &resource.value).ok()).map(Arc::new) {
         let old = shared.cluster(&spec.name);
-        let Some(tls) = spec.tls.as_ref().filter(|_| old.as_ref().is_none_or(|old| old.spec.tls != spec.tls)) else {
+        let Some(tls) = &spec.tls else { continue };
+        if old.as_ref().is_some_and(|old| old.spec.tls == spec.tls) {
             continue;
-        };
+        }
         if let Err(error) = tls.check_files() {
             problems.insert(spec.name.clone(), error.to_string());
             continue;

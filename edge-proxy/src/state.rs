@@ -249,7 +249,9 @@ impl State {
         for (name, spec) in &self.clusters {
             let Some(assignment) = self.assignments.get(&spec.assignment) else { continue };
             let existing = table.clusters.get(name).cloned();
-            if let Some(slot) = existing.as_ref().filter(|_| touched(spec)) {
+            if let Some(slot) = &existing
+                && touched(spec)
+            {
                 shared.swap_cluster(slot, self.build(spec, assignment, Some(&slot.load_full()), shared));
             }
             let create = || Arc::new(ArcSwap::from_pointee(self.build(spec, assignment, None, shared)));

@@ -164,8 +164,8 @@ pub(crate) async fn buffered(read: impl Future<Output = Result<Option<Bytes>>>) 
 pub(crate) const REFUSED: ErrorType = ErrorType::ConnectRefused;
 
 fn http2_error(error: h2::Error) -> Box<Error> {
-    let reason = error.reason().filter(|_| error.is_remote());
-    let is_refused = reason == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM });
+    let refusal = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+    let is_refused = error.is_remote() && error.reason() == Some(refusal);
     Error::because(if is_refused { REFUSED } else { ErrorType::H2Error }, "cannot read the response", error)
 }
 

@@ -133,12 +133,10 @@ impl Engine {
                     self.running.spawn(std::future::ready(not_sent(SkipReason::BadName)));
                     return;
                 };
-                let settings =
-                    backend_settings(&self.prober.list().targets[target], matches!(request, ProbeRequest::Grpc { .. }));
+                let settings = backend_settings(&self.prober.list().targets[target], &request);
                 let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
-                let verified = settings.filter(|_| !matches!(request, ProbeRequest::Tcp));
                 let verified =
-                    verified.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
+                    settings.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);

@@ -75,9 +75,8 @@ async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<Preflight
         };
         let mut prepare = |request: Option<ProbeRequest>, timeout| {
             let request = request?;
-            let settings = backend_settings(&target, matches!(request, ProbeRequest::Grpc { .. }));
+            let settings = backend_settings(&target, &request);
             let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
-            let settings = settings.filter(|_| !matches!(request, ProbeRequest::Tcp));
             let tls = tls.with(settings.and_then(|key| verified.entry(key).or_insert_with_key(create).clone()));
             Some(Check { request, tls, timeout })
         };
@@ -107,7 +106,10 @@ async fn probe_target(target: &Target, health: Option<Check>, user_path: Option<
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, target.port)));
     }
     let result = health.run(&addresses).await;
-    let Some(user_path) = user_path.filter(|_| result.passed == Some(true)) else { return result };
+    if result.passed != Some(true) {
+        return result;
+    }
+    let Some(user_path) = user_path else { return result };
     let result = user_path.run(&addresses).await;
     PreflightResult { cause: format!("{} on the user path", result.cause), ..result }
 }

@@ -49,7 +49,7 @@ impl ProbeRequest {
     pub(crate) fn new(kind: &CheckKind, host: &str, port: u16) -> Option<Self> {
         match kind {
             CheckKind::Tcp => Some(Self::Tcp),
-            CheckKind::Http { path, tls, host: named } => Self::get(path, None, (*tls, named.as_deref()), (host, port)),
+            CheckKind::Http { path, tls, host: named } => Self::get(path, None, *tls, named.as_deref(), host, port),
             CheckKind::Grpc { service, tls, host: named } => {
                 let authority = authority(named.as_deref(), host, port, *tls);
                 let request = Arc::new(GrpcRequest::new(&authority, *tls, service)?);
@@ -62,14 +62,16 @@ impl ProbeRequest {
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
         let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
-        Self::get(path, header, (*tls, named.as_deref()), (host, port))
+        Self::get(path, header, *tls, named.as_deref(), host, port)
     }
 
     fn get(
         path: &str,
         header: Option<(&str, &str)>,
-        (tls, named): (bool, Option<&str>),
-        (host, port): (&str, u16),
+        tls: bool,
+        named: Option<&str>,
+        host: &str,
+        port: u16,
     ) -> Option<Self> {
         let authority = authority(named, host, port, tls);
         let more = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
@@ -94,8 +96,11 @@ fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, Inv
     if !tls {
         return Ok(None);
     }
-    let with_port = name.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-    let bare = with_port.filter(|_| name.parse::<Ipv6Addr>().is_err()).map_or(name, |(host, _)| host);
+    let bare = match name.rsplit_once(':') {
+        // The last group of an IPv6 address can look like a port.
+        Some((host, port)) if port.parse::<u16>().is_ok() && name.parse::<Ipv6Addr>().is_err() => host,
+        Some(_) | None => name,
+    };
     ServerName::try_from(bare.to_owned()).map(Some)
 }
 
@@ -268,8 +273,13 @@ fn log_rejection(endpoint: SocketAddr, error: &std::io::Error) {
     }
 }
 
-/// The TLS settings of a target's probes, if it is to be verified.
-pub(crate) fn backend_settings(target: &Target, is_grpc: bool) -> Option<BackendSettings> {
+/// The TLS settings with which `request` verifies the target, if it does.
+pub(crate) fn backend_settings(target: &Target, request: &ProbeRequest) -> Option<BackendSettings> {
+    let is_grpc = match request {
+        ProbeRequest::Tcp => return None,
+        ProbeRequest::Http { .. } => false,
+        ProbeRequest::Grpc { .. } => true,
+    };
     let VerifiedTls { ca_file, sni, names, certificate_file, key_file: key } = target.tls.clone()?;
     let client_certificate = certificate_file.map(|certificate| KeyPairPaths { certificate, key });
     Some(BackendSettings {

@@ -61,7 +61,7 @@ fn replication_login(run: &RunArgs) -> anyhow::Result<ReplicationLogin> {
     // PostgreSQL resolves relative paths from its data directory.
     let absolute_path = |file: Option<&PathBuf>| file.map(std::path::absolute).transpose();
     // With a CA file, libpq verifies the certificate even under `require`.
-    let default_ca = run.tls.tls_ca.as_ref().filter(|_| run.standby_sslmode.starts_with("verify"));
+    let default_ca = if run.standby_sslmode.starts_with("verify") { run.tls.tls_ca.as_ref() } else { None };
     Ok(ReplicationLogin {
         user: run.standby_user.clone(),
         passfile: absolute_path(run.standby_passfile.as_ref())?,

@@ -188,11 +188,12 @@ fn vote_line(fleet: &Fleet, subject: Subject, vote: &Vote, reports: &[Option<Van
     let vantage = &fleet.vantages[vote.vantage.at()];
     let report = reports.get(vote.vantage.at()).and_then(Option::as_ref);
     let failing_now = vote.kind == VoteKind::Down || vote.kind.is_gray();
+    let failure = if failing_now { report.and_then(|report| cause(fleet, subject, report)) } else { None };
     crate::VoteLine {
         vantage: vantage.name.to_string(),
         location: fleet.regions[vantage.region.at()].name.to_string(),
         vote: vote_name(vote.kind).to_owned(),
-        why: report.filter(|_| failing_now).and_then(|r| cause(fleet, subject, r)).map(|c| c.to_string()),
+        why: failure.map(|failure| failure.to_string()),
         age_ms: vote.age.map(|a| a.0),
     }
 }

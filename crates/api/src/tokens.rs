@@ -122,9 +122,7 @@ fn holder(line: &str) -> Result<(Credential, Holder), TokenError> {
         return Err(TokenError("expected `subject role end hash`; `xds-server token` generates such lines".to_owned()));
     };
     let role = role.parse()?;
-    let no_end = || TokenError(format!("invalid expiry `{end}`; use milliseconds since 1970 or `-`"));
-    let digits = end.bytes().all(|b| b.is_ascii_digit());
-    let until = if end == "-" { None } else { Some(end.parse().ok().filter(|_| digits).map(Wall).ok_or_else(no_end)?) };
+    let until = expiry(end)?;
     let credential = match digest {
         CERTIFICATE => Credential::Certificate(name.to_owned()),
         digest => Credential::Token(
@@ -132,6 +130,19 @@ fn holder(line: &str) -> Result<(Credential, Holder), TokenError> {
         ),
     };
     Ok((credential, Holder { subject: subject(name)?, role, until }))
+}
+
+/// Parses milliseconds since 1970, or `-` for a token that never expires.
+fn expiry(text: &str) -> Result<Option<Wall>, TokenError> {
+    if text == "-" {
+        return Ok(None);
+    }
+    // `parse` alone would accept a sign.
+    let has_only_digits = text.bytes().all(|b| b.is_ascii_digit());
+    match text.parse() {
+        Ok(millis) if has_only_digits => Ok(Some(Wall(millis))),
+        _ => Err(TokenError(format!("invalid expiry `{text}`; use milliseconds since 1970 or `-`"))),
+    }
 }
 
 impl Tokens {

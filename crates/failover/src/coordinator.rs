@@ -142,7 +142,7 @@ impl CoordinatorTask {
                             Ok(response) => drop(polls.audits.insert(member, response.audit.clone())),
                             Err(why) => tracing::debug!(%member, why = why.to_string(), "an agent did not answer"),
                         }
-                        self.protocol.responded(member, (sent, (self.clock)()), response.ok());
+                        self.protocol.responded(member, sent, (self.clock)(), response.ok());
                     }
                 }
                 changed = self.input.changed() => if changed.is_err() { return },

@@ -36,8 +36,8 @@ pub struct Step {
 pub trait FailoverProtocol: std::fmt::Debug + Send + Sync {
     /// Notes a record that was just read or written.
     fn read(&mut self, record: &DatabaseRecord, store: Incarnation, now: Mono);
-    /// Notes the outcome of a call, with the times at which it began and ended.
-    fn responded(&mut self, member: MemberId, call: (Mono, Mono), response: Option<AgentResponse>);
+    /// Notes the outcome of a call that began at `sent_at` and ended at `now`.
+    fn responded(&mut self, member: MemberId, sent_at: Mono, now: Mono, response: Option<AgentResponse>);
     fn step(&self, moment: Moment) -> Step;
     fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError>;
     /// The parts of a snapshot that describe the members.
@@ -55,10 +55,10 @@ impl FailoverProtocol for Coordinator {
         Self::read(self, record, store, now);
     }
 
-    fn responded(&mut self, member: MemberId, (sent, now): (Mono, Mono), response: Option<AgentResponse>) {
+    fn responded(&mut self, member: MemberId, sent_at: Mono, now: Mono, response: Option<AgentResponse>) {
         match response {
             Some(AgentResponse { status, replica, .. }) => {
-                Self::responded(self, member, status.into_status(sent, now, replica), status.alive);
+                Self::responded(self, member, status.into_status(sent_at, now, replica), status.alive);
             }
             None => self.missed_response(member),
         }
@@ -138,10 +138,12 @@ impl FailoverProtocol for GroupCoordinator {
         self.timer = Some(timer.unwrap_or_else(|| StageTimer::begin(record, store, now)));
     }
 
-    fn responded(&mut self, member: MemberId, (sent_at, _): (Mono, Mono), response: Option<AgentResponse>) {
+    fn responded(&mut self, member: MemberId, sent_at: Mono, _now: Mono, response: Option<AgentResponse>) {
         let Some(AgentResponse { status: agent, group: Some(mut status), .. }) = response else { return };
         // The others may still name a server that has stopped.
-        if let Some(before) = self.reports.get(&member).filter(|_| status.uuid.is_empty()) {
+        if status.uuid.is_empty()
+            && let Some(before) = self.reports.get(&member)
+        {
             status.uuid.clone_from(&before.status.uuid);
         }
         self.reports.insert(member, GroupReport { status, seen: agent.seen, sent_at });
@@ -173,7 +175,7 @@ impl FailoverProtocol for GroupCoordinator {
         let query = self.query(moment);
         let ids = moment.input.members.iter().map(|info| info.id);
         let view = query.view;
-        let held = moment.record.primary.filter(|_| query.held().is_some());
+        let held = if query.held().is_some() { moment.record.primary } else { None };
         let health = |id| if held == Some(id) { Health::Down } else { view.health(id) };
         let member = |id| {
             let report = self.reports.get(&id)?.clone();

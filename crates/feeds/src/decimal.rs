@@ -31,7 +31,10 @@ pub(crate) fn show(value: i128) -> String {
 
 /// Rounds to thousandths. `None` if negative.
 pub(crate) fn thousandths(value: i128) -> Option<u64> {
-    u64::try_from(value.checked_add(MILLI / 2)? / MILLI).ok().filter(|_| value >= 0)
+    if value < 0 {
+        return None;
+    }
+    u64::try_from(value.checked_add(MILLI / 2)? / MILLI).ok()
 }
 
 #[cfg(test)]

@@ -251,10 +251,16 @@ impl FakeState {
         let now = clock::now();
         let mut values = self.values.clone();
         let mut notices = self.notices.clone();
-        let [mut clock, mut date, mut dated] = [now; 3];
+        let mut clock = now;
+        let mut date = now;
+        let mut dated = now;
         match self.failures.get(&kind) {
             None => drop(self.last_good.insert(kind, now)),
-            Some((Failure::Skew(ahead), ..)) => [clock, date, dated] = [Wall(now.0 + ahead); 3],
+            Some((Failure::Skew(ahead), ..)) => {
+                clock = Wall(now.0 + ahead);
+                date = clock;
+                dated = clock;
+            }
             Some((Failure::Zero, ..)) => values.values_mut().for_each(|value| *value = 0),
             Some((Failure::Revised, since, _)) => {
                 values.values_mut().for_each(|value| *value += *value / 10);
@@ -288,11 +294,20 @@ async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::
             body = "Too Many Requests".into();
             response = response.header("retry-after", *seconds);
         }
-        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", request.head.headers)),
+        Some(Failure::ServerError) => {
+            status = 500;
+            body = format!("{:?}", request.head.headers);
+        }
         Some(Failure::Slow) => std::future::pending().await,
-        Some(Failure::Html) => (status, body) = (200, "<!DOCTYPE html><html><body>Please sign in</body></html>".into()),
+        Some(Failure::Html) => {
+            status = 200;
+            body = "<!DOCTYPE html><html><body>Please sign in</body></html>".into();
+        }
         Some(Failure::Huge) => body += &" ".repeat(33 << 20),
-        Some(Failure::Redirect(to)) => (status, response) = (307, response.header("location", to)),
+        Some(Failure::Redirect(to)) => {
+            status = 307;
+            response = response.header("location", to);
+        }
         Some(Failure::Edited(old, new)) => body = body.replace(old, new),
         _ => {}
     }

@@ -86,9 +86,9 @@ impl Feeds {
             // Google's catalog has no filter: it is read once for all regions.
             for subjects in feed.subjects.chunks(if feed.kind == FeedKind::GcpPrices { usize::MAX } else { 1 }) {
                 // Each instance has its own metadata service, with its own rate limits.
-                let provider = match shared.take().filter(|_| !feed.kind.is_notices()) {
-                    Some(provider) => provider,
-                    None => Arc::new(Provider::new(&feed)),
+                let provider = match shared.take() {
+                    Some(provider) if !feed.kind.is_notices() => provider,
+                    Some(_) | None => Arc::new(Provider::new(&feed)),
                 };
                 shared = Some(provider.clone());
                 let poller = Poller { feed: feed.clone(), status: status.clone(), out: out.clone() };

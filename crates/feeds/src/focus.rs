@@ -57,7 +57,9 @@ impl CostRecord {
     fn focus(&self) -> String {
         let begun = clock::civil(self.start);
         let month = begun.year() * 12 + i32::from(u8::from(begun.month())) - 1;
-        let [first, next] = [month, month + 1].map(|m| format!("{:04}-{:02}-01T00:00:00Z", m / 12, m % 12 + 1));
+        let start_of = |month: i32| format!("{:04}-{:02}-01T00:00:00Z", month / 12, month % 12 + 1);
+        let first = start_of(month);
+        let next = start_of(month + 1);
         let start = clock::iso(self.start);
         let end = clock::iso(self.end);
         let hours = decimal::show(i128::from((self.end - self.start).0) * decimal::ONE / 3_600_000);

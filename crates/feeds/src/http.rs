@@ -137,7 +137,9 @@ impl RateLimitedClient {
         let etag = header("etag").map(str::to_owned);
         let age = header("age").and_then(seconds).unwrap_or_default();
         let pause = retry_after(response.headers(), date.unwrap_or(received_at));
-        if let Some(pause) = pause.filter(|_| !status.is_success()) {
+        if !status.is_success()
+            && let Some(pause) = pause
+        {
             let mut next = lock(&self.next);
             *next = (*next).max(Instant::now() + Duration::from_millis(pause.0).min(self.pause_max));
         }

@@ -431,8 +431,9 @@ impl SettingsValidator<'_> {
             timeout: Duration::from_secs(30),
             per_minute: 6000,
         };
-        let [write, query] = [(&remote.write_url, "writeUrl"), (&remote.query_url, "queryUrl")]
-            .map(|(text, key)| self.take(text, key, |text| address(text, access.key_file.is_some())));
+        let parse_url = |text: &str| address(text, access.key_file.is_some());
+        let write = self.take(&remote.write_url, "writeUrl", parse_url);
+        let query = self.take(&remote.query_url, "queryUrl", parse_url);
         let settings = PrometheusSettings { name: name.into(), write: write?, query: query?, access };
         Some(HistoryLocation::Prometheus(Box::new(settings)))
     }

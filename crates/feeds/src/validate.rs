@@ -86,8 +86,10 @@ impl ReadingValidator {
             FeedErrorKind::Implausible
                 .error(what, "the last good value is used while it is fresh; if this persists, contact the provider")
         };
-        let fact = reported.measure.fact(subject, reported.value).filter(|_| range.contains(&reported.value));
-        let fact = fact.ok_or_else(|| refuse("is implausible"))?;
+        let fact = match reported.measure.fact(subject, reported.value) {
+            Some(fact) if range.contains(&reported.value) => fact,
+            Some(_) | None => return Err(refuse("is implausible")),
+        };
         let same = self.last.filter(|(last, _)| last.when == reported.when);
         let (at, fresh_until) = match reported.when {
             ValueTime::UntilChanged => (times.generated_at, times.fresh(times.generated_at)?),

@@ -96,7 +96,8 @@ fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Identi
     params.subject_alt_names = vec![SanType::URI(ia5_string(&format!("spiffe://{domain}"))?)];
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    (params.not_before, params.not_after) = (timestamp(now - SKEW)?, timestamp(now + i64::from(days) * DAY)?);
+    params.not_before = timestamp(now - SKEW)?;
+    params.not_after = timestamp(now + i64::from(days) * DAY)?;
     let certificate = params.self_signed(&key).map_err(&failed)?;
     Ok((key, certificate.pem()))
 }
@@ -257,7 +258,8 @@ impl CertificateAuthority {
         }
         // A certificate never outlives its CA.
         let ends = (now + validity).min(ca_expiry);
-        (params.not_before, params.not_after) = (timestamp(now - SKEW)?, timestamp(ends)?);
+        params.not_before = timestamp(now - SKEW)?;
+        params.not_after = timestamp(ends)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
         write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600)?;
         Certificate::read(certificate.der()).ok_or_else(|| IdentityError::new("the new certificate cannot be read"))

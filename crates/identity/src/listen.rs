@@ -174,7 +174,8 @@ async fn accept(listener: TcpListener, acceptor: Arc<PortAcceptor>, out: mpsc::S
         tokio::select! {
             accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
                 Ok((tcp, address)) => {
-                    let (acceptor, out) = (Arc::clone(&acceptor), out.clone());
+                    let acceptor = Arc::clone(&acceptor);
+                    let out = out.clone();
                     handshakes.spawn(async move {
                         if let Some(stream) = acceptor.open(tcp, address).await {
                             // The receiver may have gone meanwhile.
@@ -229,8 +230,8 @@ impl PortAcceptor {
                 return None;
             }
         };
-        let (handshake, why) =
-            with_rejection_reason(timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(tcp))).await;
+        let accepting = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(tcp));
+        let (handshake, why) = with_rejection_reason(accepting).await;
         match handshake {
             Ok(Ok(tls)) => {
                 let component = peer_component(identity, tls.get_ref().1);

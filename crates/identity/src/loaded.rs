@@ -127,9 +127,8 @@ impl LoadedTls {
             let signed = |candidate: &Certificate| last.as_ref().is_some_and(|last| last.issuer == candidate.subject);
             loaded.issuer = trusted.iter().filter_map(|der| Certificate::read(der)).find(signed);
             let key = Arc::new(certified);
-            let serving =
-                |protocol| loaded.server_config(&key, &roots, protocol, &ca).map(|config| Some(Arc::new(config)));
-            (loaded.grpc, loaded.http) = (serving(PortProtocol::Grpc)?, serving(PortProtocol::Http)?);
+            loaded.grpc = Some(Arc::new(loaded.server_config(&key, &roots, PortProtocol::Grpc, &ca)?));
+            loaded.http = Some(Arc::new(loaded.server_config(&key, &roots, PortProtocol::Http, &ca)?));
             let component = certificate.id().and_then(|id| loaded.roles.of(id));
             loaded.own = Some(OwnCertificate { key, certificate, component });
         }

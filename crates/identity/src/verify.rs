@@ -60,9 +60,11 @@ impl ServerRoleVerifier {
     /// in SPIFFE. One with host names must include the address.
     fn verify(
         &self,
-        (der, certificate): (&CertificateDer<'_>, &Certificate),
+        der: &CertificateDer<'_>,
+        certificate: &Certificate,
         intermediates: &[CertificateDer<'_>],
-        (name, now): (&ServerName<'_>, UnixTime),
+        name: &ServerName<'_>,
+        now: UnixTime,
     ) -> Result<(), (Error, String)> {
         let refused = |error: Error| {
             let why = certificate.rejection_message(&error, &self.ca);
@@ -112,7 +114,7 @@ impl ServerCertVerifier for ServerRoleVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = read(end_entity)?;
-        match self.verify((end_entity, &certificate), intermediates, (server_name, now)) {
+        match self.verify(end_entity, &certificate, intermediates, server_name, now) {
             Ok(()) => Ok(ServerCertVerified::assertion()),
             Err((error, why)) => {
                 set_rejection_reason(why);

@@ -106,7 +106,7 @@ impl Projection for Pod {
             ready: !terminating && is_true(&status.conditions, "Ready"),
             terminating,
             unschedulable: unschedulable && !terminating && spec.node_name.is_empty(),
-            failure: containers.find_map(RawContainer::failure).filter(|_| !terminating),
+            failure: if terminating { None } else { containers.find_map(RawContainer::failure) },
             node: spec.node_name,
         };
         let group = match metadata.owner_references.iter().find(|owner| owner.kind == "StatefulSet") {

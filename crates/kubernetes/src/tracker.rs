@@ -201,8 +201,9 @@ impl Tracker {
             // A forbidden cluster usually lacks the namespace, and so the Role. That matters only if pods may be there.
             let empty = has_view(&self.pods.state()) && self.counts.total == 0;
             found.retain(|problem| problem.kind() == ProblemKind::Permission && !empty);
-            if let Some(volumes) = report.volumes.as_mut().filter(|_| empty) {
-                (volumes.problem, volumes.backup_problem) = Default::default();
+            if empty && let Some(volumes) = &mut report.volumes {
+                volumes.problem = Default::default();
+                volumes.backup_problem = Default::default();
             }
         }
         let mut replicas = match (&spec.volumes, &self.volumes) {
@@ -295,9 +296,13 @@ impl Tracker {
     /// Reports the objects that scaling would write and the agent may not patch. `None` during a first review.
     fn check_access(&mut self, cluster: &Cluster, targets: &Targets, found: &mut Vec<WorkloadProblem>) -> Option<()> {
         let scaler = if self.spec.forbidden { Scaler::Nobody } else { self.spec.scaler() };
-        let deployment = targets.deployment.iter().filter(|_| matches!(scaler, Scaler::Tidegate | Scaler::Hpa));
-        let autoscaler = targets.autoscaler.iter().filter(|_| matches!(scaler, Scaler::Hpa | Scaler::Keda));
-        let objects = deployment.chain(autoscaler);
+        let written = match scaler {
+            Scaler::Nobody => [None, None],
+            Scaler::Tidegate => [targets.deployment.as_ref(), None],
+            Scaler::Hpa => [targets.deployment.as_ref(), targets.autoscaler.as_ref()],
+            Scaler::Keda => [None, targets.autoscaler.as_ref()],
+        };
+        let objects = written.into_iter().flatten();
         self.access = objects.clone().map(|object| cluster.patch_access(object)).collect();
         for (object, access) in objects.zip(&self.access) {
             found.extend(access.is_denied()?.then(|| problems::write_denied(object)));
@@ -331,7 +336,7 @@ impl Tracker {
             Some(cached) if Arc::ptr_eq(&cached.0, &capacity) && cached.1 == template.scheduling => cached,
             _ => (Arc::clone(&capacity), template.scheduling.clone(), capacity.headroom(&template.scheduling)),
         });
-        let autoscaler = targets.autoscaler.as_ref().filter(|_| self.spec.scaler() != Scaler::Tidegate);
+        let autoscaler = if self.spec.scaler() == Scaler::Tidegate { None } else { targets.autoscaler.as_ref() };
         let quota_max = self.quotas.read("", |all| {
             all.items.values().filter_map(|quota| quota.replicas_max(template, self.counts.total)).min()
         });
@@ -360,7 +365,10 @@ impl Tracker {
             Scaler::Keda => ScalableKind::ScaledObject,
             Scaler::Nobody | Scaler::Tidegate => return,
         };
-        match self.autoscaler_state().filter(|_| targets.autoscaler.is_none()) {
+        if targets.autoscaler.is_some() {
+            return;
+        }
+        match self.autoscaler_state() {
             Some(ListState::NotServed) => found.push(problems::missing_keda(object)),
             Some(state) if has_view(&state) => found.push(problems::missing_autoscaler(expected, object)),
             _ => {}

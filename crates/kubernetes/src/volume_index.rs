@@ -105,7 +105,7 @@ impl Projection for Claim {
     fn project(Raw { metadata, spec }: Raw) -> Entry<Self> {
         // Velero downloads into a temporary claim, to which it copies the labels of the claim that it restores.
         let is_download = metadata.owner_references.iter().any(|owner| owner.kind == "DataDownload");
-        let workload = metadata.labels.get(WORKLOAD_LABEL).filter(|_| !is_download);
+        let workload = if is_download { None } else { metadata.labels.get(WORKLOAD_LABEL) };
         let marks = workload.map_or(VolumeMarks::Unmanaged, |name| VolumeMarks::Managed {
             workload: format!("{}/{name}", metadata.namespace),
             epoch: metadata.annotations.get(EPOCH_ANNOTATION).and_then(|text| text.parse().ok()).unwrap_or(0),

@@ -117,7 +117,8 @@ impl Volumes {
 
     /// The replica count of `order`, once it may be written.
     pub(crate) fn replicas(&self, order: &VolumeOrder) -> Option<u32> {
-        order.replicas.filter(|_| self.output.borrow().prepared.as_ref() == Some(order))
+        let is_prepared = self.output.borrow().prepared.as_ref() == Some(order);
+        if is_prepared { order.replicas } else { None }
     }
 
     pub(crate) fn report(&self, writer_nodes: Vec<String>) -> Option<VolumeReport> {
@@ -286,7 +287,7 @@ impl Executor {
         let seal = seal::store(&context.client, &context.namespace, &context.name, order).await?;
         let obeyed = seal.after(order).is_some();
         let location = self.check_location(order).await;
-        let task = order.task.as_ref().filter(|_| obeyed);
+        let task = if obeyed { order.task.as_ref() } else { None };
         if let Some(name) = task.map(task_name).filter(|name| *name != self.task.0.name) {
             self.task = (TaskReport { name: name.to_owned(), ..TaskReport::default() }, Instant::now());
         }
@@ -316,7 +317,10 @@ impl Executor {
             self.output.prepared = Some(order.clone());
             self.publish();
         }
-        let Some(task) = task.filter(|_| self.task.0.state() == State::Running) else { return Ok(()) };
+        let Some(task) = task else { return Ok(()) };
+        if self.task.0.state() != State::Running {
+            return Ok(());
+        }
         let step = match (task, &input.mounts) {
             (_, None) => fail(format!("{context} does not exist in this cluster: deploy it")),
             (Task::Backup(task), Some(mounts)) => context.back_up(order, task, mounts).await,

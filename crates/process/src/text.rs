@@ -32,8 +32,10 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let invalid = |what: String| io::Error::new(ErrorKind::InvalidData, what);
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.len().is_multiple_of(2));
-        text.map(|text| normalise(&text)).ok_or_else(|| invalid("it is not valid UTF-16".to_owned()))
+        match String::from_utf16(&units) {
+            Ok(text) if rest.len().is_multiple_of(2) => Ok(normalise(&text)),
+            _ => Err(invalid("it is not valid UTF-16".to_owned())),
+        }
     };
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),

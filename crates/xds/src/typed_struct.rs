@@ -60,7 +60,10 @@ pub fn encode(type_url: &str, config: &Json) -> Any {
 /// The configuration in `any`, if that is a `TypedStruct` for the message type `type_url`.
 #[must_use]
 pub fn decode(type_url: &str, any: &Any) -> Option<Json> {
-    let message = TypedStruct::decode(any.value.as_slice()).ok().filter(|_| any.type_url == TYPE_URL)?;
+    if any.type_url != TYPE_URL {
+        return None;
+    }
+    let message = TypedStruct::decode(any.value.as_slice()).ok()?;
     (message.type_url == type_url).then(|| to_json(Value { kind: message.value.map(Kind::Struct) }))
 }
 

@@ -60,7 +60,7 @@ pub(super) fn headers(add: &[HeaderValueOption], remove: &[String]) -> Result<He
         let header = option.header.clone().unwrap_or_default();
         // A single `%` starts one of Envoy's variables.
         let is_literal = !header.value.replace("%%", "").contains('%');
-        let value = HeaderValue::try_from(header.value.replace("%%", "%")).ok().filter(|_| is_literal);
+        let value = if is_literal { HeaderValue::try_from(header.value.replace("%%", "%")).ok() } else { None };
         let (Some(value), Ok(key)) = (value, name(&header.key)) else {
             return refused(format!("`{}: {}` is not a valid header", header.key, header.value));
         };

@@ -37,8 +37,9 @@ pub(super) fn upstream(socket: &TransportSocket) -> Result<BackendTls, InvalidRe
     let context: UpstreamTlsContext = context(socket)?;
     only_fields!("", &context; common_tls_context, sni, auto_host_sni)?;
     let Common { mut certificates, ca_file, names, alpn } = common(context.common_tls_context)?;
-    let Some(ca_file) = ca_file.filter(|_| !names.is_empty()) else {
-        return refused("TLS to endpoints needs a CA and a name to verify");
+    let ca_file = match ca_file {
+        Some(ca_file) if !names.is_empty() => ca_file,
+        Some(_) | None => return refused("TLS to endpoints needs a CA and a name to verify"),
     };
     let sni = Some(context.sni).filter(|sni| !sni.is_empty());
     let settings = BackendSettings { ca_file, sni, names, client_certificate: certificates.pop(), alpn };

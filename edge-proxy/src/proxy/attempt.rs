@@ -124,7 +124,9 @@ impl Attempt {
         let spec = &self.cluster.spec;
         let connected = pool::connect(endpoint, self.cluster.hostname(&self.host), spec).await;
         // Ejection limits how often this is logged.
-        if let Some(why) = connected.as_ref().err().and_then(BackendTls::rejection).filter(|_| !self.host.is_ejected())
+        if let Err(error) = &connected
+            && let Some(why) = BackendTls::rejection(error)
+            && !self.host.is_ejected()
         {
             tracing::warn!(class = spec.class, %endpoint, "cannot connect: {why}");
         }
@@ -150,8 +152,10 @@ impl Attempt {
         if std::mem::replace(&mut self.waiting, false) {
             let detector = &self.cluster.localities[self.locality].silence;
             let now_ms = shared.now_ms();
-            let sent_ms = self.sent_ms.filter(|_| shared.stall.counts(self.began_ms, now_ms));
-            self.took_ms = sent_ms.map(|sent_ms| now_ms.saturating_sub(sent_ms));
+            self.took_ms = match self.sent_ms {
+                Some(sent_ms) if shared.stall.counts(self.began_ms, now_ms) => Some(now_ms.saturating_sub(sent_ms)),
+                Some(_) | None => None,
+            };
             detector.answered(self.began_ms, now_ms);
             detector.end();
         }

@@ -256,7 +256,9 @@ impl<'a> Exchange<'a> {
                 self.attempt_deadline = (*error.etype() == ErrorType::WriteTimedout).then_some(now);
             }
         }
-        self.attempt_deadline = self.attempt_deadline.filter(|_| !self.responding);
+        if self.responding {
+            self.attempt_deadline = None;
+        }
         self.deadline = self.deadline.or(self.route.timeout.map(|limit| now + limit));
     }
 }

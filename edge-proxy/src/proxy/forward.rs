@@ -107,16 +107,20 @@ impl<'a> Forwarding<'a> {
     fn pick(&mut self) -> Result<Attempt, LocalReply> {
         let shared = &self.client.shared;
         let cluster = self.cluster()?;
-        let key = self.session_key.as_ref().filter(|_| self.tried.hosts.is_empty());
-        let sticky = key.and_then(|key| cluster.pick_for_session(&key.value, shared.now_ms()));
-        let (locality, host) =
-            sticky.map_or_else(|| cluster.pick(&self.tried, shared.now_ms()), Ok).map_err(|error| match error {
-                PickError::Empty => {
-                    LocalReply::refusal(503, "no-place", "no permitted location can serve this class now")
-                }
-                PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
-            })?;
-        if self.tried.hosts.is_empty() {
+        let is_first_attempt = self.tried.hosts.is_empty();
+        let sticky = match &self.session_key {
+            Some(key) if is_first_attempt => cluster.pick_for_session(&key.value, shared.now_ms()),
+            Some(_) | None => None,
+        };
+        let picked = match sticky {
+            Some(picked) => Ok(picked),
+            None => cluster.pick(&self.tried, shared.now_ms()),
+        };
+        let (locality, host) = picked.map_err(|error| match error {
+            PickError::Empty => LocalReply::refusal(503, "no-place", "no permitted location can serve this class now"),
+            PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
+        })?;
+        if is_first_attempt {
             cluster.localities[locality].meters.picked.inc();
         }
         Ok(Attempt::begin(shared, cluster, locality, host, self.route.timeout.is_none(), self.permit.take()))

@@ -109,7 +109,7 @@ fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingo
 
 /// The scheme that the user's client used. Only a trusted hop can state another than that of its own connection.
 fn scheme(head: &RequestHeader, peer: &Peer, trusted: bool) -> &'static str {
-    let stated = trusted.then(|| head.headers.get(FORWARDED_PROTO)).flatten();
+    let stated = if trusted { head.headers.get(FORWARDED_PROTO) } else { None };
     if stated.map_or(peer.uses_tls, |stated| stated.as_bytes().eq_ignore_ascii_case(b"https")) {
         "https"
     } else {

@@ -119,7 +119,7 @@ impl Client {
         let trusted_routes = settings.trusted_routes(self.peer.address);
         let trusted = trusted_routes.is_some();
         let log = listener.access_log.as_ref().map(|path| {
-            let client = headers::forwarded_client(session.req_header()).filter(|_| trusted);
+            let client = if trusted { headers::forwarded_client(session.req_header()) } else { None };
             (path, SystemTime::now(), client.unwrap_or(self.peer.address).to_string())
         });
         let action = self.route(&mut session, settings, trusted_routes.unwrap_or(&settings.routes));

@@ -79,7 +79,7 @@ fn normal_path(path: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(path.len());
     let mut rest = path;
     while let [byte, tail @ ..] = rest {
-        let decoded = (*byte == b'%').then(|| tail.get(..2).and_then(decode_unreserved)).flatten();
+        let decoded = if *byte == b'%' { tail.get(..2).and_then(decode_unreserved) } else { None };
         plain.push(decoded.unwrap_or(if *byte == b'\\' { b'/' } else { *byte }));
         rest = if decoded.is_some() { &tail[2..] } else { tail };
     }
@@ -124,10 +124,11 @@ pub(super) fn claims(head: &RequestHeader, verifier: &TokenVerifier) -> Result<V
         return Ok(Value::Null);
     };
     // A backend might use a second token instead of the verified one.
-    verifier
-        .claims(token)
-        .filter(|_| lines.next().is_none())
-        .ok_or_else(|| LocalReply::refusal(401, "token", "the bearer token is not valid"))
+    let is_only_token = lines.next().is_none();
+    match verifier.claims(token) {
+        Some(claims) if is_only_token => Ok(claims),
+        Some(_) | None => Err(LocalReply::refusal(401, "token", "the bearer token is not valid")),
+    }
 }
 
 impl RequestHeaders for View<'_> {

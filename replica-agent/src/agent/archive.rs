@@ -29,8 +29,8 @@ struct Archiver {
 impl Archiver {
     async fn read(connection: &SqlConnection) -> Result<Self> {
         let row = connection.query(ARCHIVER).await.map_err(|why| anyhow!(why))?.context("no archiver statistics")?;
-        let [is_on, archived, failed, last_failed] = [0, 1, 2, 3].map(|i| row.get(i).unwrap_or_default().to_owned());
-        Ok(Self { is_on: is_on == "t", archived, failed, last_failed })
+        let column = |index: usize| row.get(index).unwrap_or_default().to_owned();
+        Ok(Self { is_on: column(0) == "t", archived: column(1), failed: column(2), last_failed: column(3) })
     }
 }
 

@@ -167,8 +167,8 @@ pub(crate) async fn start(deps: AgentDeps, tasks: &mut JoinSet<()>) -> io::Resul
     tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", TIMES.promise());
     // The record decides which members count, so that a change to the file never drops one before that is safe.
     let sync = SyncMode { quorum: deps.me.quorum, standbys: MemberSet::from_bits(u64::MAX) };
-    let (machine, effects) =
-        Agent::start(AgentSettings { me: deps.me.id, times: TIMES, sync }, seen, postgres, clock::now());
+    let settings = AgentSettings { me: deps.me.id, times: TIMES, sync };
+    let (machine, effects) = Agent::start(settings, seen, postgres, clock::now());
     let gate_state = Arc::new(GateState::new(machine.clone()));
     let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
     let (audits, audit) = watch::channel(MemberAudit::default());

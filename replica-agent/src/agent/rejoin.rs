@@ -150,8 +150,8 @@ impl DataDir {
 
     async fn rewind(&self, upstream: &Upstream) -> io::Result<()> {
         // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
-        let (address, heartbeat) =
-            self.query_where(upstream, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
+        let statements = ["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"];
+        let (address, heartbeat) = self.query_where(upstream, &statements).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
             command.arg("-D").arg(&self.data).arg("--source-server").arg(self.conninfo(address, Some("postgres")));
@@ -249,7 +249,8 @@ pub(super) struct ProgramOutput {
 
 pub(super) async fn run(command: &mut Command) -> io::Result<ProgramOutput> {
     let output = command.output().await?;
-    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() {
         return Ok(ProgramOutput { stdout, stderr });
     }

@@ -69,7 +69,10 @@ where
     write(server, kind, &[scram::PLAIN, &(first.len() as u32).to_be_bytes(), first.as_bytes()]).await?;
     let (kind, challenge) = read(server).await?;
     write(client, kind, &[&challenge]).await?;
-    let Some(challenge) = challenge.strip_prefix(SASL_CONTINUE).filter(|_| kind == b'R') else { return Ok(()) };
+    if kind != b'R' {
+        return Ok(());
+    }
+    let Some(challenge) = challenge.strip_prefix(SASL_CONTINUE) else { return Ok(()) };
     let (kind, response) = read(client).await?;
     let (response, signature) = exchange.finish(challenge, &response, end_point, secret)?;
     write(server, kind, &[response.as_bytes()]).await?;

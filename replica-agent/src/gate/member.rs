@@ -104,7 +104,8 @@ impl MemberAccess {
             let here = if from.is_loopback() || from == to { "samehost" } else { "" };
             let parameters = [&rules, user, database, &from.to_string(), &is_physical.to_string(), kind, here];
             let decision = connection.rows(ADMITS, &parameters).await.map_err(unavailable)?.pop();
-            (is_admitted, is_named) = decision.map_or((false, false), |row| (row.get(0), row.get(1)));
+            is_admitted = decision.as_ref().is_some_and(|row| row.get(0));
+            is_named = decision.as_ref().is_some_and(|row| row.get(1));
         }
         if self.is_standby_role(user) && !is_named {
             if self.is_member(from).await {
@@ -169,7 +170,7 @@ impl MemberAccess {
     /// Sends a cancel request to the other members' replication ports, which do not pass it on again.
     pub(super) async fn pass_cancel_on(&self, packet: &[u8]) {
         let mut sends = JoinSet::new();
-        let ca = self.login.sslrootcert.as_ref().filter(|_| self.login.sslmode == "verify-full");
+        let ca = if self.login.sslmode == "verify-full" { self.login.sslrootcert.as_ref() } else { None };
         for member in self.me.database().members.iter().filter(|m| m.id != self.me.id && m.reader.is_some()) {
             sends.spawn(send_cancel(member.replication.clone(), ca.cloned(), packet.to_vec()));
         }

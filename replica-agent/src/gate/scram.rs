@@ -67,8 +67,8 @@ impl BoundExchange {
         end_point: &[u8],
         secret: &ScramSecret,
     ) -> Result<(String, String), FatalError> {
-        let (signed, proof) =
-            str::from_utf8(response).ok().and_then(|text| text.rsplit_once(",p=")).ok_or_else(malformed)?;
+        let response = str::from_utf8(response).map_err(|_| malformed())?;
+        let (signed, proof) = response.rsplit_once(",p=").ok_or_else(malformed)?;
         let binding = format!("c={},", BASE64_STANDARD.encode([BOUND_HEADER.as_bytes(), end_point].concat()));
         let rest =
             signed.strip_prefix(&binding).ok_or(FatalError::new("28000", "SCRAM channel binding check failed"))?;

@@ -77,9 +77,9 @@ impl ClientConnection<'_> {
             Err(refused) => return Err(refuse(&mut client, refused).await),
         };
         let mut progress = ReplyProgress::default();
-        let tls = tls.filter(|_| attempt.is_encrypted);
+        let tls = if attempt.is_encrypted { tls } else { None };
         let outcome = match self.connect(&attempt, &packet, tls, &mut client).await {
-            Ok(server) => self.relay((session, &attempt), client, server, &mut progress).await,
+            Ok(server) => self.relay(session, &attempt, client, server, &mut progress).await,
             Err(SessionError::Refused(refused)) => Err(refuse(&mut client, refused).await),
             Err(error) => Err(error),
         };
@@ -128,7 +128,9 @@ impl ClientConnection<'_> {
             server.read_u8().await
         };
         let elsewhere = async {
-            if let Some(member) = self.gate.settings.member.as_ref().filter(|_| self.port == GateAccess::Reader) {
+            if self.port == GateAccess::Reader
+                && let Some(member) = &self.gate.settings.member
+            {
                 member.pass_cancel_on(packet).await;
             }
         };
@@ -165,7 +167,8 @@ impl ClientConnection<'_> {
 
     async fn relay(
         &self,
-        (session, attempt): (GateSession, &Attempt<'_>),
+        session: GateSession,
+        attempt: &Attempt<'_>,
         client: Client,
         server: UnixStream,
         progress: &mut ReplyProgress,
@@ -175,7 +178,7 @@ impl ClientConnection<'_> {
         let outcome = tokio::select! {
             biased;
             () = self.gate.state.revoked(&session) => Err(SessionError::Cut),
-            ended = self.relay_replies((&session, attempt), &mut server_in, &mut client_out, progress) => ended,
+            ended = self.relay_replies(&session, attempt, &mut server_in, &mut client_out, progress) => ended,
             ended = self.forward(&session, &mut client_in, &mut server_out) => ended,
         };
         if matches!(outcome, Err(SessionError::Cut)) {
@@ -214,7 +217,8 @@ impl ClientConnection<'_> {
     /// Relays PostgreSQL's replies, but only those read while the lease was still valid.
     async fn relay_replies<R, W>(
         &self,
-        (session, attempt): (&GateSession, &Attempt<'_>),
+        session: &GateSession,
+        attempt: &Attempt<'_>,
         from: &mut R,
         to: &mut W,
         progress: &mut ReplyProgress,
@@ -273,9 +277,9 @@ async fn handshake(
         async |tls: &GateTls, plain| TlsAcceptor::from(Arc::clone(&tls.config)).accept(plain).await.map(Box::new);
     let mut first = [0];
     plain.peek(&mut first).await?;
-    let mut client = match tls.filter(|_| first == [TLS_HANDSHAKE]) {
-        Some(tls) => Either::Right(accept(tls, plain).await?),
-        None => Either::Left(plain),
+    let mut client = match tls {
+        Some(tls) if first == [TLS_HANDSHAKE] => Either::Right(accept(tls, plain).await?),
+        Some(_) | None => Either::Left(plain),
     };
     if matches!(&client, Either::Right(direct) if direct.get_ref().1.alpn_protocol() != Some(ALPN)) {
         return Err(

@@ -96,7 +96,7 @@ impl Mysql {
         tracing::info!(%epoch, "starting to {}", operation.as_str());
         tokio::spawn(async move {
             let database = this.me.database();
-            let error = operation.run(&this.server, &this.login, (&database, database.member(this.me.id))).await.err();
+            let error = operation.run(&this.server, &this.login, &database, database.member(this.me.id)).await.err();
             let why = error.map(|error| format!("could not {}: {}", operation.as_str(), describe(&error)));
             why.iter().for_each(|why| tracing::error!("{why}"));
             let mut state = this.state();

@@ -57,7 +57,8 @@ impl Operation {
         self,
         server: &Server,
         login: &GroupLogin,
-        (database, me): (&Database, Option<&DatabaseMember>),
+        database: &Database,
+        me: Option<&DatabaseMember>,
     ) -> Result<()> {
         let mut conn = server.connect().await?;
         if self == Self::TakeOver {
@@ -69,9 +70,8 @@ impl Operation {
         if self == Self::Leave {
             return Ok(());
         }
-        variables
-            .prepare_to_join(&mut conn, database, me.context("this member is not in the database's file")?)
-            .await?;
+        let me = me.context("this member is not in the database's file")?;
+        variables.prepare_to_join(&mut conn, database, me).await?;
         let credentials = match &login.password_file {
             Some(file) => format!("user = {}, password = {}", literal(&login.user), literal(&password(file)?)),
             None => String::new(),
@@ -87,7 +87,11 @@ impl Operation {
         let began: String = conn.query_first("select cast(now(6) as char)").await?.unwrap_or_default();
         let started = conn.query_drop(format!("start group_replication {credentials}")).await;
         conn.query_drop("set global group_replication_bootstrap_group = OFF").await?;
-        let Err(error) = async { recover(started.map(|()| &mut conn)?).await }.await else { return Ok(()) };
+        let joined = match started {
+            Ok(()) => recover(&mut conn).await,
+            Err(error) => Err(error.into()),
+        };
+        let Err(error) = joined else { return Ok(()) };
         // The statement's own error only refers to the log.
         let cause =
             "select data from performance_schema.error_log where prio = 'Error' and logged >= ? order by logged";

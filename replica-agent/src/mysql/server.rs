@@ -83,8 +83,8 @@ pub(super) async fn read_lock_holder(conn: &mut Conn) -> Result<Option<u64>> {
 
 pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
     let members: Vec<(String, String, String)> = conn.query(MEMBERS).await?;
-    let (uuid, is_read_only, transactions): (String, bool, String) =
-        conn.query_first(OWN_STATE).await?.context("MySQL returned no row")?;
+    let own_state: Option<(String, bool, String)> = conn.query_first(OWN_STATE).await?;
+    let (uuid, is_read_only, transactions) = own_state.context("MySQL returned no row")?;
     let state = match members.iter().find(|(id, ..)| *id == uuid).map(|(_, state, _)| state.as_str()) {
         Some("ONLINE") => GroupState::Online,
         Some("RECOVERING") => GroupState::Joining,

@@ -92,14 +92,21 @@ enum NodeTimer {
     Flush,
 }
 
+/// A report that was sent in full. Later digests refer to it.
+#[derive(Debug, Clone, Copy)]
+struct FullReport {
+    sequence: u64,
+    hash: u64,
+    sent_at: Mono,
+}
+
 /// The node's own report and how much of it has been sent.
 #[derive(Debug, Default)]
 struct ReportState {
     current: Option<OwnReport>,
     confirmed: Mono,
     sequence: u64,
-    /// Sequence, hash and time of the last full report.
-    full: Option<(u64, u64, Mono)>,
+    last_full: Option<FullReport>,
     /// The causes in the last full report.
     sent_causes: Vec<(u32, ProbeFailure)>,
     sent_own: Option<tidegate_domain::VantageHealth>,
@@ -230,7 +237,10 @@ impl Node {
     /// The latest time at which [`Node::handle`] must be called again.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.timers.keys().next().map(|(at, _)| *at).filter(|_| !self.left)
+        if self.left {
+            return None;
+        }
+        self.timers.keys().next().map(|(at, _)| *at)
     }
 
     /// The members that are up or suspect, by name; this node is not among them.
@@ -276,7 +286,7 @@ impl Node {
             return Err(PublishError::TooManyTargets { targets: report.states.len() });
         }
         let hash = hash_of(&report);
-        let changed = self.own.full.is_none_or(|(_, sent, _)| sent != hash) || self.own.sent_own != Some(report.own);
+        let changed = self.own.last_full.is_none_or(|full| full.hash != hash) || self.own.sent_own != Some(report.own);
         if self.own.current.replace(report).is_none() {
             self.after(STEADY_EVERY, NodeTimer::Steady, now);
         }
@@ -461,7 +471,7 @@ impl Node {
                 Timer::ProbeRandomMember(_) => {
                     self.probing.abandon();
                     if let Some((indirect, probed)) = indirect.take() {
-                        let begun = self.probing.begin((probed, indirect, timer), PROBE_PERIOD, sends, now);
+                        let begun = self.probing.begin(probed, indirect, timer, PROBE_PERIOD, sends, now);
                         self.at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));
                         self.at(begun.over, NodeTimer::ProbeOver(begun.serial));
                         continue;
@@ -601,7 +611,9 @@ impl Node {
 
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.
     fn renew_if_exhausted(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if let Some(renewed) = self.transport.is_exhausted().then(|| self.foca.identity().renew()).flatten() {
+        if self.transport.is_exhausted()
+            && let Some(renewed) = self.foca.identity().renew()
+        {
             let output = FocaOutput::of("renewal", |output| self.foca.change_identity(renewed, output));
             self.process_output(output, now, effects);
         }
@@ -626,14 +638,15 @@ impl Node {
         let hash = hash_of(report);
         let vantage = self.name.as_str();
         let sequence = self.own.sequence + 1;
-        let same = |sent: u64| sent == hash && self.own.sent_causes == report.causes;
-        let changed = self.own.sent_own != Some(report.own) || self.own.full.is_none_or(|(_, sent, _)| !same(sent));
-        let base = self.own.full.filter(|(_, sent, at)| same(*sent) && now.since(*at) < FULL_EVERY);
-        let data = match base.filter(|_| !self.own.full_wanted) {
-            Some((since, _, _)) => encode_digest(vantage, self.incarnation, sequence, report, since),
-            None => {
+        let same_as = self.own.last_full.filter(|full| full.hash == hash && self.own.sent_causes == report.causes);
+        let changed = self.own.sent_own != Some(report.own) || same_as.is_none();
+        let data = match same_as {
+            Some(full) if now.since(full.sent_at) < FULL_EVERY && !self.own.full_wanted => {
+                encode_digest(vantage, self.incarnation, sequence, report, full.sequence)
+            }
+            Some(_) | None => {
                 let Some(full) = encode_full(vantage, self.incarnation, sequence, report) else { return };
-                self.own.full = Some((sequence, hash, now));
+                self.own.last_full = Some(FullReport { sequence, hash, sent_at: now });
                 self.own.sent_causes.clone_from(&report.causes);
                 self.own.full_wanted = false;
                 full

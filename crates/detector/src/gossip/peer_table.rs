@@ -92,7 +92,8 @@ impl PeerTable {
         &mut self,
         meta: DatagramMeta,
         id: &Id,
-        (theirs, ours): (u64, u64),
+        their_clock: u64,
+        our_clock: u64,
         now: Mono,
     ) -> Result<(), DropReason> {
         // The nonce must be derived from this sender, or two senders could reuse one.
@@ -101,7 +102,7 @@ impl PeerTable {
         }
         if !self.senders.contains_key(&meta.from) {
             self.check_generation(id)?;
-            if theirs.abs_diff(ours) > SKEW_MAX_MS {
+            if their_clock.abs_diff(our_clock) > SKEW_MAX_MS {
                 return Err(DropReason::Clock);
             }
             self.insert(id.clone(), meta.from);
@@ -120,8 +121,10 @@ impl PeerTable {
     ) -> Result<Id, DropReason> {
         if !self.senders.contains_key(&meta.from) {
             // An evicted sender could be replayed, so after an eviction we require the full identity and clock.
-            let may_find = meta.addressed_by_identity && !self.evicted;
-            let id = may_find.then(find).flatten().ok_or(DropReason::UnknownMember)?;
+            if !meta.addressed_by_identity || self.evicted {
+                return Err(DropReason::UnknownMember);
+            }
+            let id = find().ok_or(DropReason::UnknownMember)?;
             self.check_generation(&id)?;
             self.insert(id, meta.from);
         }

@@ -110,7 +110,9 @@ impl Probing {
     /// Starts tracking a probe whose ping is among `sends`, and holds its indirect-probe and end timers.
     pub(crate) fn begin(
         &mut self,
-        (id, indirect, next): (Id, Timer<Id>, Timer<Id>),
+        id: Id,
+        indirect: Timer<Id>,
+        next: Timer<Id>,
         period: Millis,
         sends: &[(SocketAddr, Vec<u8>)],
         now: Mono,
@@ -130,9 +132,16 @@ impl Probing {
         let indirect_at = later(now, wait);
         let serial = self.serial;
         let ends = later(indirect_at, INDIRECT_MARGIN.0 * NANOS).max(now + period);
-        let indirect = Some(indirect);
-        let next = Some(next);
-        self.current = Some(Probe { serial, id, number, began: now, ends, answered: false, indirect, next });
+        self.current = Some(Probe {
+            serial,
+            id,
+            number,
+            began: now,
+            ends,
+            answered: false,
+            indirect: Some(indirect),
+            next: Some(next),
+        });
         ProbeDeadlines { serial, indirect: indirect_at, over: now + period }
     }
 

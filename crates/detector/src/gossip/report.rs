@@ -153,7 +153,10 @@ fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, Probe
 /// Encodes a full report. To make it fit, drops round-trip times, then causes, then user paths. Returns `None` if it is
 /// still too long.
 pub(crate) fn encode_full(vantage: &str, incarnation: u64, sequence: u64, own: &OwnReport) -> Option<Vec<u8>> {
-    let count = u32::try_from(own.states.len()).ok().filter(|_| own.states.len() <= TARGETS_MAX)?;
+    if own.states.len() > TARGETS_MAX {
+        return None;
+    }
+    let count = u32::try_from(own.states.len()).ok()?;
     let mut wire = head(vantage, incarnation, sequence, own.revision_short, &own.own);
     let states = pack_states(&own.states);
     wire.states_hash = states_hash(own.revision_short, count, &states);

@@ -148,7 +148,10 @@ impl BroadcastHandler<Id> for ReportCache {
                 return Ok(None);
             }
         };
-        let Some(sender) = sender.filter(|_| parsed.vantage != self.own) else { return Ok(None) };
+        let Some(sender) = sender else { return Ok(None) };
+        if parsed.vantage == self.own {
+            return Ok(None);
+        }
         let first_hand = *sender.name == *parsed.vantage.as_str();
         if self.learn(&parsed) && first_hand && self.relays {
             // The receiver is owned by the same node, so this cannot fail.

@@ -168,7 +168,7 @@ impl Transport {
         let meta = DatagramMeta { from: opened.from, counter: opened.counter, addressed_by_identity };
         let src = match sender {
             Some((id, wall_ms)) => {
-                self.peers.admit_full_identity(meta, &id, (wall_ms, at.wall_ms), at.now)?;
+                self.peers.admit_full_identity(meta, &id, wall_ms, at.wall_ms, at.now)?;
                 id
             }
             None => {

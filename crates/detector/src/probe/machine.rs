@@ -258,7 +258,7 @@ impl Prober {
             Event::List(list) => self.switch(list, now),
             Event::Probed { list, target, kind, started, ended, took, opened } => {
                 if self.release_slot(list, target, kind) {
-                    effects.push(self.record_result((target, kind), started, ended, (took, opened)));
+                    effects.push(self.record_result(target, kind, started, ended, took, opened));
                 }
             }
             Event::NotSent { list, target, kind, why } => {
@@ -324,12 +324,12 @@ impl Prober {
 
     /// The cause of a target's failures. A target that is only slow has none.
     fn cause(&self, target: usize) -> Option<ProbeFailure> {
-        let of = |set: &ProbeSet| set.slots[target].cause.filter(|_| set.slots[target].tracker.fails());
-        match self.state(target) {
-            TargetState::Unseen | TargetState::Ok => None,
-            TargetState::UserPath => of(&self.user_path),
-            TargetState::Slow | TargetState::Failing => of(&self.health),
-        }
+        let slot = match self.state(target) {
+            TargetState::Unseen | TargetState::Ok => return None,
+            TargetState::UserPath => &self.user_path.slots[target],
+            TargetState::Slow | TargetState::Failing => &self.health.slots[target],
+        };
+        if slot.tracker.fails() { slot.cause } else { None }
     }
 
     fn detect_pause(&mut self, now: Mono, effects: &mut Vec<Effect>) {
@@ -441,10 +441,12 @@ impl Prober {
 
     fn record_result(
         &mut self,
-        (target, kind): (usize, ProbeKind),
+        target: usize,
+        kind: ProbeKind,
         started: Mono,
         ended: ProbeResult,
-        (took, opened): (Duration, Option<Duration>),
+        took: Duration,
+        opened: Option<Duration>,
     ) -> Effect {
         if !self.self_check.counts(started) {
             return Effect::Skipped(kind, SkipReason::Voided);

@@ -81,10 +81,10 @@ impl ProbeSet {
             old.targets.iter().enumerate().map(|(i, t)| (t.endpoint.as_str(), i)).collect();
         let slot = |target: &Target| {
             let check = match kind {
+                _ if !target.assigned => None,
                 ProbeKind::Health => Some(HealthCheck { user_path: None, ..target.check.clone() }),
                 ProbeKind::UserPath => target.check.user_path_check(),
             };
-            let check = check.filter(|_| target.assigned);
             let before = by_name.get(target.endpoint.as_str()).copied();
             let before = before.filter(|i| is_same(kind, &old.targets[*i], target) && check == self.slots[*i].check);
             let tracker = before.map_or_else(TargetTracker::default, |i| self.slots[i].tracker);

@@ -41,14 +41,14 @@ pub fn build_target_list(
         let class = service.classes.iter().find(|class| fleet.permits(**class, e.region)).or(service.classes.first());
         let tls = class.and_then(|class| verified[class.at()].clone());
         if !e.is_discovered() {
-            return target(e.name.to_string(), (&e.host, e.port), &service.check, tls, assigned);
+            return target(e.name.to_string(), &e.host, e.port, &service.check, tls, assigned);
         }
         // A shared gateway routes by host name, so the probe sends the one that clients send.
         let domain =
             service.domains.iter().find(|domain| !domain.contains('*')).map_or(service.name.as_str(), String::as_str);
         Target {
             host: DISCOVERED_HOST.to_owned(),
-            ..target(e.name.to_string(), (domain, 80), &service.check, tls, assigned)
+            ..target(e.name.to_string(), domain, 80, &service.check, tls, assigned)
         }
     });
     let mut endpoints: Vec<Target> = endpoints.collect();
@@ -60,7 +60,7 @@ pub fn build_target_list(
     }
     let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
         let name = format!("api/{}", fleet.providers[provider.at()].name);
-        target(name, (host, *port), check, None, is_set(&assignment.apis, i))
+        target(name, host, *port, check, None, is_set(&assignment.apis, i))
     });
     TargetList {
         format: FORMAT,
@@ -81,7 +81,8 @@ fn verified_tls(fleet: &Fleet, class: ClassIx) -> Option<VerifiedTls> {
 
 fn target(
     name: String,
-    (host, port): (&str, u16),
+    host: &str,
+    port: u16,
     check: &tidegate_domain::HealthCheck,
     verified: Option<VerifiedTls>,
     assigned: bool,

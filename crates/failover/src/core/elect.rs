@@ -32,7 +32,7 @@ impl CandidateRank {
     fn of(query: &FailoverQuery, member: &MemberFacts) -> Self {
         let position = replica(query, member).ok().and_then(|r| r.position());
         let is_old_primary = query.record.switchover_target.is_some() && query.record.primary == Some(member.id);
-        let retained = position.filter(|_| may_lose(query));
+        let retained = if may_lose(query) { position } else { None };
         Self {
             is_target: switchover_target(query) == Some(member.id),
             is_old_primary,
@@ -73,10 +73,13 @@ pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Ele
     let awaited = |id: MemberId| furthest.is_none() || switchover_target(query) == Some(id);
     let awaits_response =
         query.now < deadline && wanted().any(|(id, reasons)| awaited(*id) && may_still_respond(reasons));
-    match best.filter(|_| !awaits_response).and_then(|member| decision(query, member, furthest.is_some(), &evaluated)) {
-        Some(choice) => Election::Chosen(choice),
-        None => wait_or_block(FailoverBlocker::NoCandidate(wanted().cloned().collect())),
+    if !awaits_response
+        && let Some(member) = best
+        && let Some(choice) = decision(query, member, furthest.is_some(), &evaluated)
+    {
+        return Election::Chosen(choice);
     }
+    wait_or_block(FailoverBlocker::NoCandidate(wanted().cloned().collect()))
 }
 
 /// The deadline for members to respond.
@@ -184,11 +187,15 @@ fn furthest(query: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, Fa
     let sync = query.record.sync;
     let position = |id: MemberId| {
         let replica = replica(query, query.facts.member(id)?).ok()?;
-        let same_history = diverged(query, id, &replica).is_none();
-        same_history.then(|| replica.position()).flatten().map(|position| (id, position))
+        if diverged(query, id, &replica).is_some() {
+            return None;
+        }
+        Some((id, replica.position()?))
     };
     let read: Vec<(MemberId, WalPosition)> = sync.standbys.iter().filter_map(position).collect();
-    if let Some(old) = query.record.primary.filter(|_| query.record.switchover_target.is_some()) {
+    if query.record.switchover_target.is_some()
+        && let Some(old) = query.record.primary
+    {
         // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is otherwise
         // known.
         if let Some(end) = position(old) {
@@ -248,7 +255,7 @@ fn rejections(
             reasons.extend(diverged(query, member.id, &replica));
             reasons.extend(match (replica.position(), furthest) {
                 (None, _) => Some(CandidateRejection::NoPosition),
-                (Some(position), Some(furthest)) => behind(position, furthest),
+                (Some(position), Some((of, furthest))) => behind(position, of, furthest),
                 (Some(position), None) if may_lose(query) && !is_intact_old_primary(query, member.id, position) => {
                     lag(query, position, &replica)
                 }
@@ -325,8 +332,8 @@ fn is_explained(query: &FailoverQuery, member: MemberId, timeline: u32) -> bool 
     epoch < record.stamp.epoch && !used_by_other && (record.tried.contains(member) || record.primary.is_none())
 }
 
-/// Checks whether it may be missing writes that another standby acknowledged.
-fn behind(position: WalPosition, (of, furthest): (MemberId, WalPosition)) -> Option<CandidateRejection> {
+/// Checks whether a standby at `position` may be missing writes that the member `of`, at `furthest`, acknowledged.
+fn behind(position: WalPosition, of: MemberId, furthest: WalPosition) -> Option<CandidateRejection> {
     let bytes = if position.timeline == furthest.timeline { furthest.lsn.bytes_since(position.lsn) } else { 0 };
     (position < furthest).then_some(CandidateRejection::Behind { of, bytes })
 }

@@ -25,7 +25,7 @@ impl RecordSummary {
     /// Summarises `record`. Returns `None` if it belongs to another store incarnation.
     #[must_use]
     pub fn of(record: &DatabaseRecord, store: Incarnation) -> Option<Self> {
-        let primary = record.primary.filter(|_| record.is_serving());
+        let primary = if record.is_serving() { record.primary } else { None };
         let ours = record.stamp.incarnation == store;
         let handover = record.phase == FailoverPhase::Fencing && record.switchover_target.is_some();
         ours.then_some(Self {

@@ -200,7 +200,8 @@ fn aws_products(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
 
 fn azure_prices(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let filter = request.pair("$filter");
-    let [region, machine] = ["armRegionName eq '", "armSkuName eq '"].map(|field| between(filter, field, "'"));
+    let region = between(filter, "armRegionName eq '", "'");
+    let machine = between(filter, "armSkuName eq '", "'");
     let mut all = Vec::new();
     for (measure, purchase_option) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
         let Some(price) = snapshot.value(measure, region) else { continue };
@@ -288,8 +289,9 @@ fn azure_events(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     ];
     let all = own.into_iter().chain(snapshot.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
     let event = |(event_type, endpoint, end): (&str, &String, Wall)| {
-        let (status, from) =
-            if end > snapshot.date { ("Scheduled", http_date(end)) } else { ("Started", String::new()) };
+        let is_scheduled = end > snapshot.date;
+        let status = if is_scheduled { "Scheduled" } else { "Started" };
+        let from = if is_scheduled { http_date(end) } else { String::new() };
         json!({
             "EventId": format!("{event_type}-{endpoint}"), "EventType": event_type, "ResourceType": "VirtualMachine",
             "Resources": [format!("vm_{endpoint}")], "EventStatus": status, "NotBefore": from,

@@ -175,7 +175,8 @@ impl PrometheusHistory {
     async fn records<T, const N: usize>(
         &self,
         names: [&str; N],
-        (from, to): (i64, i64),
+        from: i64,
+        to: i64,
         read: fn(i64, &Labels, [String; N]) -> Option<T>,
     ) -> Result<Vec<T>, FeedError> {
         let to = to.min(clock::now().0 + DAY);
@@ -217,7 +218,7 @@ impl PrometheusHistory {
     }
 
     pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
-        self.records(READING, (from.0, to.0), |available_at, labels, [value, at, until]| {
+        self.records(READING, from.0, to.0, |available_at, labels, [value, at, until]| {
             let subject = labels.get("subject")?;
             let signal = labels.get("signal")?;
             trace::from_row(&format!("{at},{available_at},{until},{subject},{signal},{value}"))
@@ -226,12 +227,11 @@ impl PrometheusHistory {
     }
 
     pub(super) async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
-        let all =
-            self.records(COST, (from.0.saturating_add(1), to.0.saturating_add(1)), |end, labels, [cost, start]| {
-                let names =
-                    ["service", "class", "region", "term"].map(|key| trace::cell(labels.get(key).map_or("", |v| v)));
-                CostRecord::from_row(&format!("{start},{end},{},{cost}", names.join(",")))
-            });
+        let all = self.records(COST, from.0.saturating_add(1), to.0.saturating_add(1), |end, labels, [cost, start]| {
+            let names =
+                ["service", "class", "region", "term"].map(|key| trace::cell(labels.get(key).map_or("", |v| v)));
+            CostRecord::from_row(&format!("{start},{end},{},{cost}", names.join(",")))
+        });
         let mut all = all.await?;
         all.sort();
         all.dedup();

@@ -38,7 +38,8 @@ fn provider_now(client: &ProviderClient) -> Wall {
 async fn post(
     client: &mut ProviderClient,
     url: &Url,
-    (region, service): (&str, &str),
+    region: &str,
+    service: &str,
     headers: &[(&str, &str)],
     body: String,
 ) -> Result<ProviderResponse, FeedError> {
@@ -81,7 +82,7 @@ pub(super) async fn spot(client: &mut ProviderClient, subject: &FeedSubject) -> 
         ];
         let body = join_url(&subject.url, "", &form).query().unwrap_or_default().to_owned();
         let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
-        let response = post(client, &subject.url, (&subject.provider_key, "ec2"), &headers, body).await?;
+        let response = post(client, &subject.url, &subject.provider_key, "ec2", &headers, body).await?;
         token = spot_page(response.text(), subject, &mut zones)?;
         if token.is_empty() {
             return mean_price(client, subject, &zones);
@@ -159,8 +160,7 @@ pub(super) async fn on_demand(client: &mut ProviderClient, subject: &FeedSubject
     let served = subject.url.authority().split('.').skip_while(|part| *part != "pricing").nth(1).unwrap_or("us-east-1");
     let mut prices = Vec::new();
     for _ in 0..PAGES_MAX {
-        let page: Products =
-            post(client, &subject.url, (served, "pricing"), &headers, body.to_string()).await?.json()?;
+        let page: Products = post(client, &subject.url, served, "pricing", &headers, body.to_string()).await?.json()?;
         for product in &page.price_list {
             let product: Value =
                 serde_json::from_str(product).map_err(|_| malformed("a product in PriceList is not valid JSON"))?;

@@ -53,8 +53,8 @@ impl Latest {
 }
 
 pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &FeedSubject, direct: bool) -> PollResult {
-    let (factor, method) =
-        if direct { ("direct", CarbonMethod::AverageDirect) } else { ("lifecycle", CarbonMethod::AverageLifecycle) };
+    let factor = if direct { "direct" } else { "lifecycle" };
+    let method = if direct { CarbonMethod::AverageDirect } else { CarbonMethod::AverageLifecycle };
     let query = [("zone", subject.provider_key.as_str()), ("emissionFactorType", factor)];
     let url = join_url(&subject.url, "v3/carbon-intensity/latest", &query);
     let request = client.get(url).await.header("auth-token", secret::header(&client.key().await?)?);

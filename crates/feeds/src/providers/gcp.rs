@@ -68,8 +68,11 @@ struct Money {
 impl Sku {
     /// The rest of the description after the machine family, if this SKU belongs to the subject.
     fn description_suffix(&self, subject: &FeedSubject) -> Option<&str> {
+        if !self.service_regions.contains(&subject.provider_key) {
+            return None;
+        }
         let plain = self.description.trim_start_matches("Spot ").trim_start_matches("Preemptible ");
-        plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.provider_key))
+        plain.strip_prefix(&subject.machine)
     }
 
     /// `OnDemand`, `Preemptible` or a commitment. The description wins if it names a spot instance.

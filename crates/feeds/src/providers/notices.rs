@@ -168,7 +168,12 @@ async fn azure(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeRe
     // Failing hardware is announced days ahead.
     let last = due.iter().flatten().copied().filter(|left| *left <= NOTICE_MAX).max();
     // A stale event must not hide a current one.
-    due.into_iter().find_map(Result::err).filter(|_| last.is_none()).map_or(Ok(last), Err)
+    if last.is_none()
+        && let Some(error) = due.into_iter().find_map(Result::err)
+    {
+        return Err(error);
+    }
+    Ok(last)
 }
 
 /// Clears the cached name: after an outage, another instance may have the address.

@@ -170,7 +170,8 @@ impl<S: Source<Value: Clone>> Watched<S> {
             return;
         }
         // With nothing else to use, an expired certificate at least gives the peer a clear error.
-        match if state.value.is_some() { read_valid(&self.source) } else { self.source.read() } {
+        let read = if state.value.is_some() { read_valid(&self.source) } else { self.source.read() };
+        match read {
             Ok(value) => {
                 if state.value.replace(value).is_some() {
                     tracing::info!(files = ?self.source.paths(), "reloaded TLS files");

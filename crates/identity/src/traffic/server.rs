@@ -79,7 +79,10 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let is_usable = |pair: &Arc<CertifiedKey>| pair.key.choose_scheme(hello.signature_schemes()).is_some();
         let loaded = || self.0.iter().filter_map(Watched::get).filter(is_usable);
-        let sni = hello.server_name().filter(|_| self.0.len() > 1).unwrap_or_default();
+        if self.0.len() <= 1 {
+            return loaded().next();
+        }
+        let sni = hello.server_name().unwrap_or_default();
         let Ok(name) = ServerName::try_from(sni) else { return loaded().next() };
         let is_valid = |pair: &Arc<CertifiedKey>| {
             let leaf = pair.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());

@@ -174,8 +174,8 @@ impl LoadReportState {
             for locality in cluster.localities.into_iter().take(remaining) {
                 remaining -= 1;
                 let key = (cluster.cluster.clone(), locality.region.clone(), locality.zone.clone());
-                let (row, reported) =
-                    locality_row(locality, rows.remove(&key).unwrap_or_default(), &mut endpoints_left);
+                let previous = rows.remove(&key).unwrap_or_default();
+                let (row, reported) = locality_row(locality, previous, &mut endpoints_left);
                 stats.upstream_locality_stats.extend(row);
                 self.rows.insert(key, reported);
             }

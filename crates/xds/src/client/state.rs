@@ -211,7 +211,10 @@ impl AdsClientState {
         let subscription = self.subscriptions.get_mut(&type_url)?;
         let token = UpdateToken { type_url, connection: self.connection, nonce: response.nonce };
         let receive = |Resource { name, version, resource, .. }| {
-            let value = resource.filter(|_| keep_content).map(|any| Bytes::from(any.value)).unwrap_or_default();
+            let value = match resource {
+                Some(any) if keep_content => Bytes::from(any.value),
+                Some(_) | None => Bytes::new(),
+            };
             AddedResource { name, version, value }
         };
         let added: Vec<AddedResource> = response.resources.into_iter().map(receive).collect();

@@ -437,7 +437,10 @@ impl ClientTask {
     }
 
     fn request(&mut self, request: Option<DeltaDiscoveryRequest>) {
-        let Some(request) = request.filter(|_| self.leaving.is_none()) else { return };
+        let Some(request) = request else { return };
+        if self.leaving.is_some() {
+            return;
+        }
         let sent = self.requests.as_ref().is_some_and(|r| r.try_send(request).is_ok());
         if !sent {
             // Losing a request would lose a subscription: start over instead.

@@ -42,8 +42,8 @@ pub struct NodeInfo {
 impl NodeInfo {
     pub(crate) fn of(node: &Node, peer: PeerInfo) -> Self {
         let truncate = |s: &str| s.chars().take(256).collect::<String>();
-        let (region, zone) =
-            node.locality.as_ref().map(|l| (truncate(&l.region), truncate(&l.zone))).unwrap_or_default();
+        let region = node.locality.as_ref().map(|locality| truncate(&locality.region)).unwrap_or_default();
+        let zone = node.locality.as_ref().map(|locality| truncate(&locality.zone)).unwrap_or_default();
         let version = match &node.user_agent_version_type {
             Some(UserAgentVersionType::UserAgentVersion(v)) => truncate(v),
             Some(UserAgentVersionType::UserAgentBuildVersion(BuildVersion { version: Some(v), .. })) => {

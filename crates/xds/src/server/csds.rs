@@ -184,7 +184,7 @@ fn resource_config(type_url: TypeUrl, status: &ResourceStatus, with_content: boo
         type_url: type_url.as_str().to_owned(),
         name: status.name.to_string(),
         version_info,
-        xds_config: status.resource.as_ref().filter(|_| with_content).and_then(|resource| resource.to_any()),
+        xds_config: if with_content { status.resource.as_ref().and_then(|resource| resource.to_any()) } else { None },
         config_status: config_status.into(),
         error_state,
         ..GenericXdsConfig::default()

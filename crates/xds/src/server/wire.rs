@@ -37,11 +37,13 @@ impl Response {
         put_field(&mut small, 4, self.type_url.as_str().as_bytes());
         put_field(&mut small, 5, self.nonce.as_bytes());
         // The two messages number their fields alike, up to here.
-        let (removed, control_plane_field) =
-            if self.version_info.is_some() { (&[][..], 6) } else { (&self.removed[..], 7) };
-        for name in removed {
-            put_field(&mut small, 6, name.as_bytes());
+        let is_delta = self.version_info.is_none();
+        if is_delta {
+            for name in &self.removed {
+                put_field(&mut small, 6, name.as_bytes());
+            }
         }
+        let control_plane_field = if is_delta { 7 } else { 6 };
         put_prefix(&mut small, control_plane_field, field_len(control_plane.len()));
         put_field(&mut small, 1, control_plane.as_bytes());
 

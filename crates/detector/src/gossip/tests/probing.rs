@@ -26,7 +26,7 @@ fn timers(i: usize) -> [Timer<Id>; 2] {
 fn probe(probing: &mut Probing, i: usize, number: u8, ms: u64) -> (u64, u64) {
     let [indirect, next] = timers(i);
     let sends: [(SocketAddr, Vec<u8>); 1] = [(addr(i), encode(0, i, Message::Ping(number)))];
-    let begun = probing.begin((id(i), indirect, next), PERIOD, &sends, at(ms));
+    let begun = probing.begin(id(i), indirect, next, PERIOD, &sends, at(ms));
     assert_eq!(begun.over, at(ms) + PERIOD);
     (begun.serial, begun.indirect.since(at(ms)).0)
 }

@@ -216,7 +216,10 @@ impl GroupQuery<'_> {
             (Some(_), _) => {
                 let may_retry = self.age() >= SWITCHOVER_TIMEOUT;
                 let target = eligible.iter().find(|id| !record.tried.contains(**id) || may_retry);
-                if let Some(target) = target.filter(|_| (own.is_some() || is_due) && !view.is_changing()) {
+                if let Some(target) = target
+                    && (own.is_some() || is_due)
+                    && !view.is_changing()
+                {
                     let message = "the elected member may not be primary: the group is asked to elect another";
                     return Some((self.fenced(Some(*target)), message));
                 }
