@@ -1,0 +1,117 @@
+//! Runs one planning cycle, and chooses whether its result is written, held back or refused.
+
+use super::Controller;
+use crate::protocol::effect::{Denial, DenialKind};
+use crate::protocol::input::Now;
+use crate::reconcile::cell;
+use crate::reconcile::cycle::{Urgency, with_previous_weights};
+use crate::reconcile::transaction::CycleOutcome;
+use crate::state::change::StateChange;
+use crate::state::current::ActiveConfig;
+use tidegate_domain::{Alarm, CycleInput, CycleOutput};
+
+impl Controller {
+    /// Runs one cycle with the change applied and writes the result.
+    pub(super) fn decide(&mut self, mut change: StateChange, now: Now) {
+        let Some(old) = self.current.live.clone() else { return };
+        if let Err(denial) = cell::complete(self.context(), &mut change, now) {
+            return change.reply.into_iter().for_each(|(requester, _)| self.refuse(&requester, denial.clone(), now));
+        }
+        let (input, live) = self.context().cycle_input(&old, &change, now);
+        let reconfigures = change.config_change.is_some();
+        self.findings.save_edge_measurements(&input.view, &mut self.observed.reports.onsets, reconfigures, now.mono);
+        // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
+        let cycle = || tidegate_planner::cycle(&input);
+        self.schedule.mark_cycled(now);
+        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
+            let output = cycle();
+            return self.keep_weights(change, live, input, output, now);
+        }
+        let output = match tidegate_planner::authorize(&input, cycle()) {
+            Ok(authorized) => authorized.into_inner(),
+            Err(refusal) => return self.not_authorised(change, &input, cycle(), refusal.to_string(), now),
+        };
+        let Urgency { moved, urgent, safety } = Urgency::of(&input, &output, &change, &self.decisions);
+        // Non-urgent automatic moves wait a few seconds for a running canary, because they would end it.
+        let can_wait = !urgent && change.intents.is_none() && self.rollouts.canary.is_some();
+        if moved && change.reply.is_none() && (can_wait || self.committer.backoff.is_active(safety, now)) {
+            // Verdicts advance while the weights wait. The committer has already counted a move held by backoff.
+            let change = if can_wait { change } else { StateChange::default() };
+            return self.keep_weights(change, live, input, output, now);
+        }
+        if !moved && change.intents.is_none() && change.cell.is_none() {
+            self.adopt(output, now);
+            return self.flush(now);
+        }
+        self.write(change, CycleOutcome { live, input, output, moved, safety, canary_edge: None }, now);
+    }
+
+    /// Advances the verdicts and stores the cell's state, if it has changed, without a new plan.
+    fn keep_weights(
+        &mut self,
+        change: StateChange,
+        live: ActiveConfig,
+        input: CycleInput,
+        output: CycleOutput,
+        now: Now,
+    ) {
+        let mut output = with_previous_weights(&input, output);
+        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
+            // They are about a plan that is never published.
+            output.report.alarms.clear();
+        }
+        if change.cell.is_none() {
+            return self.adopt(output, now);
+        }
+        self.write(change, CycleOutcome { live, input, output, moved: false, safety: true, canary_edge: None }, now);
+    }
+
+    /// Handles a plan that failed the checker: a command is rejected, otherwise the current plan stays and an alarm is
+    /// raised.
+    pub(super) fn not_authorised(
+        &mut self,
+        change: StateChange,
+        input: &CycleInput,
+        output: CycleOutput,
+        violation: String,
+        now: Now,
+    ) {
+        self.decisions.refused += 1;
+        if let Some((requester, _)) = change.reply {
+            self.schedule.mark_dirty();
+            let remedy = "nothing was changed; try a smaller change, and report this as a bug: the planner and its checker disagree";
+            return self.refuse(&requester, Denial::new(DenialKind::Checker, violation, remedy), now);
+        }
+        let mut held_output = match self.current.live.clone().filter(|live| *live.fleet != *input.fleet) {
+            // Another cell's change was refused, and its output has the indexes of a fleet that is not in use.
+            Some(live) => {
+                let (input, _) = self.context().cycle_input(&live, &StateChange::default(), now);
+                with_previous_weights(&input, tidegate_planner::cycle(&input))
+            }
+            None => with_previous_weights(input, output),
+        };
+        held_output.report.alarms.push(Alarm::PlanRefused { violation });
+        held_output.report.alarms.sort();
+        self.adopt(held_output, now);
+        self.flush(now);
+    }
+
+    /// Updates verdicts without moving traffic, for use while nothing can be persisted.
+    pub(super) fn observe_only(&mut self, now: Now) {
+        let Some(live) = self.current.live.clone() else { return };
+        let (input, _) = self.context().cycle_input(&live, &StateChange::default(), now);
+        self.findings.save_edge_measurements(&input.view, &mut self.observed.reports.onsets, false, now.mono);
+        let output = tidegate_planner::cycle(&input);
+        self.schedule.mark_cycled(now);
+        self.adopt(with_previous_weights(&input, output), now);
+    }
+
+    /// Makes a cycle's output the current state.
+    pub(super) fn adopt(&mut self, output: CycleOutput, now: Now) {
+        // Events name the first decision that can reflect them: the one just persisted, or else the next.
+        let in_flight = self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some());
+        let decision = self.decisions.decision_id + 1 + u64::from(in_flight);
+        self.schedule.wake = output.wake;
+        self.findings.adopt(output, &mut self.current, &self.observed.reports.onsets, decision, &mut self.out, now);
+    }
+}

@@ -1,0 +1,116 @@
+//! Takes stored state into use: at startup, after a write, and on becoming the leader.
+
+use super::Controller;
+use crate::protocol::effect::Effect;
+use crate::protocol::input::{LoadedState, Now};
+use crate::reconcile::recovery;
+use crate::state::current::{ActiveConfig, own_part};
+use std::sync::Arc;
+use tidegate_cells::{CellState, Inbox, Phase};
+use tidegate_store::record::EventKind;
+
+impl Controller {
+    pub(super) fn load(&mut self, loaded: LoadedState, now: Now) {
+        if self.current.live.is_some() {
+            return;
+        }
+        self.observed.cells.since = now.mono;
+        let term = loaded.term;
+        let version = loaded.version.clone();
+        let orphaned_drains = self.apply_loaded(loaded, now);
+        self.out.note(now, "server", "", EventKind::Started { version });
+        if self.election.is_standalone() {
+            self.take_term("server", term + 1, &orphaned_drains, now);
+        }
+        self.schedule.mark_dirty();
+    }
+
+    /// Applies another server's write. A leader ignores this: it knows its own writes, and learns of others' through
+    /// write conflicts.
+    pub(super) fn on_followed(&mut self, loaded: LoadedState, now: Now) {
+        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.is_leader() || older {
+            return;
+        }
+        self.apply_loaded(loaded, now);
+        self.schedule.mark_dirty();
+    }
+
+    /// Applies persisted state and publishes its plan if it is new. Returns the drains whose location no longer exists.
+    pub(super) fn apply_loaded(&mut self, loaded: LoadedState, now: Now) -> Vec<u64> {
+        self.election.observe_term(loaded.term);
+        self.committer.end_revision = loaded.end_revision;
+        self.out.journal.end = loaded.end;
+        let LoadedState { committed, committed_fleet, decision, decision_sequence, rollout, canary, .. } = loaded;
+        let canary_decision =
+            recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
+        self.rollouts.newest = rollout;
+        let (whole, bundle, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
+        if let Some((name, _)) = &self.cell.names {
+            self.set_cell(Arc::new(CellState::load(
+                loaded.cell,
+                name,
+                !whole.cells.is_empty(),
+                loaded.store_incarnation,
+            )));
+        }
+        let fleet = own_part(&whole, self.current.cell.as_deref());
+        let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
+        // Denies change the classes within one revision.
+        let is_same = |l: &ActiveConfig| l.fleet.revision == fleet.revision && l.fleet.classes == fleet.classes;
+        let unchanged = self.current.live.as_ref().is_some_and(|l| is_same(l) && l.mask == mask);
+        if !unchanged {
+            let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
+            self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
+        }
+        let has_plan = committed.is_some();
+        let generation = self.decisions.generation;
+        let orphaned_drains =
+            recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
+        let observed_state = recovery::observed_state(&self.current, old.as_deref(), &fleet);
+        let Some(committed) = committed else {
+            self.current.state = Arc::new(observed_state);
+            return orphaned_drains;
+        };
+        let is_new =
+            self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
+        let is_new = is_new && self.current.cell.as_ref().is_none_or(|cell| cell.may_publish());
+        let decision = committed.decision;
+        self.decisions.generation = committed.generation;
+        self.decisions.decision_id = decision.max(canary_decision);
+        self.decisions.remember_decision(committed.generation, decision);
+        let plan =
+            recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);
+        if let Some(plan) = plan.filter(|_| is_new).cloned() {
+            // Publish immediately, so that connecting edges get the last good plan without waiting for a change.
+            let plan = Arc::new(plan);
+            self.decisions.published = Some(Arc::clone(&plan));
+            Arc::make_mut(&mut self.observed.loads).set_plan(&fleet, &plan);
+            self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
+        }
+        let canary = canary.filter(|_| !self.is_leader() && self.decisions.published.is_some());
+        self.rollouts.follow_canary(canary, self.current.fleet(), &mut self.out, now);
+        orphaned_drains
+    }
+
+    pub(super) fn set_cell(&mut self, cell: Arc<CellState>) {
+        if !cell.may_publish() {
+            self.decisions.published = None;
+        }
+        if cell.phase == Phase::Standalone {
+            // It is about cells that no longer exist.
+            self.observed.cells.inbox = Inbox::default();
+        }
+        self.current.cell = Some(cell);
+    }
+
+    /// Switches to another fleet or mask, carrying over what was learned under the previous one.
+    pub(super) fn switch_config(&mut self, new: &ActiveConfig) {
+        self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
+        let old = self.current.live.replace(new.clone());
+        self.observed.reindex(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        if let Some(old) = old {
+            self.findings.reindex(&old.fleet, &new.fleet);
+        }
+    }
+}
