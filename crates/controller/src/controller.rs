@@ -10,7 +10,7 @@ use crate::observe::economy::Economy;
 use crate::observe::observations::Observers;
 use crate::protocol::effect::{Effect, ServerIdentity};
 use crate::protocol::input::{CanaryEdgeState, Input, LoadEvent, Now};
-use crate::reconcile::cell::CellSync;
+use crate::reconcile::cell::{CellIdentity, CellSync};
 use crate::reconcile::committer::{Committer, NextStep};
 use crate::reconcile::election::Election;
 use crate::reconcile::findings::Findings;
@@ -66,7 +66,7 @@ impl Controller {
     /// Makes this the controller of `server` in the cell `name`.
     #[must_use]
     pub fn in_cell(mut self, name: &str, server: &str) -> Self {
-        self.cell.names = Some((name.to_owned(), server.to_owned()));
+        self.cell.identity = Some(CellIdentity { cell: name.to_owned(), server: server.to_owned() });
         self
     }
 
@@ -169,7 +169,9 @@ impl Controller {
     /// When to call `step` if no input arrives. `None` means that only an input can make progress.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.current.live.as_ref().filter(|_| !self.election.stopped)?;
+        if self.current.live.is_none() || self.election.stopped {
+            return None;
+        }
         let next = match &self.committer.pending {
             Some(pending) => pending.next_deadline(self.schedule.next_cycle()),
             // A command is queued, so the next step is due immediately.
@@ -211,7 +213,7 @@ impl Controller {
             intents: Arc::new(self.current.intents.clone()),
             decision: self.decisions.last_decision.clone(),
             rollout: self.rollouts.newest.clone(),
-            rollouts: self.rollouts.ended,
+            rollouts: (self.rollouts.completed, self.rollouts.rolled_back),
             alarms: self.findings.alarms.clone(),
             gaps: Arc::clone(&live.gaps),
             cycled: self.schedule.cycled,
@@ -258,12 +260,12 @@ impl Controller {
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
         let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
-        if let (true, LoadEvent::Reported { edge, group, classes, .. }) = (accepted, load) {
+        if accepted && let LoadEvent::Reported { edge, group, classes, .. } = load {
             let until = self.observed.loads.covered_until(edge).unwrap_or(at);
             self.observed.demand.record(&self.observed.names, group, classes, until);
             if !self.rollouts.take_canary_report(load, at) {
                 self.observed.window.record(&live.fleet, &self.observed.names, load, at);
-                self.schedule.dirty |= self.observed.record_signals(&live.fleet, (edge, group), classes, at);
+                self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
             }
         }
     }
@@ -291,15 +293,20 @@ impl Controller {
     fn update_costs(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
-        let due = self.next_cost_evaluation().filter(|at| *at <= now.mono);
-        let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
+        let Some(economics) = &live.fleet.economics else { return };
+        let Some(due) = self.next_cost_evaluation().filter(|at| *at <= now.mono) else { return };
         let view = self.context().view(&self.current.intents, now);
-        let tick = economics.tick;
-        let fleet = &live.fleet;
-        let mask = &live.mask;
-        let state = &self.current.state;
-        let input = CostInput { fleet, mask, state, view: &view, quotes: &[], policy: None, now: now.mono };
-        Arc::make_mut(&mut self.observed.economy).tick(input, &live.bundle, due, tick, now);
+        let input = CostInput {
+            fleet: &live.fleet,
+            mask: &live.mask,
+            state: &self.current.state,
+            view: &view,
+            // `Economy` puts in its own quotes, and the bundle's rule.
+            quotes: &[],
+            policy: None,
+            now: now.mono,
+        };
+        Arc::make_mut(&mut self.observed.economy).tick(input, &live.bundle, due, economics.tick, now);
         self.schedule.mark_dirty();
     }
 
@@ -355,15 +362,20 @@ impl Controller {
         self.schedule.mark_dirty();
     }
 
+    /// The next change of this cell's state. It is written like a safety move, so it waits only for that backoff.
     fn cell_change(&mut self, now: Now) -> Option<StateChange> {
+        if self.committer.backoff.is_active(true, now) {
+            return None;
+        }
         let Self { current, decisions, observed, out, .. } = self;
         let cx = Context { current, decisions, observed, journal: &out.journal };
-        let may_write = !self.committer.backoff.is_active(true, now);
-        may_write.then(|| self.cell.next_change(cx, &self.findings.report, self.rollouts.canary.is_some(), now))?
+        self.cell.next_change(cx, &self.findings.report, self.rollouts.canary.is_some(), now)
     }
 
-    /// Whether the first plan should wait for cluster agents that have not reported yet. A cell waits by itself,
-    /// because it must answer other cells meanwhile.
+    /// Whether the first plan should wait for cluster agents that have not reported yet.
+    ///
+    /// This wait stops all writes, and a cell must keep storing its answers to other cells. A cell therefore does not
+    /// wait here: [`CellSync::next_change`] holds back its first plan instead.
     fn awaits_cluster_agents(&self, now: Now) -> bool {
         let idle = self.current.state.plan.is_none() && self.commands.is_empty() && self.committer.pending.is_none();
         idle && self.current.own_cell().is_none()
@@ -388,8 +400,11 @@ impl Controller {
 
     /// Promotes a canary that has passed to all edges. Returns whether a promotion was started.
     fn promote_canary(&mut self, now: Now) -> bool {
-        let promotion = reload::promotion(self.context(), &self.rollouts, now).filter(|_| !self.cell.is_proposing());
-        let (Some((requester, action)), Some(live)) = (promotion, self.current.live.clone()) else { return false };
+        if self.cell.is_proposing() {
+            return false;
+        }
+        let Some((requester, action)) = reload::promotion(self.context(), &self.rollouts, now) else { return false };
+        let Some(live) = self.current.live.clone() else { return false };
         self.act(&live, requester, Ok(action), now);
         true
     }

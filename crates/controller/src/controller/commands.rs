@@ -27,9 +27,10 @@ impl Controller {
     pub(super) fn begin_command(&mut self, requester: Requester, command: OperatorCommand, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         let cx = self.context();
-        // An eviction may be what a joining cell waits for.
+        // A joining cell refuses commands until it has heard every other cell. If one of those is gone for good, only
+        // its eviction ends the wait, so that command is let through.
         let is_evict = matches!(command, OperatorCommand::Evict { .. });
-        if let (false, Err(denial)) = (is_evict, cell_requests::check_active(cx)) {
+        if !is_evict && let Err(denial) = cell_requests::check_active(cx) {
             return self.refuse(&requester, denial, now);
         }
         let action = match command {
@@ -42,20 +43,20 @@ impl Controller {
                 Err(Denial::new(DenialKind::Raced, "another change is being committed", "try again in a moment"))
             }
             OperatorCommand::Deny { country, scope, dry_run } => {
-                cell_requests::request_deny(cx, &live, &requester, (&country, scope), dry_run, now)
+                cell_requests::request_deny(cx, &live, &requester, &country, scope, dry_run, now)
             }
             OperatorCommand::Lift { deny } => cell_requests::request_lift(cx, &requester, deny),
             OperatorCommand::Evict { cell } => cell_requests::request_evict(cx, &requester, cell, now),
             OperatorCommand::Drain(drain) => drains::request_drain(cx, &live, &requester, &drain, now),
             OperatorCommand::Restore(restore) => drains::request_restore(cx, &live, &requester, &restore, now),
             OperatorCommand::Automation { pause, safety, economic, duration } => {
-                overrides::request_automation(cx, &requester, pause, (safety, economic), (duration, now.wall))
+                overrides::request_automation(cx, &requester, pause, safety, economic, duration, now.wall)
             }
             OperatorCommand::Invite { vantage, ttl } => {
                 requests::request_invite(&live.fleet, &requester, &vantage, now.wall + ttl, &mut self.out, now)
             }
             OperatorCommand::ProviderApi { provider, impaired, duration } => {
-                overrides::request_provider_api(cx, &live, &requester, &provider, impaired, (duration, now.wall))
+                overrides::request_provider_api(cx, &live, &requester, &provider, impaired, duration, now.wall)
             }
             OperatorCommand::Database { database, command } => {
                 Ok(requests::journal_command(cx, &requester, EventKind::DatabaseCommand { database, command }))
@@ -83,7 +84,7 @@ impl Controller {
             Ok(CommandAction::Propose(proposal, answer)) => {
                 let Some(state) = self.current.cell.clone() else { return };
                 let agreeing = self.observed.cells.agreeing(&state, now.mono);
-                self.cell.propose(state, agreeing, *proposal, (requester, answer), &mut self.out);
+                self.cell.propose(state, agreeing, *proposal, requester, answer, &mut self.out);
             }
             Ok(CommandAction::Reply(answer)) => requester.grant(answer, &mut self.out),
             Ok(CommandAction::Persist(change, answer)) => {

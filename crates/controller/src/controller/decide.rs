@@ -15,7 +15,10 @@ impl Controller {
     pub(super) fn decide(&mut self, mut change: StateChange, now: Now) {
         let Some(old) = self.current.live.clone() else { return };
         if let Err(denial) = cell::complete(self.context(), &mut change, now) {
-            return change.reply.into_iter().for_each(|(requester, _)| self.refuse(&requester, denial.clone(), now));
+            if let Some((requester, _)) = change.reply {
+                self.refuse(&requester, denial, now);
+            }
+            return;
         }
         let (input, live) = self.context().cycle_input(&old, &change, now);
         let reconfigures = change.config_change.is_some();
@@ -23,7 +26,7 @@ impl Controller {
         // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.mark_cycled(now);
-        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
+        if !self.may_publish(&change) {
             let output = cycle();
             return self.keep_weights(change, live, input, output, now);
         }
@@ -46,6 +49,13 @@ impl Controller {
         self.write(change, CycleOutcome { live, input, output, moved, safety, canary_edge: None }, now);
     }
 
+    /// Whether plans may be published once `change` is applied. A cell that has not finished joining may not know of a
+    /// deny or a quota, so its plans are not.
+    fn may_publish(&self, change: &StateChange) -> bool {
+        let cell = change.cell.as_ref().or(self.current.cell.as_ref());
+        cell.is_none_or(|cell| cell.may_publish())
+    }
+
     /// Advances the verdicts and stores the cell's state, if it has changed, without a new plan.
     fn keep_weights(
         &mut self,
@@ -56,8 +66,8 @@ impl Controller {
         now: Now,
     ) {
         let mut output = with_previous_weights(&input, output);
-        if change.cell.as_ref().or(self.current.cell.as_ref()).is_some_and(|cell| !cell.may_publish()) {
-            // They are about a plan that is never published.
+        if !self.may_publish(&change) {
+            // The alarms describe the plan of this cycle, which no edge will get, so they would be false.
             output.report.alarms.clear();
         }
         if change.cell.is_none() {

@@ -30,10 +30,10 @@ impl Controller {
         self.take_term(&name, term, &orphaned_drains, now);
         self.findings.reannounce = true;
         // Restart all settle times, because no leader has watched the last moves. This does not delay safety moves.
-        let all = vec![Some(now.mono); self.current.state.moved.len()];
+        let just_moved = vec![Some(now.mono); self.current.state.moved.len()];
         let state = Arc::make_mut(&mut self.current.state);
-        state.moved = all.clone();
-        state.forced = all;
+        state.moved = just_moved.clone();
+        state.forced = just_moved;
         self.schedule.mark_dirty();
     }
 

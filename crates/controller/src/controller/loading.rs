@@ -46,19 +46,17 @@ impl Controller {
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
         self.rollouts.newest = rollout;
         let (whole, bundle, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
-        if let Some((name, _)) = &self.cell.names {
-            self.set_cell(Arc::new(CellState::load(
-                loaded.cell,
-                name,
-                !whole.cells.is_empty(),
-                loaded.store_incarnation,
-            )));
+        if let Some(identity) = &self.cell.identity {
+            let has_cells = !whole.cells.is_empty();
+            let cell = CellState::load(loaded.cell, &identity.cell, has_cells, loaded.store_incarnation);
+            self.set_cell(Arc::new(cell));
         }
         let fleet = own_part(&whole, self.current.cell.as_deref());
         let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
-        // Denies change the classes within one revision.
-        let is_same = |l: &ActiveConfig| l.fleet.revision == fleet.revision && l.fleet.classes == fleet.classes;
-        let unchanged = self.current.live.as_ref().is_some_and(|l| is_same(l) && l.mask == mask);
+        // A deny narrows the classes without a new revision, so equal revisions do not prove that the fleet is the same.
+        let unchanged = self.current.live.as_ref().is_some_and(|live| {
+            live.fleet.revision == fleet.revision && live.fleet.classes == fleet.classes && live.mask == mask
+        });
         if !unchanged {
             let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
@@ -74,21 +72,25 @@ impl Controller {
         };
         let is_new =
             self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
-        let is_new = is_new && self.current.cell.as_ref().is_none_or(|cell| cell.may_publish());
+        let may_publish = self.current.cell.as_ref().is_none_or(|cell| cell.may_publish());
         let decision = committed.decision;
         self.decisions.generation = committed.generation;
         self.decisions.decision_id = decision.max(canary_decision);
         self.decisions.remember_decision(committed.generation, decision);
         let plan =
             recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);
-        if let Some(plan) = plan.filter(|_| is_new).cloned() {
+        if is_new
+            && may_publish
+            && let Some(plan) = plan
+        {
             // Publish immediately, so that connecting edges get the last good plan without waiting for a change.
-            let plan = Arc::new(plan);
+            let plan = Arc::new(plan.clone());
             self.decisions.published = Some(Arc::clone(&plan));
             Arc::make_mut(&mut self.observed.loads).set_plan(&fleet, &plan);
             self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
-        let canary = canary.filter(|_| !self.is_leader() && self.decisions.published.is_some());
+        let serves_remote_canary = !self.is_leader() && self.decisions.published.is_some();
+        let canary = if serves_remote_canary { canary } else { None };
         self.rollouts.follow_canary(canary, self.current.fleet(), &mut self.out, now);
         orphaned_drains
     }
@@ -98,7 +100,7 @@ impl Controller {
             self.decisions.published = None;
         }
         if cell.phase == Phase::Standalone {
-            // It is about cells that no longer exist.
+            // The fleet has no cells. Gossip from former cells must not be merged if cells are declared again.
             self.observed.cells.inbox = Inbox::default();
         }
         self.current.cell = Some(cell);

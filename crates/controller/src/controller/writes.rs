@@ -7,6 +7,7 @@ use crate::reconcile::cell;
 use crate::reconcile::committer::CommitOutcome;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
 use crate::state::change::{ConfigSwitch, StateChange};
+use crate::state::decisions::DecisionTimes;
 use crate::state::stages::CanaryEvent;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage;
@@ -70,8 +71,10 @@ impl Controller {
             self.switch_config(&new);
             // The next publication goes to all edges, including the canary.
             self.rollouts.canary = None;
-            // A deny changes the fleet without a rollout.
-            self.rollouts.ended.0 += u64::from(pending.rows.iter().any(|row| row.stage == RolloutStage::Complete));
+            // A deny also switches the fleet, but has no rollout, and must not be counted as one.
+            if pending.rows.iter().any(|row| row.stage == RolloutStage::Complete) {
+                self.rollouts.completed += 1;
+            }
         }
         if let (Some(after), Some(before)) = (pending.cell, &self.current.cell) {
             cell::announce(before, &after, &mut self.out, now);
@@ -86,7 +89,7 @@ impl Controller {
             let fleet = self.current.fleet();
             self.decisions.decision_id = decision.id;
             self.decisions.last_decision_sequence = sequence;
-            self.rollouts.begin_canary(*canary, (decision, sequence), fleet, &self.observed.window, &mut self.out, now);
+            self.rollouts.begin_canary(*canary, decision, sequence, fleet, &self.observed.window, &mut self.out, now);
         }
         if let Some(mut output) = pending.output {
             let plan = output.state.plan.clone();
@@ -97,8 +100,8 @@ impl Controller {
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
                 let fleet = Arc::clone(&live.fleet);
-                let written = (pending.end.sequence, pending.cycled);
-                self.decisions.on_committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
+                let times = DecisionTimes { sequence: pending.end.sequence, cycled: pending.cycled };
+                self.decisions.on_committed(&decision, fleet, Arc::new(plan), times, &mut self.out, now);
             }
         }
         if let Some((requester, answer)) = pending.reply {

@@ -18,8 +18,35 @@ const CAP_MARGIN_US: u64 = 10_000;
 
 /// Client group, service and region.
 pub(crate) type Key = (GroupIx, ServiceIx, RegionIx);
-/// Number of timed successful responses, and their total latency in milliseconds.
-pub(crate) type LatencySum = (u64, u64);
+
+/// The latency of the successful responses that were timed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LatencySum {
+    pub(crate) requests: u64,
+    pub(crate) total_ms: u64,
+}
+
+impl LatencySum {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            requests: self.requests.saturating_add(other.requests),
+            total_ms: self.total_ms.saturating_add(other.total_ms),
+        }
+    }
+
+    pub(crate) fn minus(self, other: Self) -> Self {
+        Self {
+            requests: self.requests.saturating_sub(other.requests),
+            total_ms: self.total_ms.saturating_sub(other.total_ms),
+        }
+    }
+
+    /// Mean latency in microseconds, or `None` with too few samples.
+    pub(crate) fn mean_us(self) -> Option<u64> {
+        let mean = u128::from(self.total_ms) * 1_000 / u128::from(self.requests.max(1));
+        (self.requests >= TrafficStats::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
+    }
+}
 
 /// The baseline latency of one site.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -50,25 +77,17 @@ pub(crate) struct Slowness {
     pub(crate) baseline: Millis,
 }
 
-pub(crate) fn add(a: LatencySum, b: LatencySum) -> LatencySum {
-    (a.0.saturating_add(b.0), a.1.saturating_add(b.1))
-}
-
-/// Mean latency in microseconds, or `None` with too few samples.
-pub(crate) fn mean_us((requests, millis): LatencySum) -> Option<u64> {
-    let mean = u128::from(millis) * 1_000 / u128::from(requests.max(1));
-    (requests >= TrafficStats::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
-}
-
 /// Returns the slowness if these samples are slow compared with the baseline `baseline_us`.
 pub(crate) fn slow(baseline_us: Option<u64>, sum: LatencySum) -> Option<Slowness> {
-    TrafficStats::is_slow(mean_us(sum)?, baseline_us?).then_some(Slowness::of(baseline_us?, sum))
+    let baseline_us = baseline_us?;
+    TrafficStats::is_slow(sum.mean_us()?, baseline_us).then(|| Slowness::of(baseline_us, sum))
 }
 
 impl Slowness {
-    pub(crate) fn of(baseline_us: u64, (requests, took): LatencySum) -> Self {
+    pub(crate) fn of(baseline_us: u64, sum: LatencySum) -> Self {
+        let LatencySum { requests, total_ms } = sum;
         let baseline = u128::from(baseline_us) * u128::from(requests) / 1_000;
-        Self { requests, took: Millis(took), baseline: Millis(u64::try_from(baseline).unwrap_or(u64::MAX)) }
+        Self { requests, took: Millis(total_ms), baseline: Millis(u64::try_from(baseline).unwrap_or(u64::MAX)) }
     }
 }
 
@@ -89,7 +108,7 @@ impl LatencyBaselines {
     pub(crate) fn learn(&mut self, sums: &BTreeMap<Key, LatencySum>, now: Mono) {
         self.learned = Some(now);
         for (key, sum) in sums {
-            if let Some(mean) = mean_us(*sum) {
+            if let Some(mean) = sum.mean_us() {
                 self.baselines.entry(*key).or_default().learn(mean);
             }
         }
@@ -104,11 +123,11 @@ impl LatencyBaselines {
     pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
         let mut reindexed = BTreeMap::new();
         for ((group, service, region), baseline) in &self.baselines {
-            let names = (old.groups.get(group.at()), old.services.get(service.at()), old.regions.get(region.at()));
-            let (Some(group), Some(service), Some(region)) = names else { continue };
-            let group = new.groups.iter().position(|g| g.name == group.name);
-            let service = new.services.iter().position(|s| s.name == service.name);
-            let region = new.regions.iter().position(|r| r.name == region.name);
+            let group = old.groups.get(group.at()).and_then(|was| new.groups.iter().position(|is| is.name == was.name));
+            let service =
+                old.services.get(service.at()).and_then(|was| new.services.iter().position(|is| is.name == was.name));
+            let region =
+                old.regions.get(region.at()).and_then(|was| new.regions.iter().position(|is| is.name == was.name));
             if let (Some(group), Some(service), Some(region)) = (group, service, region) {
                 reindexed.insert((GroupIx::from(group), ServiceIx::from(service), RegionIx::from(region)), *baseline);
             }

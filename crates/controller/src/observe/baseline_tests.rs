@@ -6,11 +6,15 @@ use crate::observe::fixtures::{at, fleet};
 const SITE: Key = (GroupIx(0), ServiceIx(0), RegionIx(2));
 const S: u64 = 1_000;
 
+fn sum(requests: u64, total_ms: u64) -> LatencySum {
+    LatencySum { requests, total_ms }
+}
+
 /// Learns as the controller does from `from` to `to` seconds, with 200 responses of `ms` each per window.
 fn learn_between(baselines: &mut LatencyBaselines, from: u64, to: u64, ms: u64) {
     for s in from..to {
         if baselines.is_due(at(s * S)) {
-            baselines.learn(&BTreeMap::from([(SITE, (200, 200 * ms))]), at(s * S));
+            baselines.learn(&BTreeMap::from([(SITE, sum(200, 200 * ms))]), at(s * S));
         }
     }
 }
@@ -27,10 +31,10 @@ fn slow_needs_three_times_baseline_and_fifty_ms_more() {
     for (baseline, now, is_slow) in at_20_ms.into_iter().chain(others) {
         let mut baselines = LatencyBaselines::default();
         learn_between(&mut baselines, 0, 40, baseline);
-        let found = slow(baselines.known(SITE), (20, 20 * now));
+        let found = slow(baselines.known(SITE), sum(20, 20 * now));
         let expected = Slowness { requests: 20, took: Millis(20 * now), baseline: Millis(20 * baseline) };
         assert_eq!(found, is_slow.then_some(expected), "{baseline} {now}");
-        assert_eq!(slow(baselines.known((SITE.0, SITE.1, RegionIx(3))), (20, 20 * now)), None, "another site");
+        assert_eq!(slow(baselines.known((SITE.0, SITE.1, RegionIx(3))), sum(20, 20 * now)), None, "another site");
     }
 }
 
@@ -39,11 +43,11 @@ fn too_few_samples_or_windows_are_never_slow() {
     let mut baselines = LatencyBaselines::default();
     // Windows are learned at 0, 5, 10, 15 and 20 s: one fewer than required.
     learn_between(&mut baselines, 0, 25, 20);
-    let later = |baselines: &LatencyBaselines, n: u64| slow(baselines.known(SITE), (n, n * 900)).is_some();
+    let later = |baselines: &LatencyBaselines, n: u64| slow(baselines.known(SITE), sum(n, n * 900)).is_some();
     assert!(!later(&baselines, 20));
     learn_between(&mut baselines, 25, 26, 20);
     assert!(later(&baselines, 20) && !later(&baselines, 19));
-    baselines.learn(&BTreeMap::from([((SITE.0, SITE.1, RegionIx(3)), (19, 19))]), at(40 * S));
+    baselines.learn(&BTreeMap::from([((SITE.0, SITE.1, RegionIx(3)), sum(19, 19))]), at(40 * S));
     assert_eq!(baselines.baselines.len(), 1, "too few samples are not learned");
 }
 
@@ -51,13 +55,13 @@ fn too_few_samples_or_windows_are_never_slow() {
 fn sustained_latency_becomes_the_baseline() {
     let mut baselines = LatencyBaselines::default();
     learn_between(&mut baselines, 0, 400, 20);
-    assert!(slow(baselines.known(SITE), (20, 20 * 400)).is_some());
+    assert!(slow(baselines.known(SITE), sum(20, 20 * 400)).is_some());
     // No health check fails, perhaps because everything is equally slow, so it eventually becomes the baseline.
     learn_between(&mut baselines, 400, 460, 400);
     assert!((20..40).contains(&baseline_ms(&baselines)), "{}", baseline_ms(&baselines));
-    assert!(slow(baselines.known(SITE), (20, 20 * 400)).is_some());
+    assert!(slow(baselines.known(SITE), sum(20, 20 * 400)).is_some());
     learn_between(&mut baselines, 460, 1_100, 400);
-    assert_eq!(slow(baselines.known(SITE), (20, 20 * 400)), None, "{}", baseline_ms(&baselines));
+    assert_eq!(slow(baselines.known(SITE), sum(20, 20 * 400)), None, "{}", baseline_ms(&baselines));
 }
 
 #[test]

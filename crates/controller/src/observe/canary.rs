@@ -41,7 +41,8 @@ struct Preference<'a> {
 
 /// Chooses the canary edge: `named` if it is given, or else the best by [`Preference`].
 pub(crate) fn choose<'a>(
-    (old, new): (&Fleet, &Fleet),
+    old: &Fleet,
+    new: &Fleet,
     named: Option<&str>,
     edges: &'a [ConnectedEdge],
     stats: impl Fn(&str) -> RequestStats,
@@ -122,7 +123,7 @@ mod tests {
             RequestStats { issued, ..RequestStats::default() }
         };
         let choose = |named: Option<&str>, edges: &[ConnectedEdge]| {
-            let chosen = super::choose((&old, &new), named, edges, stats, |_| 0);
+            let chosen = super::choose(&old, &new, named, edges, stats, |_| 0);
             chosen.map(|e| e.name.clone()).map_err(|d| (d.kind, d.details.join("")))
         };
         assert_eq!(choose(None, &edges).unwrap(), "calm");

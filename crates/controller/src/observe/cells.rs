@@ -1,5 +1,5 @@
-//! What this server has learned from other cells and the global store, and the part of the fleet's capacity that the
-//! planner of its cell may use.
+//! Observations of other cells and of the global store, and the part of the fleet's capacity that this cell's planner
+//! may use.
 
 use crate::protocol::input::{Candidate, CellInput};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +38,10 @@ pub(crate) struct CellObservations {
     pub(crate) heard: BTreeMap<String, Mono>,
     /// When this server began to listen.
     pub(crate) since: Mono,
-    /// The newest head in the global store, and its configuration if this cell does not run that yet.
-    pub(crate) head: Option<(Head, Option<Candidate>)>,
+    /// The newest head in the global store.
+    pub(crate) head: Option<Head>,
+    /// The configuration of that head, if this cell does not run it yet.
+    pub(crate) head_candidate: Option<Candidate>,
     pub(crate) global_store_answers: bool,
     /// The newest generation that all edges have acknowledged.
     pub(crate) acknowledged: Option<(u64, Acknowledged)>,
@@ -58,7 +60,10 @@ impl CellObservations {
                 }
                 return message.is_some_and(|message| self.inbox.receive(*message));
             }
-            CellInput::Head(head, candidate) => self.head = Some((*head, candidate)),
+            CellInput::Head(head, candidate) => {
+                self.head = Some(*head);
+                self.head_candidate = candidate;
+            }
             CellInput::GlobalStore { answers } => self.global_store_answers = answers,
             CellInput::Acknowledged(acknowledged) => self.acknowledged = acknowledged,
             CellInput::Layouts { layouts, holds_lock } => {
@@ -74,7 +79,8 @@ impl CellObservations {
         now.since(self.heard.get(cell).copied().unwrap_or(self.since))
     }
 
-    /// Whether other servers may be running as `cell`. Joining under its name would evict them.
+    /// Whether other servers may be running as `cell`. Joining under its name would evict them. A server that has just
+    /// started and heard nobody cannot tell yet, so it assumes that they are.
     pub(crate) fn may_be_running(&self, cell: &str, now: Mono) -> bool {
         let is_heard = self.heard.get(cell).is_some_and(|at| now.since(*at) < CELL_REACHABLE_WITHIN);
         is_heard || (self.heard.is_empty() && now.since(self.since) < FIRST_EXCHANGE)
@@ -87,7 +93,8 @@ impl CellObservations {
         recent.map(|(cell, _)| cell.clone()).filter(|cell| is_current(cell)).collect()
     }
 
-    /// The cells against whose quota the margin may be lent: long silent, or unreachable and in a provider that is down.
+    /// The cells that count as silent. Such a cell cannot return its quota, so an owner lends the others the margin above
+    /// safe utilisation instead. A short silence is enough if a verdict on the cell's providers explains it.
     pub(crate) fn silent(
         &self,
         state: &CellState,
@@ -95,11 +102,14 @@ impl CellObservations {
         planner: &PlannerState,
         now: Mono,
     ) -> BTreeSet<String> {
-        let is_down =
-            |r: &RegionIx| planner.providers.get(fleet.provider_of(*r).at()).is_some_and(|p| p.0 == Health::Down);
+        let is_down = |region: &RegionIx| {
+            let provider = planner.providers.get(fleet.provider_of(*region).at());
+            provider.is_some_and(|(health, _)| *health == Health::Down)
+        };
         let is_silent = |name: &&str| {
             let has_verdict = fleet.cell(name).is_some_and(|c| !c.regions.is_empty() && c.regions.iter().all(is_down));
-            self.silence(name, now) >= if has_verdict { CELL_REACHABLE_WITHIN } else { LEND_AFTER }
+            let silence_min = if has_verdict { CELL_REACHABLE_WITHIN } else { LEND_AFTER };
+            self.silence(name, now) >= silence_min
         };
         state.others().map(|(name, _)| name).filter(is_silent).map(str::to_owned).collect()
     }
@@ -112,6 +122,7 @@ impl CellObservations {
         let quota = |region: usize| MilliRps(state.quota(&region_resource(fleet, region.into())));
         let quotas = (0..fleet.regions.len()).map(quota).collect();
         view.cell = Some(CellView { quotas, places_workers: self.holds_workers_lock });
+        // A cell makes economic moves only while it reaches the global store. Without cost decisions the planner makes none.
         if !self.global_store_answers {
             view.cost.decisions = Arc::default();
         }
@@ -129,6 +140,7 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
     let own = |pool: PoolIx| plan.and_then(|plan| plan.replicas_of(pool));
     let elsewhere: Vec<u32> =
         fleet.pools().map(|(p, _)| pods(state.wanted_elsewhere(&pool_resource(fleet, p)))).collect();
+    // By cluster: the pods that all cells together want there. Only the rest of `pods_max` is free to grow into.
     let mut claimed = vec![0_u32; fleet.kubernetes.clusters.len()];
     for ((index, pool), real) in fleet.pools().zip(&*observed) {
         let is_summed =
@@ -148,12 +160,17 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
         let name = pool_resource(fleet, index);
         let others = elsewhere[index.at()];
         let own = own(index);
-        // When pods die, every cell loses the same part of its grant without waiting for the owner.
+        // When pods die, the grants add up to more than is ready until the owner lowers them, and the owner may be out of
+        // reach. So each cell scales its own quota down by the ratio of ready to granted pods.
         let granted = state.ledger(&name, &region_resource(fleet, cluster.region)).map_or(0, |ledger| ledger.granted());
         let quota = state.quota(&name);
-        let ready = u64::from(real.ready);
-        let ready = pods(quota.min(ready).min((quota * ready).div_ceil(granted.max(1))));
-        real.ready = own.filter(|_| placement.scaled_by == Scaler::Tidegate).map_or(ready, |own| own.min(ready));
+        let all_ready = u64::from(real.ready);
+        let scaled_quota = (quota * all_ready).div_ceil(granted.max(1));
+        let ready = pods(quota.min(all_ready).min(scaled_quota));
+        real.ready = match own {
+            Some(own) if placement.scaled_by == Scaler::Tidegate => own.min(ready),
+            Some(_) | None => ready,
+        };
         // Replicas that no cell has asked for belong to the owner, which removes them like any surplus.
         let part = |total: u32| match own {
             Some(own) => own.min(total),

@@ -47,7 +47,10 @@ impl Demand {
         for load in classes {
             let sum = |count: fn(&RegionLoad) -> u64| load.regions.iter().map(count).fold(0, u64::saturating_add);
             let count = sum(|p| p.issued).saturating_sub(sum(|p| p.errors)).saturating_add(load.dropped);
-            let Some(class) = names.class(&load.class).filter(|_| count > 0) else { continue };
+            if count == 0 {
+                continue;
+            }
+            let Some(class) = names.class(&load.class) else { continue };
             if self.pairs.len() < PAIRS_MAX || self.pairs.contains_key(&(class, group)) {
                 self.pairs.entry((class, group)).or_default().count(count, load.interval, now);
             }
@@ -65,11 +68,13 @@ impl Demand {
     /// Reindexes for a new fleet. Measurement restarts where declared demand changed.
     pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
         let names = NameIndex::of(new);
-        let moved = |((class, group), pair): ((ClassIx, GroupIx), PairDemand)| {
-            let to = (names.class(&old.class_name(class))?, names.group(old.groups[group.at()].name.as_str())?);
-            (new.demand(to.0, to.1) == old.demand(class, group)).then_some((to, pair))
-        };
-        self.pairs = std::mem::take(&mut self.pairs).into_iter().filter_map(moved).collect();
+        for ((class, group), pair) in std::mem::take(&mut self.pairs) {
+            let Some(new_class) = names.class(&old.class_name(class)) else { continue };
+            let Some(new_group) = names.group(old.groups[group.at()].name.as_str()) else { continue };
+            if new.demand(new_class, new_group) == old.demand(class, group) {
+                self.pairs.insert((new_class, new_group), pair);
+            }
+        }
     }
 
     /// Returns the levels for the planner, in fleet order.

@@ -153,9 +153,11 @@ impl FailureOnsets {
             }
             Health::Unknown => false,
         };
-        let since = self.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
+        if !new || is_by_edges(fleet, verdict, state) {
+            return None;
+        }
         let found = health_label(verdict.health)?;
-        let after = verdict.since.since(since?);
+        let after = verdict.since.since(self.agreed(fleet, verdict)?);
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
     }
 
@@ -169,8 +171,10 @@ impl FailureOnsets {
         let mut found = Vec::new();
         let mut passive = |kind, failure: &PassiveFailure, endpoint, before: Option<&PassiveFailure>| {
             let new = before.is_none_or(|old| old.health != failure.health && old.health != Health::Down);
-            let since = self.edges.get(&(failure.service, failure.region, endpoint)).filter(|_| new);
-            if let (Some(label), Some(since)) = (health_label(failure.health), since) {
+            if new
+                && let Some(label) = health_label(failure.health)
+                && let Some(since) = self.edges.get(&(failure.service, failure.region, endpoint))
+            {
                 found.push(DetectionLatency { kind, found: label, by: "edges", after: failure.since.since(*since) });
             }
         };

@@ -1,7 +1,8 @@
 //! Feed readings, cost state, and the schedule of cost evaluations.
 //!
-//! Followers maintain this state too, so a new leader has the regret of the last few days. This module resolves names
-//! and tracks time. The planner decides which readings to accept and which moves pay off.
+//! An economic move needs regret, the cost of not having moved, which builds up over days. Followers maintain this state
+//! too, so that a new leader does not start from nothing. This module resolves names and tracks time. The planner decides
+//! which readings to accept and which moves pay off.
 
 use crate::observe::names::NameIndex;
 use crate::observe::solver::solve;
@@ -18,9 +19,55 @@ use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolic
 
 /// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
-/// Maximum linear programs solved per evaluation, because a safety move has to wait for them. Any excess is solved
-/// round-robin.
+/// Maximum linear programs solved per evaluation. They are solved in the control loop, so a safety move has to wait for
+/// them. If there are more, they take turns, and each keeps its last solution until its turn comes.
 const PROGRAMS_MAX: usize = 1_000;
+
+/// A demand figure from a feed.
+#[derive(Debug, Clone, Copy)]
+struct DemandReading {
+    load: MilliRps,
+    fresh_until: Wall,
+}
+
+/// The linear programs of the last evaluation. Both lists are sorted by `of`.
+#[derive(Debug, Default)]
+struct SolvedLayouts {
+    /// The problems that need not be solved again while they stay the same.
+    problems: Vec<LayoutProblem>,
+    /// The last solution of each problem that has one.
+    proposals: Vec<LayoutProposal>,
+}
+
+impl SolvedLayouts {
+    /// Solves those of `problems` that have changed and whose turn it is in the evaluation with this number.
+    fn next(&self, problems: Vec<LayoutProblem>, evaluation: u64) -> Self {
+        let rounds = problems.len().div_ceil(PROGRAMS_MAX) as u64;
+        let mut next = Self::default();
+        for (problem, round) in problems.into_iter().zip(evaluation..) {
+            if self.has_solved(&problem) {
+                next.proposals.extend(self.last_proposal(&problem));
+                next.problems.push(problem);
+            } else if round.is_multiple_of(rounds) {
+                next.proposals.extend(solve(&problem));
+                next.problems.push(problem);
+            } else {
+                // The problem is left out, so that it still counts as changed when its turn comes.
+                next.proposals.extend(self.last_proposal(&problem));
+            }
+        }
+        next
+    }
+
+    fn has_solved(&self, problem: &LayoutProblem) -> bool {
+        self.problems.binary_search_by_key(&problem.of, |known| known.of).is_ok_and(|at| self.problems[at] == *problem)
+    }
+
+    fn last_proposal(&self, problem: &LayoutProblem) -> Option<LayoutProposal> {
+        let at = self.proposals.binary_search_by_key(&problem.of, |proposal| proposal.of).ok()?;
+        Some(self.proposals[at].clone())
+    }
+}
 
 /// This server's market data and cost state, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
@@ -45,10 +92,8 @@ pub struct Economy {
     pub rejected: BTreeMap<ReadingRejection, u64>,
     /// Cost evaluations since startup.
     pub evaluations: u64,
-    /// Demand readings from feeds, with their expiry.
-    demand: BTreeMap<(ClassIx, GroupIx), (MilliRps, Wall)>,
-    /// The latest problems and the solutions of those that have one.
-    solved: Arc<(Vec<LayoutProblem>, Vec<LayoutProposal>)>,
+    demand: BTreeMap<(ClassIx, GroupIx), DemandReading>,
+    solved: Arc<SolvedLayouts>,
     /// When the next cost evaluation is due.
     pub(crate) next: Mono,
 }
@@ -69,20 +114,24 @@ impl Economy {
                 let is_named = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(is_named).ok_or(ReadingRejection::Unknown)?;
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
-                // An older notice never shortens a newer one. A notice of zero duration is a withdrawal.
-                *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
+                // A notice of zero duration is a withdrawal. Any other can only extend the eviction, so that an older
+                // notice that arrives late does not shorten a newer one.
+                let is_withdrawal = reading.fresh_until == reading.at;
+                *until = if is_withdrawal { now } else { fresh_until.max(*until) };
                 self.evaluation.evicted = self.evicted(fleet);
             }
             FeedFact::Demand { class, group, load } => {
-                let key = names.class(class).zip(names.group(group.as_str())).ok_or(ReadingRejection::Unknown)?;
+                let class = names.class(class).ok_or(ReadingRejection::Unknown)?;
+                let group = names.group(group.as_str()).ok_or(ReadingRejection::Unknown)?;
                 // Reject demand above all permitted capacity, because a wrong query would shed traffic. The edges
                 // measure a real surge of that size anyway.
                 let permitted =
-                    fleet.regions.iter().filter(|r| fleet.classes[key.0.at()].permitted.contains(r.jurisdiction));
-                if u128::from(load.0) > permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum() {
+                    fleet.regions.iter().filter(|r| fleet.classes[class.at()].permitted.contains(r.jurisdiction));
+                let capacity: u128 = permitted.map(|r| u128::from(r.safe_utilisation.of(r.capacity.0))).sum();
+                if u128::from(load.0) > capacity {
                     return Err(ReadingRejection::Implausible);
                 }
-                self.demand.insert(key, (*load, fresh_until));
+                self.demand.insert((class, group), DemandReading { load: *load, fresh_until });
             }
         }
         Ok(())
@@ -94,13 +143,17 @@ impl Economy {
         all.map(|(at, _)| at.into()).collect()
     }
 
-    /// Merges demand measured by the edges with demand read from feeds.
+    /// Merges demand measured by the edges with demand read from feeds. Where both have a figure, the higher one counts.
     pub(crate) fn with_demand(
         &self,
         mut all: Vec<(ClassIx, GroupIx, MilliRps)>,
         now: Wall,
     ) -> Vec<(ClassIx, GroupIx, MilliRps)> {
-        all.extend(self.demand.iter().filter(|(_, read)| read.1 > now).map(|(key, read)| (key.0, key.1, read.0)));
+        for ((class, group), reading) in &self.demand {
+            if reading.fresh_until > now {
+                all.push((*class, *group, reading.load));
+            }
+        }
         all.sort_by_key(|(class, group, load)| (*class, *group, std::cmp::Reverse(*load)));
         all.dedup_by_key(|(class, group, _)| (*class, *group));
         all
@@ -108,24 +161,14 @@ impl Economy {
 
     /// Runs one cost evaluation, with the quotes stored here and the bundle's economics rule.
     pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
-        let (previous, answers) = &*self.solved;
         self.policy_hash = bundle.hash();
         self.evaluated_at = input.view.wall;
         let rule = EconomicsRule::of(bundle);
         let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
         let input = CostInput { quotes: &self.quotes, policy, ..input };
-        let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), answers, tick);
+        let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), &self.solved.proposals, tick);
         self.policy_answers = Arc::new(rule.map(EconomicsRule::into_answers).unwrap_or_default());
-        let rounds = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
-        let mut solved = (Vec::new(), Vec::new());
-        for (problem, round) in result.problems.into_iter().zip(self.evaluations..) {
-            let same = previous.binary_search_by_key(&problem.of, |p| p.of).is_ok_and(|at| previous[at] == problem);
-            let last = answers.binary_search_by_key(&problem.of, |a| a.of).ok().map(|at| &answers[at]);
-            let resolve = !same && round.is_multiple_of(rounds);
-            solved.1.extend(if resolve { solve(&problem) } else { last.cloned() });
-            solved.0.extend((same || resolve).then_some(problem));
-        }
-        self.solved = Arc::new(solved);
+        self.solved = Arc::new(self.solved.next(result.problems, self.evaluations));
         self.evaluation.decisions = Arc::new(result.decisions);
         self.evaluation.cheapest = result.cheapest;
         self.instance_prices = result.instance_prices;
@@ -135,17 +178,27 @@ impl Economy {
     /// Reindexes for a new fleet or policy. Cost decisions are dropped and recomputed under the new rules.
     pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet) -> Self {
         let method = |f: &Fleet| f.economics.as_ref().map(|e| e.carbon_method);
-        let quote = |name| old.region(name).and_then(|r| self.quotes.get(r.at())).copied().unwrap_or_default();
-        let keep_comparable_carbon = |q: Quote| Quote { carbon: q.carbon.filter(|_| method(old) == method(new)), ..q };
+        let mut quotes = Vec::new();
+        for region in &new.regions {
+            let mut quote = old.region(&region.name).and_then(|r| self.quotes.get(r.at())).copied().unwrap_or_default();
+            // Carbon figures of different methods cannot be compared, so those of the old method are dropped.
+            if method(old) != method(new) {
+                quote.carbon = None;
+            }
+            quotes.push(quote);
+        }
         let names = NameIndex::of(new);
-        let demand = self.demand.iter().filter_map(|((class, group), read)| {
-            Some(((names.class(&old.class_name(*class))?, new.group(&old.groups[group.at()].name)?), *read))
-        });
+        let mut demand = BTreeMap::new();
+        for ((class, group), reading) in &self.demand {
+            let Some(class) = names.class(&old.class_name(*class)) else { continue };
+            let Some(group) = new.group(&old.groups[group.at()].name) else { continue };
+            demand.insert((class, group), *reading);
+        }
         Self {
-            quotes: new.regions.iter().map(|r| keep_comparable_carbon(quote(&r.name))).collect(),
+            quotes,
             cost_state: Arc::new(tidegate_planner::remap_cost_state(old, &self.cost_state, new)),
             evaluation: CostEvaluation { evicted: self.evicted(new), ..CostEvaluation::default() },
-            demand: demand.collect(),
+            demand,
             solved: Arc::default(),
             instance_prices: Vec::new(),
             ..self.clone()
@@ -154,8 +207,10 @@ impl Economy {
 
     /// Runs the evaluation that was due at `due`, and schedules the next.
     pub(crate) fn tick(&mut self, input: CostInput, bundle: &Bundle, due: Mono, tick: Millis, now: Now) {
-        // Missed ticks are skipped, because their prices were never observed.
-        self.next = if self.evaluations > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
+        // After a stall, several ticks may have passed. Catching up would count today's prices for times at which nobody
+        // observed them, so the schedule starts again from now.
+        let is_on_schedule = self.evaluations > 0 && due + tick > now.mono;
+        self.next = if is_on_schedule { due + tick } else { now.mono + tick };
         self.evaluate(input, bundle, tick);
     }
 }

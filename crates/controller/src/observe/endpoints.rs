@@ -19,7 +19,14 @@ const FALLBACK_PERIOD: Millis = Millis(60_000);
 pub struct AddressSet {
     reported: BTreeSet<SocketAddr>,
     published: Arc<PoolAddresses>,
-    fallback: Option<(Arc<PoolAddresses>, Mono)>,
+    fallback: Option<Fallback>,
+}
+
+/// The largest set of addresses that was published recently.
+#[derive(Debug)]
+struct Fallback {
+    addresses: Arc<PoolAddresses>,
+    at: Mono,
 }
 
 /// A change of the reported addresses.
@@ -42,7 +49,9 @@ impl AddressSet {
             self.reported.clear();
         }
         let touched = change.reset || !change.added.is_empty() || !change.removed.is_empty();
-        change.removed.iter().for_each(|address| _ = self.reported.remove(address));
+        for address in &change.removed {
+            self.reported.remove(address);
+        }
         self.reported.extend(change.added);
         let before = Arc::clone(&self.published);
         if change.vacated && self.reported.is_empty() {
@@ -54,10 +63,12 @@ impl AddressSet {
         if !touched && change.ready == before.ready {
             return false;
         }
-        let larger =
-            |(set, at): &(Arc<PoolAddresses>, Mono)| set.ready > before.ready && now.since(*at) < FALLBACK_PERIOD;
-        let largest = self.fallback.take().filter(larger).unwrap_or((Arc::clone(&before), now));
-        let fallback = Arc::clone(&self.fallback.insert(largest).0);
+        let largest = match self.fallback.take() {
+            Some(known) if known.addresses.ready > before.ready && now.since(known.at) < FALLBACK_PERIOD => known,
+            Some(_) | None => Fallback { addresses: Arc::clone(&before), at: now },
+        };
+        let fallback = Arc::clone(&largest.addresses);
+        self.fallback = Some(largest);
         self.published = if self.reported.is_empty() || (change.ready == 0 && fallback.all.iter().eq(&self.reported)) {
             fallback
         } else {

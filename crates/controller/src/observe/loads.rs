@@ -36,7 +36,7 @@ struct Row {
 }
 
 /// Requests that were open when an edge stopped listing the region.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct UnlistedLoad {
     open: u64,
     at: Mono,
@@ -119,8 +119,8 @@ struct ObservedLoad {
     milli_rps: u64,
     /// Reported in-flight requests and streams.
     open: u64,
-    /// Edges that no longer list the location: name, requests open when last seen, and that time.
-    unlisted: Vec<(String, u64, Mono)>,
+    /// Edges that no longer list the location, by name.
+    unlisted: Vec<(String, UnlistedLoad)>,
     reporting: usize,
     /// Connected edges that are not reporting.
     silent: Vec<String>,
@@ -167,7 +167,8 @@ impl Loads {
     /// Whether [`Self::note_drains`] would change nothing.
     pub(crate) fn is_up_to_date(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
         let same = |(id, empty): &(u64, bool)| {
-            self.emptied.contains_key(id) == (*empty && (acked || self.emptied.contains_key(id)))
+            let is_noted = self.emptied.contains_key(id);
+            if *empty { is_noted || !acked } else { !is_noted }
         };
         drains.iter().all(same)
             && self.emptied.keys().all(|id| drains.contains(&(*id, true)))
@@ -196,7 +197,7 @@ impl Loads {
                 continue;
             }
             for (_, left) in edge.unlisted.iter().filter(|(key, _)| wanted(key)) {
-                observed.unlisted.push((name.to_string(), left.open, left.at));
+                observed.unlisted.push((name.to_string(), *left));
             }
             if !fresh {
                 continue;
@@ -238,8 +239,14 @@ impl Loads {
             lost: u64,
             stalled: bool,
         }
+        /// The use of one region by one class.
+        #[derive(Default)]
+        struct RegionUse {
+            receiving: bool,
+            in_flight: bool,
+        }
         let mut groups: BTreeMap<GroupIx, Group> = BTreeMap::new();
-        let mut keys: BTreeMap<&ClassRegion, (bool, bool)> = BTreeMap::new();
+        let mut keys: BTreeMap<&ClassRegion, RegionUse> = BTreeMap::new();
         for edge in self.edges.values() {
             if let Some(group) = names.group(&edge.group) {
                 let group = groups.entry(group).or_default();
@@ -248,22 +255,28 @@ impl Loads {
                     group.measured = Some(rate.saturating_add(group.measured.unwrap_or(0)));
                 } else if now.since(edge.last_seen) < LAST_USE {
                     group.lost = group.lost.saturating_add(rate);
-                    group.stalled = group.stalled || edge.open;
+                    group.stalled |= edge.open;
                 }
             }
-            for (key, row) in edge.rows.iter().filter(|_| now.since(edge.last_seen) < LAST_USE) {
-                let (receiving, in_flight) = keys.entry(key).or_default();
-                *receiving = *receiving || row.issued > 0;
-                *in_flight = *in_flight || row.open > 0;
+            if now.since(edge.last_seen) < LAST_USE {
+                for (key, row) in &edge.rows {
+                    let used = keys.entry(key).or_default();
+                    used.receiving |= row.issued > 0;
+                    used.in_flight |= row.open > 0;
+                }
             }
         }
         // Sidecars come and go all the time, so a small loss does not count.
         let is_measured = |group: &Group| !group.stalled && group.measured.is_some_and(|rate| group.lost <= rate / 8);
         (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| is_measured(&groups[*group]));
-        for ((class, region), (receiving, in_flight)) in keys {
-            let key = names.class(class).zip(names.region(region));
-            view.receiving.extend(key.filter(|_| receiving));
-            view.in_flight.extend(key.filter(|_| in_flight));
+        for ((class, region), used) in keys {
+            let Some(key) = names.class(class).zip(names.region(region)) else { continue };
+            if used.receiving {
+                view.receiving.push(key);
+            }
+            if used.in_flight {
+                view.in_flight.push(key);
+            }
         }
         view.receiving.sort_unstable();
         view.in_flight.sort_unstable();
@@ -394,21 +407,22 @@ struct Emptying {
 fn emptying(
     observed: &ObservedLoad,
     unreachable: &[String],
-    (since, now): (Mono, Mono),
+    since: Mono,
+    now: Mono,
     grace: Millis,
     longest: Option<Millis>,
 ) -> Emptying {
     let may_be_open = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
-    let unlisted: Vec<&(String, u64, Mono)> = observed.unlisted.iter().filter(|(_, _, at)| may_be_open(*at)).collect();
-    let open = unlisted.iter().fold(observed.open, |sum, (_, open, _)| sum.saturating_add(*open));
+    let unlisted: Vec<_> = observed.unlisted.iter().filter(|(_, load)| may_be_open(load.at)).collect();
+    let open = unlisted.iter().map(|(_, load)| load.open).fold(observed.open, u64::saturating_add);
     if observed.reporting == 0 && unlisted.is_empty() && unreachable.is_empty() {
         let text = "no edge reports its load, so open streams cannot be counted".to_owned();
         let waits = if observed.silent.is_empty() { Vec::new() } else { vec![text] };
         return Emptying { done: true, open, waits };
     }
     let mut by_edge: BTreeMap<&str, u64> = BTreeMap::new();
-    for (edge, open, _) in &unlisted {
-        *by_edge.entry(edge.as_str()).or_default() += open;
+    for (edge, load) in &unlisted {
+        *by_edge.entry(edge.as_str()).or_default() += load.open;
     }
     let stopped: Vec<String> = by_edge.iter().map(|(edge, open)| format!("{edge} ({open} open)")).collect();
     let causes = [
@@ -483,7 +497,7 @@ pub(crate) fn progress(
             left.push((split.class, split.group, Bps::new(share).unwrap_or(Bps::FULL)));
         }
     }
-    let emptied = loads.emptied(drain.id).filter(|_| left.is_empty());
+    let emptied = if left.is_empty() { loads.emptied(drain.id) } else { None };
     if let (Scope::Endpoint(_), Some(since)) = (drain.scope, emptied) {
         return endpoint_progress(fleet, drain, now.since(since));
     }
@@ -494,7 +508,7 @@ pub(crate) fn progress(
         (true, Some(since)) => {
             let unreachable = &connected.unreachable_servers;
             let longest = longest_timeout(fleet, drain);
-            let Emptying { done, open, waits } = emptying(&observed, unreachable, (since, now), drain.grace, longest);
+            let Emptying { done, open, waits } = emptying(&observed, unreachable, since, now, drain.grace, longest);
             (if done { DrainPhase::Done } else { DrainPhase::Emptying }, open, waits)
         }
     };

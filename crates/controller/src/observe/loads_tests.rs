@@ -46,7 +46,7 @@ fn one_edge(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
 fn evaluate(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Option<Millis>) -> Emptying {
     let since = Mono(2 * S);
     let observed = loads.observed_load(connected, Some(since), Mono(now * S), &aws);
-    emptying(&observed, &[], (since, Mono(now * S)), Millis(20_000), longest)
+    emptying(&observed, &[], since, Mono(now * S), Millis(20_000), longest)
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn drain_names_and_waits_for_unreachable_server() {
     record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     let progress = |unreachable: &[String], now: u64| {
         let observed = loads.observed_load(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
-        emptying(&observed, unreachable, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
+        emptying(&observed, unreachable, Mono(2 * S), Mono(now * S), Millis(5_000), None)
     };
     assert!(progress(&[], 3).done);
     let waits = progress(&["server-2".to_owned()], 3);

@@ -61,11 +61,12 @@ impl Observers {
     pub(crate) fn record_signals(
         &mut self,
         fleet: &Fleet,
-        (edge, group): (&str, &str),
+        edge: &str,
+        group: &str,
         classes: &[ClassLoad],
         at: Mono,
     ) -> bool {
-        self.signals.record((fleet, &self.names), edge, group, classes, at)
+        self.signals.record(fleet, &self.names, edge, group, classes, at)
             && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
     }
 

@@ -3,7 +3,7 @@
 //! Only outliers get their own rows in the planner's view, which keeps the view small. The planner decides whether to
 //! eject them.
 
-use crate::observe::baseline::{self, LatencySum};
+use crate::observe::baseline::LatencySum;
 use crate::observe::sample::{RequestCounts, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{EndpointIx, EndpointTraffic, TrafficStats};
@@ -37,21 +37,23 @@ impl EndpointTotals {
         self.errors = self.errors.saturating_add(row.errors);
         self.timed = self.timed.saturating_add(u32::from(timed));
         self.slow = self.slow.saturating_add(u32::from(slow));
-        self.latency = baseline::add(self.latency, row.timed);
-    }
-    fn counts(&self) -> (u64, u64) {
-        (self.issued, self.errors)
+        self.latency = self.latency.plus(row.timed);
     }
 }
 
 /// Returns the sites with enough errors or slow responses to check for outliers.
 pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) -> Vec<Site> {
-    let mut sums: BTreeMap<Site, (u64, u32)> = BTreeMap::new();
-    for t in rows {
-        let sum = sums.entry((t.service, t.region)).or_default();
-        *sum = (sum.0.saturating_add(t.errors), sum.1.saturating_add(t.slow));
+    let mut errors: BTreeMap<Site, u64> = BTreeMap::new();
+    let mut suspects = BTreeSet::new();
+    for row in rows {
+        let site = (row.service, row.region);
+        let sum = errors.entry(site).or_default();
+        *sum = sum.saturating_add(row.errors);
+        if *sum >= ERRORS_MIN || row.slow > 0 {
+            suspects.insert(site);
+        }
     }
-    sums.into_iter().filter(|(_, (errors, slow))| *errors >= ERRORS_MIN || *slow > 0).map(|(site, _)| site).collect()
+    suspects.into_iter().collect()
 }
 
 /// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the
@@ -61,8 +63,8 @@ pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Opt
     let most = (sent / 2).min(EndpointTraffic::PER_REGION_MAX);
     let is_slow = |p: &EndpointTotals| u64::from(p.slow) * 2 > u64::from(p.timed);
     // One of several equally delayed endpoints is always the first to cross the threshold.
-    let rest = pools.values().filter(|p| !is_slow(p)).map(|p| p.latency).fold((0, 0), baseline::add);
-    let is_outlier = |p: &EndpointTotals| baseline::mean_us(p.latency).map(|us| us / 2) >= baseline::mean_us(rest);
+    let rest = pools.values().filter(|p| !is_slow(p)).map(|p| p.latency).fold(LatencySum::default(), LatencySum::plus);
+    let is_outlier = |p: &EndpointTotals| p.latency.mean_us().map(|us| us / 2) >= rest.mean_us();
     let slow = pools.iter().filter(|(_, p)| is_slow(p) && is_outlier(p)).map(|(e, _)| *e);
     let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
     (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
@@ -71,24 +73,29 @@ pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Opt
 /// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
 /// healthy.
 fn failing(pools: &BTreeMap<EndpointIx, EndpointTotals>, most: usize) -> Vec<EndpointIx> {
-    let mut worst: Vec<(EndpointIx, (u64, u64))> =
-        pools.iter().filter(|(_, p)| p.errors > 0).map(|(e, p)| (*e, p.counts())).collect();
-    worst.sort_by_key(|(e, (issued, errors))| (std::cmp::Reverse(TrafficStats::rate(*issued, *errors)), *e));
+    let mut worst: Vec<(&EndpointIx, &EndpointTotals)> = pools.iter().filter(|(_, p)| p.errors > 0).collect();
+    worst.sort_by_key(|(e, p)| (std::cmp::Reverse(TrafficStats::rate(p.issued, p.errors)), **e));
     worst.truncate(most);
-    let sum = |of: &mut dyn Iterator<Item = (u64, u64)>| {
-        of.fold((0_u64, 0_u64), |a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)))
-    };
-    let all = sum(&mut pools.values().map(EndpointTotals::counts));
+    let all = sum_counts(pools.values());
     while !worst.is_empty() {
-        let own = sum(&mut worst.iter().map(|(_, counts)| *counts));
-        let rest = (all.0.saturating_sub(own.0), all.1.saturating_sub(own.1));
-        let is_healthy = TrafficStats::rate(rest.0, rest.1) < TrafficStats::DEGRADED_RATE;
-        if is_healthy && worst.iter().all(|(_, counts)| TrafficStats::is_high_outlier(*counts, rest)) {
+        let rest = all.without(sum_counts(worst.iter().map(|(_, p)| *p)));
+        let is_healthy = TrafficStats::rate(rest.issued, rest.errors) < TrafficStats::DEGRADED_RATE;
+        let stands_out =
+            |p: &EndpointTotals| TrafficStats::is_high_outlier((p.issued, p.errors), (rest.issued, rest.errors));
+        if is_healthy && worst.iter().all(|(_, p)| stands_out(p)) {
             break;
         }
         worst.pop();
     }
-    worst.into_iter().map(|(e, _)| e).collect()
+    worst.into_iter().map(|(e, _)| *e).collect()
+}
+
+fn sum_counts<'a>(endpoints: impl Iterator<Item = &'a EndpointTotals>) -> RequestCounts {
+    let mut sum = RequestCounts::default();
+    for endpoint in endpoints {
+        sum.add(RequestCounts { issued: endpoint.issued, errors: endpoint.errors, timed: endpoint.latency });
+    }
+    sum
 }
 
 #[cfg(test)]

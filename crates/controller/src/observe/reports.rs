@@ -86,7 +86,8 @@ impl Reports {
     /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
-        // A deny changes the fleet within one revision.
+        // A deny changes a cell's fleet without a new revision. Probers may still report on the revision before, so the
+        // mapping from that one is kept.
         if new.local_cell.is_none() || old.is_none_or(|old| old.revision != new.revision) {
             self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
         }

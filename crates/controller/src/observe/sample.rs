@@ -1,6 +1,6 @@
 //! Request counts of one service in one region, as an edge reports them.
 
-use crate::observe::baseline::{self, LatencySum};
+use crate::observe::baseline::LatencySum;
 use tidegate_domain::{Millis, RegionIx, ServiceIx};
 
 /// One service in one region.
@@ -17,7 +17,7 @@ pub(crate) struct RequestCounts {
 impl RequestCounts {
     /// A failed request may have been issued in an earlier interval, so `issued` is raised to at least `errors`.
     pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
-        Self { issued: issued.max(errors), errors, timed: (timed, took.0) }
+        Self { issued: issued.max(errors), errors, timed: LatencySum { requests: timed, total_ms: took.0 } }
     }
     /// Only the successful requests, without their latency.
     pub(crate) fn successes(self) -> Self {
@@ -26,13 +26,13 @@ impl RequestCounts {
     pub(crate) fn add(&mut self, other: Self) {
         self.issued = self.issued.saturating_add(other.issued);
         self.errors = self.errors.saturating_add(other.errors);
-        self.timed = baseline::add(self.timed, other.timed);
+        self.timed = self.timed.plus(other.timed);
     }
     pub(crate) fn without(self, other: Self) -> Self {
         Self {
             issued: self.issued.saturating_sub(other.issued),
             errors: self.errors.saturating_sub(other.errors),
-            timed: (self.timed.0.saturating_sub(other.timed.0), self.timed.1.saturating_sub(other.timed.1)),
+            timed: self.timed.minus(other.timed),
         }
     }
 }

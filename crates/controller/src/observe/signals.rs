@@ -60,15 +60,17 @@ struct Edge {
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     edges: BTreeMap<String, Edge>,
-    /// The last result of the health query, and when it arrived.
-    queried: (Vec<QueriedFailure>, Mono),
+    /// The last result of the health query.
+    queried: Vec<QueriedFailure>,
+    queried_at: Mono,
 }
 
 impl Signals {
     /// Records a load report. Returns whether the edge began to fail somewhere.
     pub(crate) fn record(
         &mut self,
-        (fleet, names): (&Fleet, &NameIndex),
+        fleet: &Fleet,
+        names: &NameIndex,
         edge: &str,
         group: &str,
         classes: &[ClassLoad],
@@ -78,13 +80,14 @@ impl Signals {
         let before = self.edges.remove(edge).map(|edge| edge.sites).unwrap_or_default();
         let mut counts: BTreeMap<Site, Counts> = before.keys().map(|site| (*site, Counts::default())).collect();
         for (class, load) in classes.iter().flat_map(|class| class.regions.iter().map(move |load| (class, load))) {
-            let Some(site) = names.region(&load.region).zip(names.service_of(&class.class)) else { continue };
-            let sum = counts.entry(site).or_default();
+            let Some(region) = names.region(&load.region) else { continue };
+            let Some(service) = names.service_of(&class.class) else { continue };
+            let sum = counts.entry((region, service)).or_default();
             sum.issued = sum.issued.saturating_add(load.issued);
             sum.errors = sum.errors.saturating_add(load.errors);
             sum.open = sum.open.saturating_add(load.open);
             // Envoy counts no successes for TCP sessions.
-            let successful = load.successful.filter(|_| !fleet.services[site.1.at()].listener.settings.tcp);
+            let successful = if fleet.services[service.at()].listener.settings.tcp { None } else { load.successful };
             sum.successful = sum.successful.saturating_add(successful.unwrap_or(u64::MAX));
         }
         let previous = |site: &Site| before.get(site).copied().unwrap_or_default();
@@ -98,8 +101,9 @@ impl Signals {
 
     /// Replaces the result of the health query. Returns whether it changed.
     pub(crate) fn record_query(&mut self, failing: Vec<QueriedFailure>, now: Mono) -> bool {
-        let changed = self.queried.0 != failing;
-        self.queried = (failing, now);
+        let changed = self.queried != failing;
+        self.queried = failing;
+        self.queried_at = now;
         changed
     }
 
@@ -122,17 +126,24 @@ impl Signals {
                 }
             }
         }
-        let (queried, at) = &self.queried;
-        for (region, service) in doubted.iter().filter(|_| !queried.is_empty() && now <= *at + TrafficStats::WINDOW) {
-            let name = fleet.regions[region.at()].name.to_string();
-            let own = fleet.services[service.at()].name.as_str();
-            if queried.iter().any(|f| f.region == name && f.service.as_deref().is_none_or(|service| service == own)) {
-                balance.insert(((*region, *service), None), 1);
+        if !self.queried.is_empty() && now <= self.queried_at + TrafficStats::WINDOW {
+            for site in doubted.iter().filter(|site| self.fails_query(fleet, **site)) {
+                balance.insert((*site, None), 1);
             }
         }
         let signal =
             |(((region, service), group), balance)| SiteSignal { region, service, group, failing: balance > 0 };
         balance.into_iter().map(signal).collect()
+    }
+
+    /// Whether the last result of the health query names the site, or its whole region.
+    fn fails_query(&self, fleet: &Fleet, site: Site) -> bool {
+        let (region, service) = site;
+        let region = fleet.regions[region.at()].name.to_string();
+        let service = fleet.services[service.at()].name.as_str();
+        self.queried
+            .iter()
+            .any(|failure| failure.region == region && failure.service.as_deref().is_none_or(|named| named == service))
     }
 }
 

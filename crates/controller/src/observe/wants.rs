@@ -10,11 +10,16 @@ use tidegate_domain::{
     PolicyMask, PoolIx, RegionIx, Scaler, Serving,
 };
 
-/// The ranks of idle claims: the nearest layout, the load if the cell is cut off, and that after its worst provider loss.
+// An owner meets claims in the order of their ranks. The lowest are for load that exists now. The ones below are idle
+// claims: quota that the cell does not use, but wants to hold because it may be unable to ask when it needs it.
+/// The rank of the load that each region would get if all traffic went to its nearest regions.
 const NEAREST: u16 = Want::FIRST_IDLE_RANK;
+/// The rank of the load if the cell were cut off, and could use only its own regions.
 const CUT_OFF: u16 = NEAREST + 1;
+/// The rank of the load after the worst loss of one provider.
 const PROVIDER_LOST: u16 = NEAREST + 2;
-/// Wants for a region move in this many steps up to its limit.
+/// Wants for a region are rounded to this many steps of its limit. Measured demand changes all the time, and each change
+/// of a want is a write in every cell.
 const STEPS: u64 = 100;
 
 /// The configuration and observations from which wants are estimated.
@@ -53,6 +58,15 @@ fn mul_div(amount: u64, times: u64, by: u64) -> u64 {
     u64::try_from(u128::from(amount) * u128::from(times) / u128::from(by.max(1))).unwrap_or(u64::MAX)
 }
 
+/// Claims `loads` at `rank`, in each region where that is more than is wanted already.
+fn claim(wants: &mut [Want], rank: u16, loads: &[u64]) {
+    for (want, load) in wants.iter_mut().zip(loads) {
+        if *load > want.total() {
+            want.tiers.insert(rank, *load);
+        }
+    }
+}
+
 impl WantInputs<'_> {
     /// Every region, and every pool that serves requests.
     pub(crate) fn resources(&self) -> BTreeMap<String, Resource> {
@@ -61,15 +75,20 @@ impl WantInputs<'_> {
         let splits = self.splits(&backends);
         let mut resources = BTreeMap::new();
         for (region, want) in self.wants(&splits.iter().collect::<Vec<_>>()).into_iter().enumerate() {
-            let (region, declared) = (RegionIx::from(region), &fleet.regions[region]);
-            let name = region_resource(fleet, region);
-            let limit = safe_limit(fleet, region);
-            let margin = declared.capacity.0 - limit;
-            let step = limit / STEPS;
-            let want = Some(want).filter(|_| !fleet.groups.is_empty());
-            if !declared.vantage_only {
-                resources.insert(name.clone(), Resource { region: name, limit: Some(limit), margin, step, want });
+            let declared = &fleet.regions[region];
+            if declared.vantage_only {
+                continue;
             }
+            let name = region_resource(fleet, region.into());
+            let limit = safe_limit(fleet, region.into());
+            let resource = Resource {
+                region: name.clone(),
+                limit: Some(limit),
+                margin: declared.capacity.0 - limit,
+                step: limit / STEPS,
+                want: if fleet.groups.is_empty() { None } else { Some(want) },
+            };
+            resources.insert(name, resource);
         }
         for (at, placement) in fleet.kubernetes.placements.iter().enumerate() {
             let Some(per_pod) = placement.per_pod() else { continue };
@@ -89,7 +108,10 @@ impl WantInputs<'_> {
         resources
     }
 
-    /// The owner scales a pool for the total of every want, so a scaled pool makes no idle claim beyond its planned replicas.
+    /// A pool as a resource, given the pods that this cell's load would need there.
+    ///
+    /// The owner scales a pool for the total of every cell's want, so an idle claim would start pods that nobody uses.
+    /// The want for a scaled pool therefore ends at this cell's planned replicas.
     fn pool(&self, pool: PoolIx, mut want: Want) -> Resource {
         let fleet = self.fleet;
         let placement = self.whole.placement_of(pool);
@@ -99,7 +121,9 @@ impl WantInputs<'_> {
         let is_owner = fleet.own_cell().is_some_and(|cell| cell.regions.contains(&region));
         let elsewhere = self.cell.wanted_elsewhere(&name);
         let mut limit = u64::from(observed.ready);
-        if let Some(report) = self.report.pools.get(pool.at()).filter(|_| self.cell.has_planned) {
+        if self.cell.has_planned
+            && let Some(report) = self.report.pools.get(pool.at())
+        {
             want.used = u64::from(report.serving);
         }
         let is_scaled = placement.scaled_by != Scaler::Nobody && !observed.has_volume_claims;
@@ -114,57 +138,80 @@ impl WantInputs<'_> {
             want.tiers.values_mut().for_each(|amount| *amount = total.min(*amount));
             want.tiers.insert(NEAREST, total);
             if placement.scaled_by == Scaler::Tidegate {
-                // Granted pods are never removed, so a surplus must not be granted.
+                // The owner grants all of the limit, and never scales below its grants. If the limit included pods that no
+                // cell wants, they could never be removed.
                 limit = limit.min((elsewhere + total).max(u64::from(placement.min_replicas)));
             }
         }
-        let want = Some(want).filter(|_| !fleet.groups.is_empty() || (is_owner && is_scaled));
+        let has_want = !fleet.groups.is_empty() || (is_owner && is_scaled);
         Resource {
             region: region_resource(fleet, region),
             limit: observed.fresh.then_some(limit),
             margin: u64::from(observed.ready) - limit,
             step: 0,
-            want,
+            want: has_want.then_some(want),
         }
     }
 
     fn splits(&self, backends: &Backends) -> Vec<Split> {
-        let Self { fleet, mask, planner, view, .. } = *self;
+        let Self { fleet, planner, view, .. } = *self;
         let is_up = |endpoint: usize| planner.endpoints.get(endpoint).is_none_or(|e| e.health != Health::Down);
         let hosted = backends.members(fleet).filter(|(endpoint, ..)| is_up(*endpoint));
         let hosted: BTreeSet<(usize, RegionIx)> = hosted.map(|(_, e, backend)| (backend, e.region)).collect();
         let measured: BTreeMap<(ClassIx, GroupIx), u64> =
             view.measured_demand.iter().map(|(class, group, load)| ((*class, *group), load.0)).collect();
-        let split = |class: ClassIx, group: GroupIx| {
+        let mut splits = Vec::new();
+        for class in (0..fleet.classes.len()).map(ClassIx::from) {
             let backend = backends.of_class(class);
-            let service = fleet.classes[class.at()].service;
-            let is_usable = |region: &RegionIx| {
-                hosted.contains(&(backend, *region))
-                    && fleet.permits(class, *region)
-                    && mask.allows(class, fleet.regions[region.at()].jurisdiction, MoveKind::Safety)
-                    && !view.intents.drains.iter().any(|drain| drain.covers(fleet, service, *region))
-                    && PathFailure::blocking(&planner.paths, group, service, *region).is_none()
-            };
-            let usable = (0..fleet.regions.len()).map(RegionIx::from).filter(is_usable);
-            let mut usable: Vec<(usize, RegionIx)> = usable.map(|region| (fleet.ring(group, region), region)).collect();
-            usable.sort_unstable();
-            let demand = fleet.demand(class, group).0.max(measured.get(&(class, group)).copied().unwrap_or(0));
-            let routed =
-                planner.plan.as_ref().and_then(|plan| plan.split(class, group)).filter(|_| self.cell.has_planned);
-            let shed = match routed.map(|split| split.serving) {
-                Some(Serving::Routed { shed }) => u64::from(shed.get()),
-                Some(Serving::WrongJurisdiction | Serving::NoRegion) | None => 0,
-            };
-            let load = |share: u16| mul_div(demand, (10_000 - shed) * u64::from(share), 100_000_000);
-            let planned = routed.map(|split| split.weights.iter().map(|w| (w.region, load(w.share.get()))).collect());
-            let priority = fleet.classes[class.at()].priority;
-            let shed = mul_div(demand, shed, 10_000);
-            Split { priority, backend, demand, usable, planned, shed }
+            for group in (0..fleet.groups.len()).map(GroupIx::from).filter(|group| fleet.permits_group(class, *group)) {
+                let regions = (0..fleet.regions.len()).map(RegionIx::from);
+                let usable = regions
+                    .filter(|region| hosted.contains(&(backend, *region)) && self.may_send(class, group, *region));
+                let mut usable: Vec<(usize, RegionIx)> =
+                    usable.map(|region| (fleet.ring(group, region), region)).collect();
+                usable.sort_unstable();
+                let demand = fleet.demand(class, group).0.max(measured.get(&(class, group)).copied().unwrap_or(0));
+                splits.push(self.split(class, group, backend, demand, usable));
+            }
+        }
+        splits
+    }
+
+    /// Whether residency, policy, drains and the network let `group` send the requests of `class` to `region`.
+    fn may_send(&self, class: ClassIx, group: GroupIx, region: RegionIx) -> bool {
+        let Self { fleet, mask, planner, view, .. } = *self;
+        let service = fleet.classes[class.at()].service;
+        fleet.permits(class, region)
+            && mask.allows(class, fleet.regions[region.at()].jurisdiction, MoveKind::Safety)
+            && !view.intents.drains.iter().any(|drain| drain.covers(fleet, service, region))
+            && PathFailure::blocking(&planner.paths, group, service, region).is_none()
+    }
+
+    /// Divides the demand of a class at a client group as the plan does.
+    fn split(
+        &self,
+        class: ClassIx,
+        group: GroupIx,
+        backend: usize,
+        demand: u64,
+        usable: Vec<(usize, RegionIx)>,
+    ) -> Split {
+        // A plan from before the cell joined is not published, so it says nothing about the load.
+        let plan = if self.cell.has_planned { self.planner.plan.as_ref() } else { None };
+        let routed = plan.and_then(|plan| plan.split(class, group));
+        let shed_bps = match routed.map(|split| split.serving) {
+            Some(Serving::Routed { shed }) => u64::from(shed.get()),
+            Some(Serving::WrongJurisdiction | Serving::NoRegion) | None => 0,
         };
-        let groups = || (0..fleet.groups.len()).map(GroupIx::from);
-        let pairs =
-            (0..fleet.classes.len()).map(ClassIx::from).flat_map(|class| groups().map(move |group| (class, group)));
-        pairs.filter(|(class, group)| fleet.permits_group(*class, *group)).map(|(c, g)| split(c, g)).collect()
+        let load = |share: u16| mul_div(demand, (10_000 - shed_bps) * u64::from(share), 100_000_000);
+        Split {
+            priority: self.fleet.classes[class.at()].priority,
+            backend,
+            demand,
+            usable,
+            planned: routed.map(|split| split.weights.iter().map(|w| (w.region, load(w.share.get()))).collect()),
+            shed: mul_div(demand, shed_bps, 10_000),
+        }
     }
 
     /// The wants of `splits`, by region.
@@ -172,20 +219,16 @@ impl WantInputs<'_> {
         let fleet = self.fleet;
         let empty = vec![0_u64; fleet.regions.len()];
         let mut wants = vec![Want::default(); empty.len()];
-        let mut claim = |rank: u16, loads: &[u64]| {
-            for (want, load) in wants.iter_mut().zip(loads).filter(|(want, load)| **load > want.total()) {
-                want.tiers.insert(rank, *load);
-            }
-        };
         let mut loads = empty.clone();
         let mut used = empty.clone();
+        // Each priority has two ranks: first the load that the plan routes, then the load that it sheds or has not placed.
         for priority in splits.iter().map(|split| split.priority).collect::<BTreeSet<u8>>() {
             let splits = || splits.iter().filter(|split| split.priority == priority);
             for (region, load) in splits().flat_map(|split| split.planned.iter().flatten()) {
-                loads[region.at()] = loads[region.at()] + load;
-                used[region.at()] = used[region.at()] + load;
+                loads[region.at()] += load;
+                used[region.at()] += load;
             }
-            claim(2 * u16::from(priority), &loads);
+            claim(&mut wants, 2 * u16::from(priority), &loads);
             for split in splits() {
                 match split.planned {
                     // The nearest regions may be full of other cells' load, so ask everywhere.
@@ -193,33 +236,44 @@ impl WantInputs<'_> {
                     None => self.fill_nearest(&mut loads, split),
                 }
             }
-            claim(2 * u16::from(priority) + 1, &loads);
+            claim(&mut wants, 2 * u16::from(priority) + 1, &loads);
         }
-        let mut nearest = empty.clone();
-        splits.iter().for_each(|split| self.fill_nearest(&mut nearest, split));
-        claim(NEAREST, &nearest);
-
-        let without = |is_lost: &dyn Fn(RegionIx) -> bool| {
-            let mut loads = empty.clone();
-            for split in splits {
-                let stays = split.planned.iter().flatten().filter(|(region, _)| !is_lost(*region));
-                stays.clone().for_each(|(region, load)| loads[region.at()] += load);
-                let displaced = split.demand.saturating_sub(stays.map(|(_, load)| load).sum());
-                self.spread(&mut loads, displaced, split.usable.iter().map(|(_, r)| *r).filter(|r| !is_lost(*r)));
-            }
-            loads
-        };
-        claim(CUT_OFF, &without(&|region| fleet.own_cell().is_none_or(|cell| !cell.regions.contains(&region))));
+        let mut nearest = empty;
+        for split in splits {
+            self.fill_nearest(&mut nearest, split);
+        }
+        claim(&mut wants, NEAREST, &nearest);
+        let is_foreign = |region| fleet.own_cell().is_none_or(|cell| !cell.regions.contains(&region));
+        claim(&mut wants, CUT_OFF, &self.loads_without(splits, is_foreign));
         for provider in 0..fleet.providers.len() {
-            claim(PROVIDER_LOST, &without(&|region| fleet.provider_of(region).at() == provider));
+            let loads = self.loads_without(splits, |region| fleet.provider_of(region).at() == provider);
+            claim(&mut wants, PROVIDER_LOST, &loads);
         }
         wants.into_iter().zip(used).map(|(want, used)| Want { used, ..want }).collect()
     }
 
+    /// The load by region after a loss: planned load stays where it can, and the rest spreads over the usable regions.
+    fn loads_without(&self, splits: &[&Split], is_lost: impl Fn(RegionIx) -> bool) -> Vec<u64> {
+        let mut loads = vec![0; self.fleet.regions.len()];
+        for split in splits {
+            let mut displaced = split.demand;
+            for (region, load) in split.planned.iter().flatten().filter(|(region, _)| !is_lost(*region)) {
+                loads[region.at()] += load;
+                displaced = displaced.saturating_sub(*load);
+            }
+            let remaining = split.usable.iter().map(|(_, region)| *region).filter(|region| !is_lost(*region));
+            self.spread(&mut loads, displaced, remaining);
+        }
+        loads
+    }
+
     /// Adds `load` to `regions` in proportion to their limits.
     fn spread(&self, loads: &mut [u64], load: u64, regions: impl Iterator<Item = RegionIx> + Clone) {
+        if load == 0 {
+            return;
+        }
         let total: u64 = regions.clone().map(|region| safe_limit(self.fleet, region)).sum();
-        for region in regions.filter(|_| load > 0) {
+        for region in regions {
             loads[region.at()] += mul_div(load, safe_limit(self.fleet, region), total) + 1;
         }
     }

@@ -153,7 +153,7 @@ struct GroupTraffic {
 impl GroupTraffic {
     /// How much longer than usual requests take, in microseconds.
     fn delay_us(&self) -> Option<u64> {
-        Some(baseline::mean_us(self.latency)?.saturating_sub(self.baseline_us??))
+        Some(self.latency.mean_us()?.saturating_sub(self.baseline_us??))
     }
 }
 
@@ -200,7 +200,8 @@ impl TrafficWindow {
             }
         }
         // Endpoint indexes are valid for one revision only.
-        let rows = endpoints.rows.iter().filter(|_| endpoints.revision == fleet.revision).filter_map(|row| {
+        let rows = if endpoints.revision == fleet.revision { endpoints.rows.as_slice() } else { &[] };
+        let rows = rows.iter().filter_map(|row| {
             let known = fleet.endpoints.get(row.endpoint.at())?;
             let site = (known.service, known.region);
             Some(((site, row.endpoint), RequestCounts::new(row.issued, row.errors, row.timed, row.took)))
@@ -280,7 +281,7 @@ impl TrafficWindow {
         for edge in self.edges.values() {
             let healthy = edge.sites(now).into_iter().filter(|(site, _)| !bad.contains(site));
             sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut LatencySum, totals| {
-                *sum = baseline::add(*sum, totals.sum.timed);
+                *sum = sum.plus(totals.sum.timed);
             });
         }
         let keyed = |(group, sums): (GroupIx, Vec<(Site, LatencySum)>)| {
@@ -328,10 +329,14 @@ impl TrafficWindow {
                 let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
                 let traffic = edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now);
                 accumulate(&mut group_traffic.traffic, traffic);
-                group_traffic.latency = baseline::add(group_traffic.latency, totals.sum.timed);
+                group_traffic.latency = group_traffic.latency.plus(totals.sum.timed);
             });
         }
-        groups.values_mut().flat_map(|rows| rows.chunk_by_mut(|a, b| a.0.0 == b.0.0)).for_each(share_slowness);
+        for rows in groups.values_mut() {
+            for regions in rows.chunk_by_mut(|((service, _), _), ((next_service, _), _)| service == next_service) {
+                share_slowness(regions);
+            }
+        }
         let keyed = |(group, rows): (GroupIx, Vec<(Site, GroupTraffic)>)| {
             rows.into_iter().filter_map(move |(site, group_traffic)| Some(((site, group), group_traffic.traffic?)))
         };
@@ -340,12 +345,15 @@ impl TrafficWindow {
 
     /// Sums traffic per endpoint of `sites`, which must be sorted, over the edges with enough samples there.
     fn endpoint_totals(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> {
+        if sites.is_empty() {
+            return BTreeMap::new();
+        }
         let mut all: Vec<((Site, EndpointIx), EndpointTotals)> = Vec::new();
-        for edge in self.edges.values().filter(|_| !sites.is_empty()) {
+        for edge in self.edges.values() {
             let site_totals = edge.sites(now);
             let rows = edge.endpoints(sites, now);
-            let reporting = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
-                let site = own.first()?.0.0;
+            let reporting = rows.chunk_by(|((site, _), _), ((next_site, _), _)| site == next_site).filter_map(|own| {
+                let ((site, _), _) = *own.first()?;
                 if sorted::get(&site_totals, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
                     return None;
                 }
@@ -354,7 +362,7 @@ impl TrafficWindow {
             });
             sorted::merge(&mut all, reporting.flatten(), |_, pool: &mut EndpointTotals, (row, baseline_us)| {
                 let slow = baseline::slow(baseline_us, row.timed).is_some();
-                pool.add(row, row.timed.0 >= TrafficStats::SAMPLES_MIN, slow);
+                pool.add(row, row.timed.requests >= TrafficStats::SAMPLES_MIN, slow);
             });
         }
         let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> = BTreeMap::new();
@@ -407,7 +415,7 @@ fn edge_traffic(
         return None;
     }
     let rate = TrafficStats::rate(issued, errors);
-    let slow = baseline::slow(baseline_us, totals.sum.timed).filter(|_| rate < TrafficStats::DEGRADED_RATE);
+    let slow = if rate < TrafficStats::DEGRADED_RATE { baseline::slow(baseline_us, totals.sum.timed) } else { None };
     Some(TrafficStats {
         service,
         region,

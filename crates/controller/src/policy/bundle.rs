@@ -260,12 +260,16 @@ fn answer(value: &Value) -> Result<PolicyAnswer, EvaluationError> {
     let Value::String(reason) = &value["reason"] else {
         return Err(EvaluationError("`reason` is missing or not a string".to_owned()));
     };
-    match (allow, reason.trim().is_empty(), reason.chars().count() > REASON_MAX_CHARS) {
-        (_, _, true) => Err(EvaluationError(format!("`reason` is longer than {REASON_MAX_CHARS} characters"))),
-        (false, true, _) => Err(EvaluationError("a denial without a reason".to_owned())),
-        (true, _, _) => Ok(PolicyAnswer { allow, reason: String::new() }),
-        (false, _, _) => Ok(PolicyAnswer { allow, reason: reason.trim().to_owned() }),
+    if reason.chars().count() > REASON_MAX_CHARS {
+        return Err(EvaluationError(format!("`reason` is longer than {REASON_MAX_CHARS} characters")));
     }
+    if allow {
+        return Ok(PolicyAnswer { allow, reason: String::new() });
+    }
+    if reason.trim().is_empty() {
+        return Err(EvaluationError("a denial without a reason".to_owned()));
+    }
+    Ok(PolicyAnswer { allow, reason: reason.trim().to_owned() })
 }
 
 fn shortened(text: &str) -> String {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use tidegate_domain::{Fleet, GB, Millis, MoveBasis, PicoDollars, PolicyAnswer};
 use tidegate_planner::cost::{MovePolicy, ProposedMove, RegionFacts};
 
-/// The total evaluation time in one tick, because a safety move waits for the tick.
+/// The most time that the rule may take in one cost evaluation, over all moves. It runs in the control loop, so a safety
+/// move would have to wait for it. Once the time is used up, the remaining moves are vetoed unasked.
 const TICK_TIME_MAX: Duration = Duration::from_millis(EVALUATION_MAX_MS);
 /// 1970-01-01 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday"];
@@ -104,9 +105,12 @@ fn region(fleet: &Fleet, facts: &RegionFacts) -> Value {
     }))
 }
 
-/// Rego orders null below every number, so an unknown value would pass `carbon < 200`.
+/// Removes the keys whose value is unknown. Rego orders null below every number, so null would pass `carbon < 200`,
+/// whereas a comparison with a missing key does not hold.
 fn without_nulls(mut object: Value) -> Value {
-    object.as_object_mut().into_iter().for_each(|keys| keys.retain(|_, value| !value.is_null()));
+    if let Some(keys) = object.as_object_mut() {
+        keys.retain(|_, value| !value.is_null());
+    }
     object
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn forbidden(text: &str) -> Option<(usize, String)> {
         let end = at + bytes[at..].iter().take_while(|b| word(**b)).count();
         // What follows a dot is a field, as in `input.time`.
         let field = code[..at].trim_end().ends_with('.');
-        if let Some(name) = (!field).then(|| forbidden_call(&code[at..end], code[end..].trim_start())).flatten() {
+        if !field && let Some(name) = forbidden_call(&code[at..end], code[end..].trim_start()) {
             return Some((1 + code[..at].matches('\n').count(), name));
         }
         at = end;

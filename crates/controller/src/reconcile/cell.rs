@@ -1,7 +1,8 @@
 //! Keeps a cell's stored state, and the fleet and intents that follow from it, in step with the other cells.
 //!
-//! The state is written in the same transaction as the plan that was made under it. Only stored states are sent to
-//! other cells.
+//! Other cells act on what this one reports: an owner grants to another cell the quota that this one has returned. A
+//! report must therefore survive a crash, and agree with the plan. So the state is written in the same transaction as
+//! the plan that was made under it, and only stored states are sent to other cells.
 
 use crate::observe::cells::pool_resource;
 use crate::observe::wants::WantInputs;
@@ -9,25 +10,30 @@ use crate::protocol::effect::{CommandReply, Denial, DenialKind, Effect, HeadProp
 use crate::protocol::input::Now;
 use crate::reconcile::cell_requests::describe;
 use crate::reconcile::reload;
-use crate::state::change::{ConfigSwitch, Requester, StateChange, ValidatedConfig};
+use crate::state::change::{ConfigSwitch, ProposedChange, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, own_part};
 use crate::storage::journal::event;
 use crate::storage::keys;
 use crate::storage::outbox::Outbox;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::global::GlobalError;
-use tidegate_cells::{Author, CellState, Facts, Head, HeadChange, Phase, codec};
-use tidegate_domain::{AutomationSwitch, CycleReport, Millis, Mono};
+use tidegate_cells::{Author, CellState, Facts, Head, Phase, codec};
+use tidegate_domain::{AutomationSwitch, CycleReport, Intents, Millis, Mono, PlannerState};
 use tidegate_store::record::{Event, EventKind, NamedIntents};
 
-/// A first plan waits at most this long for quota, because the other cells may not have started.
+/// A cell that has just joined holds back its first plan until it has quota, without which it would shed traffic. The
+/// owners that grant quota may not have started, so it waits at most this long.
 const FIRST_PLAN_WAIT: Millis = Millis(15_000);
 /// Delay before a head whose adoption failed is tried again.
 const ADOPTION_RETRY: Millis = Millis(1_000);
 /// A caller is answered this long after its change was committed, even if this cell has not applied it.
 const ADOPTION_TIMEOUT: Millis = Millis(5_000);
+
+/// Maximum lifts and evictions journalled with one head. A transaction has a limited number of operations, and the plan
+/// and the cell's state need some too.
+const HEAD_EVENTS_MAX: usize = 8;
 
 /// A change of the head that this server has proposed.
 #[derive(Debug)]
@@ -36,17 +42,37 @@ struct Proposal {
     requester: Requester,
     answer: CommandReply,
     config: Option<ValidatedConfig>,
-    /// Its head, and when the global store confirmed it.
-    committed: Option<(Head, Mono)>,
+    committed: Option<CommittedHead>,
+}
+
+/// The head that a proposal has become.
+#[derive(Debug)]
+struct CommittedHead {
+    head: Head,
+    /// When the global store confirmed it.
+    at: Mono,
+}
+
+/// An attempt to adopt the head with this sequence.
+#[derive(Debug, Clone, Copy)]
+struct AdoptionAttempt {
+    sequence: u64,
+    at: Mono,
+}
+
+/// The names of this server and of its cell.
+#[derive(Debug)]
+pub(crate) struct CellIdentity {
+    pub(crate) cell: String,
+    pub(crate) server: String,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct CellSync {
-    /// The names of this server's cell and of the server.
-    pub(crate) names: Option<(String, String)>,
+    /// `None` unless this server was given the name of a cell.
+    pub(crate) identity: Option<CellIdentity>,
     proposal: Option<Proposal>,
-    /// The head that was last tried, and when.
-    tried: Option<(u64, Mono)>,
+    last_attempt: Option<AdoptionAttempt>,
     first_plan_due: Option<Mono>,
 }
 
@@ -58,11 +84,13 @@ impl CellSync {
     pub(crate) fn propose(
         &mut self,
         state: Arc<CellState>,
-        agreeing: std::collections::BTreeSet<String>,
-        (change, config): (HeadChange, Option<ValidatedConfig>),
-        (requester, answer): (Requester, CommandReply),
+        agreeing: BTreeSet<String>,
+        proposed: ProposedChange,
+        requester: Requester,
+        answer: CommandReply,
         out: &mut Outbox,
     ) {
+        let ProposedChange { change, config } = proposed;
         let number = out.next_number();
         let documents = config.as_ref().map(documents_of);
         out.push(Effect::CommitHead(Box::new(HeadProposal { number, state, agreeing, change, documents })));
@@ -79,7 +107,7 @@ impl CellSync {
         let proposal = self.proposal.as_mut().filter(|proposal| proposal.number == number)?;
         let error = match result {
             Ok(head) => {
-                proposal.committed = Some((*head, now.mono));
+                proposal.committed = Some(CommittedHead { head: *head, at: now.mono });
                 return None;
             }
             Err(error) => error,
@@ -101,13 +129,21 @@ impl CellSync {
 
     /// Answers the caller of a committed change once `cell` has adopted it.
     pub(crate) fn answer(&mut self, cell: &CellState, out: &mut Outbox, now: Now) {
-        let Some((head, at)) = self.proposal.as_ref().and_then(|proposal| proposal.committed.as_ref()) else { return };
-        let is_adopted = !cell.is_behind(head);
-        let is_late = *at + ADOPTION_TIMEOUT <= now.mono;
-        if let Some(Proposal { requester, mut answer, .. }) = self.proposal.take_if(|_| is_adopted || is_late) {
-            answer.messages.extend((!is_adopted).then(|| "committed, but this cell has not applied it yet".to_owned()));
-            requester.grant(answer, out);
+        let Some(committed) = self.committed() else { return };
+        let is_adopted = !cell.is_behind(&committed.head);
+        let is_late = committed.at + ADOPTION_TIMEOUT <= now.mono;
+        if !is_adopted && !is_late {
+            return;
         }
+        let Some(Proposal { requester, mut answer, .. }) = self.proposal.take() else { return };
+        if !is_adopted {
+            answer.messages.push("committed, but this cell has not applied it yet".to_owned());
+        }
+        requester.grant(answer, out);
+    }
+
+    fn committed(&self) -> Option<&CommittedHead> {
+        self.proposal.as_ref()?.committed.as_ref()
     }
 
     /// The change that the global store, the other cells or this cell's edges call for, if there is one.
@@ -125,16 +161,23 @@ impl CellSync {
         }
         cx.current.own_cell()?;
         let observed = &cx.observed.cells;
+        // The cell is about to choose an incarnation, which would replace that of any servers that still run under its
+        // name. It waits until the other cells no longer hear such servers.
         if cell.own.version.incarnation == 0 && observed.may_be_running(&cell.name, now.mono) {
             return None;
         }
-        // A canary's edge follows a plan of its own.
-        let acknowledged =
-            observed.acknowledged.clone().filter(|(at, _)| *at == cx.decisions.generation && !has_canary);
+        // An acknowledgement confirms denies and returns quota, so it must mean that every edge runs the newest plan. A
+        // canary's edge runs a plan of its own, so nothing counts as acknowledged while there is one.
+        let acknowledged = match &observed.acknowledged {
+            Some((generation, acknowledged)) if *generation == cx.decisions.generation && !has_canary => {
+                Some(acknowledged.clone())
+            }
+            Some(_) | None => None,
+        };
         let facts = Facts {
-            leader: self.names.as_ref()?.1.clone(),
+            leader: self.identity.as_ref()?.server.clone(),
             resources: resources(cx, live, cell, report, now),
-            acknowledged: acknowledged.map(|(_, acknowledged)| acknowledged),
+            acknowledged,
             silent: observed.silent(cell, &live.fleet, &cx.current.state, now.mono),
             layouts: observed.layouts.clone(),
             wall: now.wall,
@@ -151,6 +194,8 @@ impl CellSync {
         (next != **cell).then(|| StateChange { cell: Some(Arc::new(next)), ..StateChange::default() })
     }
 
+    /// The change that adopts a newer head, if there is one: the one last read from the global store, or the one that this
+    /// server has just committed.
     fn adoption(
         &mut self,
         cx: Context,
@@ -160,49 +205,25 @@ impl CellSync {
         now: Now,
     ) -> Option<StateChange> {
         let polled = cx.observed.cells.head.as_ref();
-        let committed = self.proposal.as_ref().and_then(|proposal| proposal.committed.as_ref());
-        let heads = polled.map(|(head, _)| head).into_iter().chain(committed.map(|(head, _)| head));
-        let head = heads.max_by_key(|head| head.sequence).filter(|head| cell.is_behind(head))?;
-        if self.tried.is_some_and(|(sequence, at)| sequence == head.sequence && now.mono < at + ADOPTION_RETRY) {
+        let committed = self.committed().map(|committed| &committed.head);
+        let head = polled.into_iter().chain(committed).max_by_key(|head| head.sequence)?;
+        if !cell.is_behind(head) || self.was_just_tried(head, now) {
             return None;
         }
-        let is_of_head = |documents: &[u8]| codec::digest(documents) == head.configuration.documents;
+        let head = head.clone();
         let mut change = StateChange::default();
-        if cell.runs_configuration_of(head) && !is_of_head(&keys::encode_documents(&cx.current.documents)) {
-            let Author { by, reason } = head.configuration.author.clone();
-            let description = format!("the configuration {}", head.configuration.revision);
-            let requester = Requester { ticket: None, by, reason, description };
-            let own = self.proposal.as_ref().and_then(|proposal| proposal.config.as_ref());
-            let config = match own.filter(|config| is_of_head(&documents_of(config))) {
-                Some(own) => own.clone(),
-                None => {
-                    let candidate = polled?.1.clone().filter(|c| is_of_head(&keys::encode_documents(&c.sources)))?;
-                    reload::committed_elsewhere(cx, live, candidate, &requester, now).ok()?
-                }
-            };
-            let is_canary = !config.row.edge.is_empty();
-            let (applied, answer) = reload::apply_config_change(cx, live, &requester, config, now);
-            change = StateChange { reply: is_canary.then_some((requester, answer)), ..applied };
+        if cell.runs_configuration_of(&head) && !has_documents(&head, &cx.current.documents) {
+            change = self.switch_to_configuration_of(&head, cx, live, now)?;
         }
-        self.tried = Some((head.sequence, now.mono));
-        let mut limits = BTreeMap::new();
-        if let (Phase::Standalone, Some(ConfigSwitch { live: new, .. })) = (cell.phase, &change.config_change) {
-            let mut view = cx.whole_view(&Default::default(), now);
-            view.pods = cx.observed.clusters.view(&new.fleet, now.mono);
-            view.measured_demand = Vec::new();
-            let fleet = &*new.fleet;
-            let whole = &*new.whole;
-            let mask = &*new.mask;
-            let planner = &Default::default();
-            let resources = WantInputs { fleet, whole, mask, planner, report, view: &view, cell }.resources();
-            limits.extend(resources.into_iter().map(|(name, resource)| (name, resource.limit.unwrap_or(0))));
-            for (pool, observed) in fleet.pools().zip(&view.pods.pools) {
-                let name = pool_resource(fleet, pool.0);
-                limits.entry(name).and_modify(|limit| *limit = u64::from(observed.ready));
-            }
-        }
+        self.last_attempt = Some(AdoptionAttempt { sequence: head.sequence, at: now.mono });
+        let limits = match &change.config_change {
+            Some(switch) if cell.phase == Phase::Standalone => founding_limits(cx, &switch.live, cell, report, now),
+            Some(_) | None => BTreeMap::new(),
+        };
         let mut next = cell.with_head(head.clone(), &limits);
-        if (cell.phase, next.phase) == (Phase::Standalone, Phase::Active) {
+        if cell.phase == Phase::Standalone && next.phase == Phase::Active {
+            // These servers become the first cell. A cell takes its intents from the shared set, so the drains and pauses
+            // that are active would end unless they were copied there.
             let intents = NamedIntents::of(&cx.current.intents, &live.fleet);
             next =
                 next.with_intents((&NamedIntents::default(), &intents), &head.configuration.author, now.wall).ok()?;
@@ -210,6 +231,68 @@ impl CellSync {
         change.events.extend(head_events(cell, &next));
         Some(StateChange { cell: Some(Arc::new(next)), ..change })
     }
+
+    fn was_just_tried(&self, head: &Head, now: Now) -> bool {
+        self.last_attempt.is_some_and(|last| last.sequence == head.sequence && now.mono < last.at + ADOPTION_RETRY)
+    }
+
+    /// The change that applies the configuration of `head`. `None` while this server does not have its documents.
+    fn switch_to_configuration_of(
+        &self,
+        head: &Head,
+        cx: Context,
+        live: &ActiveConfig,
+        now: Now,
+    ) -> Option<StateChange> {
+        let Author { by, reason } = head.configuration.author.clone();
+        let description = format!("the configuration {}", head.configuration.revision);
+        let requester = Requester { ticket: None, by, reason, description };
+        let proposed = self.proposal.as_ref().and_then(|proposal| proposal.config.as_ref());
+        let config = match proposed {
+            Some(own) if has_documents(head, &own.config_change.documents) => own.clone(),
+            Some(_) | None => {
+                let candidate = cx.observed.cells.head_candidate.as_ref()?;
+                if !has_documents(head, &candidate.sources) {
+                    return None;
+                }
+                reload::committed_elsewhere(cx, live, candidate.clone(), &requester, now).ok()?
+            }
+        };
+        let is_canary = !config.row.edge.is_empty();
+        let (applied, answer) = reload::apply_config_change(cx, live, &requester, config, now);
+        Some(StateChange { reply: is_canary.then_some((requester, answer)), ..applied })
+    }
+}
+
+/// Whether the configuration of `head` consists of these documents.
+fn has_documents(head: &Head, documents: &[(String, Vec<u8>)]) -> bool {
+    codec::digest(&keys::encode_documents(documents)) == head.configuration.documents
+}
+
+/// The size of each resource under `new`, for servers that have run the whole fleet and become its first cell. Their edges
+/// may be using any of it, so they start with all of each region's safe capacity and each pool's ready pods as quota.
+fn founding_limits(
+    cx: Context,
+    new: &ActiveConfig,
+    cell: &CellState,
+    report: &CycleReport,
+    now: Now,
+) -> BTreeMap<String, u64> {
+    // Pods, demand and the planner's state are indexed by the old fleet, so they are looked up again or left out.
+    let mut view = cx.whole_view(&Intents::default(), now);
+    view.pods = cx.observed.clusters.view(&new.fleet, now.mono);
+    view.measured_demand = Vec::new();
+    let planner = &PlannerState::default();
+    let inputs =
+        WantInputs { fleet: &new.fleet, whole: &new.whole, mask: &new.mask, planner, report, view: &view, cell };
+    let mut limits: BTreeMap<String, u64> =
+        inputs.resources().into_iter().map(|(name, resource)| (name, resource.limit.unwrap_or(0))).collect();
+    for ((pool, _), observed) in new.fleet.pools().zip(&view.pods.pools) {
+        if let Some(limit) = limits.get_mut(&pool_resource(&new.fleet, pool)) {
+            *limit = u64::from(observed.ready);
+        }
+    }
+    limits
 }
 
 fn documents_of(config: &ValidatedConfig) -> Vec<u8> {
@@ -228,10 +311,12 @@ fn resources(
     WantInputs { fleet: &live.fleet, whole: &live.whole, mask: &live.mask, planner, report, view, cell }.resources()
 }
 
-/// Ends the intents whose location has left the fleet, once no cell runs a configuration that has it.
+/// Ends the intents whose location has left the fleet. A cell with another head may still route to that location and need
+/// its drain, so this waits until all cells have the same head.
 fn without_orphans(cell: CellState, live: &ActiveConfig, now: Now) -> CellState {
     let all = cell.shared.intents();
-    let known = NamedIntents::of(&all.resolve(&live.fleet).0, &live.fleet);
+    let (resolved, _) = all.resolve(&live.fleet);
+    let known = NamedIntents::of(&resolved, &live.fleet);
     let count = |intents: &NamedIntents| intents.drains.len() + intents.restores.len() + intents.api_overrides.len();
     if cell.phase != Phase::Active || count(&known) == count(&all) || !cell.heads_agree() {
         return cell;
@@ -244,7 +329,10 @@ fn without_orphans(cell: CellState, live: &ActiveConfig, now: Now) -> CellState 
 /// shared set; otherwise the intents and the denied countries follow the state.
 pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Result<(), Denial> {
     let Some(live) = &cx.current.live else { return Ok(()) };
-    if let (Some(cell), None, Some(intents)) = (cx.current.own_cell(), &change.cell, &change.intents) {
+    if change.cell.is_none()
+        && let Some(cell) = cx.current.own_cell()
+        && let Some(intents) = &change.intents
+    {
         let before = NamedIntents::of(&cx.current.intents, &live.fleet);
         let after = NamedIntents::of(intents, &live.fleet);
         let expiry = || Author { by: "expiry".to_owned(), reason: String::new() };
@@ -260,6 +348,8 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
     }
     let Some(cell) = change.cell.as_deref() else { return Ok(()) };
     let denies = |cell: &CellState| cell.denies().map(|(.., deny)| deny).collect::<Vec<_>>();
+    // Denied countries are removed from the fleet that the planner sees. When the denies change, the same configuration
+    // is therefore applied again, to derive that fleet once more.
     if change.config_change.is_none() && cx.current.cell.as_deref().is_none_or(|before| denies(before) != denies(cell))
     {
         change.config_change = Some(ConfigSwitch { live: live.clone(), documents: cx.current.documents.clone() });
@@ -281,14 +371,21 @@ fn changed(Author { by, reason }: &Author, message: String) -> Event {
 
 /// The lifts and evictions that a new head brings.
 fn head_events(before: &CellState, after: &CellState) -> Vec<Event> {
-    let lifts = before.denies().filter_map(|(id, _, deny)| {
-        Some(changed(&after.head.lifted.get(id)?.author, format!("WIDENS: deny {id} of {} is lifted", describe(&deny))))
-    });
-    let evictions = after.head.members.iter().filter(|(cell, member)| before.head.members.get(*cell) != Some(member));
-    let evictions = evictions
-        .filter_map(|(cell, member)| Some(changed(member.evicted.as_ref()?, format!("cell {cell} is evicted"))));
-    // The rest of the transaction needs room too.
-    lifts.chain(evictions).take(8).collect()
+    let mut events = Vec::new();
+    for (id, _, deny) in before.denies() {
+        if let Some(lift) = after.head.lifted.get(id) {
+            events.push(changed(&lift.author, format!("WIDENS: deny {id} of {} is lifted", describe(&deny))));
+        }
+    }
+    for (cell, member) in &after.head.members {
+        if let Some(author) = &member.evicted
+            && before.head.members.get(cell) != Some(member)
+        {
+            events.push(changed(author, format!("cell {cell} is evicted")));
+        }
+    }
+    events.truncate(HEAD_EVENTS_MAX);
+    events
 }
 
 /// Journals this cell's new phase, and what operators of other cells have done.
@@ -309,10 +406,10 @@ pub(crate) fn announce(before: &CellState, after: &CellState, out: &mut Outbox, 
     }
     let old: BTreeMap<_, _> = before.shared.live().collect();
     let new: BTreeMap<_, _> = after.shared.live().collect();
-    for (id, record, deny) in
-        after.denies().filter(|(id, record, _)| !old.contains_key(id) && record.cell != after.name)
-    {
-        note(&record.author, format!("deny {id} forbids {} (from cell {})", describe(&deny), record.cell));
+    for (id, record, deny) in after.denies() {
+        if !old.contains_key(id) && record.cell != after.name {
+            note(&record.author, format!("deny {id} forbids {} (from cell {})", describe(&deny), record.cell));
+        }
     }
     let begun = new.iter().filter(|(id, _)| !old.contains_key(*id)).map(|(_, record)| (*record, *record, "begins"));
     let ended = old.iter().filter_map(|(id, record)| Some((*record, after.shared.end_of(id)?, "ends")));
@@ -323,15 +420,24 @@ pub(crate) fn announce(before: &CellState, after: &CellState, out: &mut Outbox, 
     }
 }
 
-/// `None` for the waiver that a restore leaves.
+/// Names the one intent of an entry in the shared set. `None` for the waiver of the dwell time that a restore leaves.
 fn describe_intent(intent: &NamedIntents) -> Option<String> {
-    let drain = intent.drains.first().map(|drain| format!("drain #{} of {}", drain.id, drain.location));
-    let api = intent.api_overrides.first().map(|api| format!("an override for the API of {}", api.provider));
-    let others = [
-        (intent.automation.safety != AutomationSwitch::On, "a pause of safety moves"),
-        (intent.automation.economic != AutomationSwitch::On, "a pause of economic moves"),
-        (intent.ramps_paused, "a pause of the ramps"),
-        (intent.ramps_aborted_until.is_some(), "an abort of the ramps"),
-    ];
-    drain.or(api).or_else(|| others.into_iter().find(|(applies, _)| *applies).map(|(_, text)| text.to_owned()))
+    if let Some(drain) = intent.drains.first() {
+        return Some(format!("drain #{} of {}", drain.id, drain.location));
+    }
+    if let Some(api) = intent.api_overrides.first() {
+        return Some(format!("an override for the API of {}", api.provider));
+    }
+    let text = if intent.automation.safety != AutomationSwitch::On {
+        "a pause of safety moves"
+    } else if intent.automation.economic != AutomationSwitch::On {
+        "a pause of economic moves"
+    } else if intent.ramps_paused {
+        "a pause of the ramps"
+    } else if intent.ramps_aborted_until.is_some() {
+        "an abort of the ramps"
+    } else {
+        return None;
+    };
+    Some(text.to_owned())
 }

@@ -10,7 +10,7 @@ use crate::storage::keys;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_cells::{CellState, Configuration, HeadChange, Phase};
-use tidegate_domain::{ClassIx, Deny, Fleet, GroupIx, Jurisdiction};
+use tidegate_domain::{ClassIx, Deny, Fleet, Jurisdiction};
 use tidegate_store::record::EventKind;
 
 /// Maximum classes named in the answer to a deny.
@@ -33,13 +33,12 @@ pub(crate) fn check_active(cx: Context) -> Result<(), Denial> {
 }
 
 fn check_global_store(cx: Context) -> Result<(), Denial> {
+    if cx.observed.cells.global_store_answers {
+        return Ok(());
+    }
     let why = "this cell cannot reach the global store, which must commit the change";
     let remedy = "nothing was changed; try another cell. Denies and drains work without it";
-    cx.observed
-        .cells
-        .global_store_answers
-        .then_some(())
-        .ok_or_else(|| Denial::new(DenialKind::GlobalStore, why, remedy))
+    Err(Denial::new(DenialKind::GlobalStore, why, remedy))
 }
 
 /// For example `DE for payroll/eu`.
@@ -51,20 +50,23 @@ pub(crate) fn request_deny(
     cx: Context,
     live: &ActiveConfig,
     requester: &Requester,
-    (country, scope): (&str, Option<String>),
+    country: &str,
+    scope: Option<String>,
     dry_run: bool,
     now: Now,
 ) -> Result<CommandAction, Denial> {
     let cell = own_cell(cx)?;
     let whole = &live.whole;
-    // A misspelt country would be reported as enforced, and protect nothing.
+    // A deny of a misspelt country would be reported as enforced and protect nothing, so the fleet must have the country.
     let known = whole.regions.iter().map(|r| r.jurisdiction).chain(whole.groups.iter().map(|g| g.jurisdiction));
     let known: BTreeSet<Jurisdiction> = known.collect();
     let found = known.iter().find(|known| known.as_str().eq_ignore_ascii_case(country));
     let country = *found.ok_or_else(|| Denial::unknown_name("region or client group in", country, known.iter()))?;
     let deny = Deny { country, scope };
     let classes = || (0..whole.classes.len()).map(ClassIx::from);
-    if let Some(scope) = deny.scope.as_ref().filter(|_| !classes().any(|class| deny.covers(whole, class))) {
+    if let Some(scope) = &deny.scope
+        && !classes().any(|class| deny.covers(whole, class))
+    {
         return Err(Denial::unknown_name("service or class", scope, classes().map(|class| whole.class_name(class))));
     }
     if let Some((id, ..)) = cell.denies().find(|(.., active)| *active == deny) {
@@ -87,25 +89,33 @@ pub(crate) fn request_deny(
 fn effects(whole: &Fleet, before: &Fleet, after: &Fleet, deny: &Deny) -> Vec<String> {
     let loses =
         |class: &ClassIx| before.classes[class.at()].permitted.contains(deny.country) && deny.covers(whole, *class);
-    let effect = |class: ClassIx| {
-        let service = whole.classes[class.at()].service;
-        let hosts = whole.endpoints.iter().filter(|e| e.service == service && after.permits(class, e.region));
-        let left: BTreeSet<String> = hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect();
-        let inside = (0..whole.groups.len()).map(GroupIx::from).map(|group| &whole.groups[group.at()]);
-        let inside: Vec<&str> = inside.filter(|g| g.jurisdiction == deny.country).map(|g| g.name.as_str()).collect();
-        let regions = match left.is_empty() {
-            true => "has NO region left, so its requests will fail".to_owned(),
-            false => format!("may still use {}", Vec::from_iter(left).join(", ")),
-        };
-        let refused =
-            if inside.is_empty() { String::new() } else { format!("; edges of {} will refuse it", inside.join(", ")) };
-        format!("{} {regions}{refused}", whole.class_name(class))
-    };
-    let mut effects: Vec<String> = (0..whole.classes.len()).map(ClassIx::from).filter(loses).map(effect).collect();
+    let losers = (0..whole.classes.len()).map(ClassIx::from).filter(loses);
+    let mut effects: Vec<String> = losers.map(|class| effect_on(class, whole, after, deny)).collect();
+    // The list may be cut short, so the classes whose requests will fail come first.
     effects.sort_by_key(|effect| !effect.contains("NO region"));
-    let more = effects.split_off(effects.len().min(EFFECTS_MAX)).len();
-    effects.extend((more > 0).then(|| format!("and {more} more classes")));
+    if effects.len() > EFFECTS_MAX {
+        let more = effects.len() - EFFECTS_MAX;
+        effects.truncate(EFFECTS_MAX);
+        effects.push(format!("and {more} more classes"));
+    }
     effects
+}
+
+/// Describes the regions that a class keeps under a deny, and the client groups whose edges will refuse it.
+fn effect_on(class: ClassIx, whole: &Fleet, after: &Fleet, deny: &Deny) -> String {
+    let service = whole.classes[class.at()].service;
+    let hosts = whole.endpoints.iter().filter(|e| e.service == service && after.permits(class, e.region));
+    let left: BTreeSet<String> = hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect();
+    let regions = if left.is_empty() {
+        "has NO region left, so its requests will fail".to_owned()
+    } else {
+        format!("may still use {}", Vec::from_iter(left).join(", "))
+    };
+    let inside: Vec<&str> =
+        whole.groups.iter().filter(|g| g.jurisdiction == deny.country).map(|g| g.name.as_str()).collect();
+    let refused =
+        if inside.is_empty() { String::new() } else { format!("; edges of {} will refuse it", inside.join(", ")) };
+    format!("{} {regions}{refused}", whole.class_name(class))
 }
 
 pub(crate) fn request_lift(cx: Context, requester: &Requester, id: String) -> Result<CommandAction, Denial> {
@@ -115,9 +125,11 @@ pub(crate) fn request_lift(cx: Context, requester: &Requester, id: String) -> Re
     let message = format!("WIDENS: deny {id} of {} is lifted", describe(&found.ok_or_else(unknown)?));
     check_global_store(cx)?;
     let change = HeadChange::Lift { deny: id, author: requester.author() };
-    Ok(CommandAction::Propose(Box::new((change, None)), CommandReply::applied(0, vec![message])))
+    Ok(CommandAction::propose(change, None, CommandReply::applied(0, vec![message])))
 }
 
+/// Evicts a silent cell. That frees its quota for the others, so a cell that is still heard is refused: its edges may be
+/// using that quota.
 pub(crate) fn request_evict(
     cx: Context,
     requester: &Requester,
@@ -131,16 +143,16 @@ pub(crate) fn request_evict(
         return Err(Denial::new(DenialKind::Cells, why, "stop its edges and servers first, then ask another cell"));
     }
     if !is_member {
-        return match cell.head.declares(&name) {
-            true => Ok(CommandAction::unchanged(format!("cell {name} is already evicted, or has never started"))),
-            false => Err(Denial::unknown_name("cell", &name, cell.head.configuration.cells.keys())),
-        };
+        if cell.head.declares(&name) {
+            return Ok(CommandAction::unchanged(format!("cell {name} is already evicted, or has never started")));
+        }
+        return Err(Denial::unknown_name("cell", &name, cell.head.configuration.cells.keys()));
     }
     check_global_store(cx)?;
     let message =
         format!("cell {name} is evicted: its quota is free, and nothing waits for it; it joins again when it returns");
     let change = HeadChange::Evict { cell: name, author: requester.author() };
-    Ok(CommandAction::Propose(Box::new((change, None)), CommandReply::applied(0, vec![message])))
+    Ok(CommandAction::propose(change, None, CommandReply::applied(0, vec![message])))
 }
 
 pub(super) fn propose_configuration(
@@ -150,7 +162,7 @@ pub(super) fn propose_configuration(
 ) -> CommandAction {
     let documents = keys::encode_documents(&config.config_change.documents);
     let configuration = Configuration::of(&config.config_change.live.whole, &documents, requester.author());
-    CommandAction::Propose(Box::new((HeadChange::Configure(configuration), Some(config))), answer)
+    CommandAction::propose(HeadChange::Configure(configuration), Some(config), answer)
 }
 
 /// Refuses a configuration under which two cells could serve one client group, or a cell's edges would be forgotten.
@@ -168,6 +180,7 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
         };
         return refuse(format!("the configuration has no cell `{}`, which this server belongs to", cell.name), remedy);
     }
+    // Cells adopt a configuration at different times. If a group changed its cell, both could serve it meanwhile.
     let serves = |fleet: &Fleet, group| {
         let owner = fleet.cells.iter().find(|other| other.groups.contains(group));
         owner.map_or(cell.name.clone(), |owner| owner.name.to_string())
@@ -180,6 +193,8 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
             return refuse(format!("client group {group} would move from cell {from} to cell {to}"), remedy);
         }
     }
+    // Nothing waits for a removed cell, and its quota goes to others. So it must have no client groups, and have confirmed
+    // under the present configuration that its edges use no quota.
     for (name, report) in cell.others().filter(|(name, _)| new.cell(name).is_none()) {
         let is_idle = report.is_some_and(|report| {
             report.confirmed.revised == cell.head.revised && report.quotas.values().all(|quota| quota.held == 0)
@@ -193,6 +208,7 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
         let remedy = "narrow the permitted countries in the configuration, then lift the denies";
         return refuse("removing the last cell would end the active denies".to_owned(), remedy);
     }
+    // A deny names its service or class. After a rename it would cover nothing, and so end without a lift.
     let applies = |deny: &Deny, fleet: &Fleet| (0..fleet.classes.len()).any(|class| deny.covers(fleet, class.into()));
     if let Some((id, _, deny)) = cell.denies().find(|(.., deny)| applies(deny, old) && !applies(deny, new)) {
         let remedy = "keep its service and class, or lift it first; before a rename, deny the country for all services";

@@ -105,11 +105,15 @@ impl Committer {
         pending.end = draft.end;
         pending.notifications = draft.notifications;
         pending.phase = WritePhase::InFlight(now.mono);
-        let number = pending.number;
-        let safety = pending.safety;
-        let end_revision = self.end_revision;
+        out.push(Effect::Persist {
+            number: pending.number,
+            end_revision: self.end_revision,
+            puts: draft.puts,
+            blobs: blobs.0,
+            safety: pending.safety,
+            term,
+        });
         self.pending = Some(pending);
-        out.push(Effect::Persist { number, end_revision, puts: draft.puts, blobs: blobs.0, safety, term });
     }
 
     /// Delays all writes, as after a rejected one.
@@ -178,7 +182,9 @@ impl Committer {
         now: Now,
     ) -> Option<CommitOutcome> {
         let mut pending = self.pending.take_if(|p| p.number == number && p.phase == WritePhase::ReadingHead)?;
-        // A write without journal entries leaves the end's value as it was, and so does a takeover.
+        // A change of the cell's state may have no journal entry, so its write leaves the end's value as it was. Another
+        // server's takeover does the same, so finding that value proves nothing. Only on a standalone server, where no
+        // takeover happens, does a new revision show that the write was stored.
         let is_ambiguous = pending.cell.is_some() && pending.end == out.journal.end;
         let is_written = |revision: u64| !is_ambiguous || (is_standalone && revision != self.end_revision);
         Some(match head {

@@ -24,7 +24,8 @@ impl Urgency {
         let moves = &output.report.moves;
         let observation_driven = moves.is_empty() && change.intents.is_none() && !only_scales_down(input, output);
         let urgent = unpublished || observation_driven || moves.iter().any(|m| m.kind == MoveKind::Safety);
-        // Other cells may need this one's answer for a safety move.
+        // Another cell may be waiting for quota from this one to make a safety move, and gets only stored answers. So a
+        // change of the cell's state may use the reserve too.
         let safety = ((moved && urgent) || change.cell.is_some()) && change.reply.is_none();
         Self { moved, urgent, safety }
     }

@@ -10,10 +10,10 @@ use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::clip;
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, ClassSplit, Drain, Endpoint, Fleet, Health, Intents, Name, Observations, Plan, PlannerState, Principal, Scope,
-    ServiceIx, TargetState, Wall,
+    Bps, Drain, Endpoint, Fleet, Health, Intents, Name, Observations, Plan, PlannerState, Principal, Scope, ServiceIx,
+    TargetState, Wall,
 };
-use tidegate_planner::{DrainError, DrainPreview, DrainStep};
+use tidegate_planner::{DrainError, DrainPreview};
 use tidegate_store::record::{EventKind, Location};
 
 pub(crate) fn request_drain(
@@ -74,7 +74,8 @@ pub(crate) fn request_drain(
 /// The journal sequence grows with every persisted drain, so ids are unique. With cells, the last two digits name the cell.
 fn next_id(cx: Context, fleet: &Fleet) -> u64 {
     let next = cx.journal.end.sequence + 1;
-    // A silent cell's last report may still confirm a drain that has ended.
+    // A silent cell's last report may still confirm a drain that has ended. A new drain with the same id would look
+    // confirmed by that cell, so those ids are skipped too.
     let reports = cx.current.cell.iter().flat_map(|cell| cell.peers.values().chain([&cell.own]));
     let confirmed = reports.flat_map(|report| report.confirmed.drains.iter().copied());
     let newest = cx.current.intents.drains.iter().map(|drain| drain.id).chain(confirmed).max().unwrap_or(0);
@@ -101,7 +102,7 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
         ordinary => {
             drain.break_glass = true;
             let forced = check(drain).map_err(|refusal| unsafe_drain(&refusal, ""))?;
-            if let (Err(refusal), false) = (ordinary, is_dead) {
+            if !is_dead && let Err(refusal) = ordinary {
                 return Err(unsafe_drain(&refusal, ", or add --break-glass (role admin) to move the traffic at once"));
             }
             messages.push(format!("probers see {} failing, so the drain uses break-glass", drain.scope.name(fleet)));
@@ -161,7 +162,9 @@ pub(crate) fn request_restore(
     let location = scope.name(fleet);
     // If the caller ends nothing, a drain that the command seems to name must not be passed over silently.
     let passed_over = remaining.iter().find(|d| intents::ended_by(fleet, d, scope, service));
-    if let Some(drain) = covering.or(passed_over).filter(|_| ended.is_empty()) {
+    if ended.is_empty()
+        && let Some(drain) = covering.or(passed_over)
+    {
         let why = format!("{location} is still drained: {}", describe(fleet, drain, now.wall));
         let remedy = format!("to end that drain, run {}", intents::restore_command(fleet, drain));
         return Err(Denial::new(DenialKind::Covered, why, remedy));
@@ -238,22 +241,23 @@ fn unsafe_drain(refusal: &DrainError, alternative: &str) -> Denial {
 /// Describes the steps of a drain, and the traffic that cannot leave.
 fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
     let location = drain.scope.name(fleet);
-    let step = |(number, step): (usize, &DrainStep)| {
+    let mut messages = Vec::new();
+    for (index, step) in preview.steps.iter().enumerate() {
         let moves: Vec<String> = step.moves.iter().map(|made| describe_move(fleet, made)).collect();
-        format!("step {number} after {}: {}", step.after, moves.join(", "))
-    };
-    let stays = |split: &ClassSplit| {
+        messages.push(format!("step {} after {}: {}", index + 1, step.after, moves.join(", ")));
+    }
+    for split in &preview.plan.splits {
         let service = fleet.classes[split.class.at()].service;
         let inside = split.weights.iter().filter(|w| drain.covers(fleet, service, w.region));
         let share = Bps::clamped(inside.map(|w| u64::from(w.share.get())).sum());
-        (share > Bps::ZERO).then(|| {
+        if share > Bps::ZERO {
             let class = fleet.class_name(split.class);
             let group = &fleet.groups[split.group.at()].name;
-            format!("{share} of {class} at {group} stays on {location} until another permitted region can take it")
-        })
-    };
-    let mut messages: Vec<String> = (1..).zip(&preview.steps).map(step).collect();
-    messages.extend(preview.plan.splits.iter().filter_map(stays));
+            messages.push(format!(
+                "{share} of {class} at {group} stays on {location} until another permitted region can take it"
+            ));
+        }
+    }
     if let Scope::Endpoint(_) = drain.scope {
         messages.insert(0, format!("{location} leaves routing at once"));
     } else if messages.is_empty() {

@@ -77,7 +77,10 @@ impl ObservedLeader {
     /// Returns the leader as seen by the follower `me`. Rows outlive their servers, so a long-silent row is ignored. So
     /// is one that names `me`, left by an unanswered takeover or a previous incarnation.
     fn leader(&self, me: &ServerIdentity, now: Mono) -> Option<&LeaderRow> {
-        self.leader.as_ref().filter(|_| now.since(self.at) < LEADER_EXPIRY && !self.names(me))
+        if now.since(self.at) >= LEADER_EXPIRY || self.names(me) {
+            return None;
+        }
+        self.leader.as_ref()
     }
     fn names(&self, me: &ServerIdentity) -> bool {
         self.leader.as_ref().is_some_and(|leader| (&leader.name, &leader.api) == (&me.name, &me.api))
@@ -252,11 +255,14 @@ impl Election {
                 let name = me.name.clone();
                 let grace_until = now.mono + PROBER_SILENCE;
                 // Become the leader first, so that another server's canary is not served. The caller rolls it back.
-                let next = now.mono;
-                let in_flight = None;
-                let stepping_down = false;
-                let unanswered = false;
-                self.role = ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered };
+                self.role = ElectionRole::Leader {
+                    me,
+                    next: now.mono,
+                    in_flight: None,
+                    grace_until,
+                    stepping_down: false,
+                    unanswered: false,
+                };
                 return Some(Takeover { name, term, loaded });
             }
             // Another server's heartbeat or takeover came first, and its row will arrive.

@@ -63,15 +63,18 @@ impl Findings {
         config_changes: bool,
         now: Mono,
     ) {
-        if !config_changes {
-            self.pods = Arc::new(view.pods.clone());
-            onsets.record_edges(view, now);
+        if config_changes {
+            self.edge_measurements = Arc::default();
+            return;
         }
-        let demand = view.measured_demand.clone();
-        let traffic = view.traffic.clone();
-        let endpoints = view.endpoints.clone();
-        let measurements = EdgeMeasurements { demand, cell: view.cell.clone(), traffic, endpoints };
-        self.edge_measurements = Arc::new(if config_changes { EdgeMeasurements::default() } else { measurements });
+        self.pods = Arc::new(view.pods.clone());
+        onsets.record_edges(view, now);
+        self.edge_measurements = Arc::new(EdgeMeasurements {
+            demand: view.measured_demand.clone(),
+            cell: view.cell.clone(),
+            traffic: view.traffic.clone(),
+            endpoints: view.endpoints.clone(),
+        });
     }
 
     /// Adopts a cycle's output and announces the verdicts and alarms that changed.
@@ -89,9 +92,10 @@ impl Findings {
         let found = tidegate_planner::why::findings(&state, &live.fleet);
         let compare_all = std::mem::take(&mut self.reindexed) || self.reannounce;
         let last = if compare_all { Arc::default() } else { Arc::clone(&self.verdicts) };
-        let same =
-            |at: usize, v: &Verdict| last.get(at).is_some_and(|l| (l.subject, l.health) == (v.subject, v.health));
-        for (_, verdict) in verdicts.iter().enumerate().filter(|(at, v)| !same(*at, v)) {
+        for (at, verdict) in verdicts.iter().enumerate() {
+            if last.get(at).is_some_and(|last| last.subject == verdict.subject && last.health == verdict.health) {
+                continue;
+            }
             let from = self.announced.insert(verdict.subject, verdict.health).unwrap_or(Health::Unknown);
             let changed = from != verdict.health;
             if changed {
@@ -172,14 +176,21 @@ impl Findings {
         wake: Option<Mono>,
     ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
-        let PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, .. } = output.state;
-        let lowered = output.state.lowered;
-        let reversals = output.state.reversals;
-        let observed = PlannerState { lowered, reversals, ..observed.clone() };
-        let state = PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, ..observed };
-        let verdicts = (*self.verdicts).clone();
-        let report = (*self.report).clone();
-        CycleOutput { state, verdicts, report, wake }
+        let planned = output.state;
+        let state = PlannerState {
+            plan: planned.plan,
+            ramps: planned.ramps,
+            moved: planned.moved,
+            forced: planned.forced,
+            returning: planned.returning,
+            displaced: planned.displaced,
+            diversions: planned.diversions,
+            pools: planned.pools,
+            lowered: planned.lowered,
+            reversals: planned.reversals,
+            ..observed.clone()
+        };
+        CycleOutput { state, verdicts: (*self.verdicts).clone(), report: (*self.report).clone(), wake }
     }
 }
 

@@ -20,8 +20,10 @@ pub(crate) fn request_automation(
     cx: Context,
     requester: &Requester,
     pause: bool,
-    (safety, economic): (bool, bool),
-    (duration, wall): (Option<Millis>, Wall),
+    safety: bool,
+    economic: bool,
+    duration: Option<Millis>,
+    wall: Wall,
 ) -> Result<CommandAction, Denial> {
     if !safety && !economic {
         let why = "no kind of automation is named";
@@ -79,7 +81,8 @@ pub(crate) fn request_provider_api(
     requester: &Requester,
     name: &str,
     impaired: Option<bool>,
-    (duration, wall): (Millis, Wall),
+    duration: Millis,
+    wall: Wall,
 ) -> Result<CommandAction, Denial> {
     let fleet = &live.fleet;
     if impaired.is_some() && !(API_OVERRIDE_MIN..=API_OVERRIDE_MAX).contains(&duration) {

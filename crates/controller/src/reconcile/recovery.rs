@@ -18,7 +18,10 @@ pub(crate) fn configuration(
     candidate: Candidate,
     stored: Option<BlobHash>,
 ) -> (Arc<Fleet>, Arc<Bundle>, Arc<PolicyMask>) {
-    if let Some(live) = current.live.as_ref().filter(|_| stored.is_none() && !current.documents.is_empty()) {
+    if stored.is_none()
+        && !current.documents.is_empty()
+        && let Some(live) = &current.live
+    {
         current.documents_stored = false;
         return (Arc::clone(&live.whole), Arc::clone(&live.bundle), Arc::clone(&live.mask));
     }
@@ -81,7 +84,8 @@ pub(crate) fn restore_plan<'a>(
     now: Now,
 ) -> Option<&'a Plan> {
     let same_fleet = committed_fleet.is_none_or(|stored| stored.revision == fleet.revision);
-    let state = merge_committed(observed, committed, committed_fleet.filter(|_| !same_fleet), fleet, now);
+    let plan_fleet = if same_fleet { None } else { committed_fleet };
+    let state = merge_committed(observed, committed, plan_fleet, fleet, now);
     current.state = Arc::new(state);
     current.state.plan.as_ref().filter(|p| same_fleet && p.fleet == fleet.revision)
 }
@@ -115,13 +119,15 @@ fn merge_committed(
         persisted = tidegate_planner::remap_state(plan_fleet, &persisted, fleet);
     }
     let PlannerState { plan, returning, displaced, ramps, .. } = persisted;
-    let moved = (0..fleet.classes.len()).map(ClassIx::from).map(|class| {
+    let mut moved = vec![Some(now.mono); fleet.classes.len()];
+    let mut forced = moved.clone();
+    for class in (0..fleet.classes.len()).map(ClassIx::from) {
         let stays = observed.plan.as_ref().zip(plan.as_ref()).is_some_and(|(was, is)| same_shares(was, is, class));
-        let known = observed.moved.get(class.at()).copied().filter(|_| stays);
-        let forced = observed.forced.get(class.at()).copied().filter(|_| stays);
-        (known.unwrap_or(Some(now.mono)), forced.unwrap_or(Some(now.mono)))
-    });
-    let (moved, forced) = moved.unzip();
+        if stays {
+            moved[class.at()] = observed.moved.get(class.at()).copied().unwrap_or(Some(now.mono));
+            forced[class.at()] = observed.forced.get(class.at()).copied().unwrap_or(Some(now.mono));
+        }
+    }
     PlannerState { plan, returning, displaced, ramps, moved, forced, ..observed }
 }
 

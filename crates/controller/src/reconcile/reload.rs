@@ -66,7 +66,7 @@ pub(crate) fn request_reload(
         cell_requests::check_configuration(cx, &live.whole, &whole, dry_run)?;
     }
     let mut changed = config_diff::between(&live.fleet, &fleet);
-    let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &mode, now)?;
+    let edge = canary_edge(cx, rollouts, &live.fleet, &fleet, &changed, &mode, now)?;
     let other_sidecars = config_diff::sidecars(&live.fleet, &fleet)
         .into_iter()
         .filter(|(name, changed)| *changed && *name != edge.profile);
@@ -84,7 +84,8 @@ pub(crate) fn request_reload(
         return Err(Denial { details: [stranded, gaps].concat(), ..Denial::new(DenialKind::Gap, why, remedy) });
     }
     let changes = [widens.clone(), changes].concat();
-    let row = new_rollout(cx, live, &fleet.revision, &sources, requester, (changes, edge), now)?;
+    let row = new_rollout(cx, live, &fleet.revision, &sources, requester, &changes, now)?;
+    let row = Rollout { edge: edge.name, group: edge.group, ..row };
     let config_change =
         ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps: Arc::new(gaps) }, documents: sources };
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
@@ -100,11 +101,13 @@ pub(crate) fn request_reload(
     if dry_run {
         return Ok(CommandAction::Reply(CommandReply::unchanged(answer.messages)));
     }
-    Ok(match (validated.row.edge.is_empty(), needs_head) {
-        (true, true) => cell_requests::propose_configuration(validated, requester, answer),
-        (true, false) => CommandAction::Persist(Box::new(change), answer),
-        (false, _) => CommandAction::Canary(Box::new((validated, change)), answer),
-    })
+    if !validated.row.edge.is_empty() {
+        Ok(CommandAction::Canary(Box::new((validated, change)), answer))
+    } else if needs_head {
+        Ok(cell_requests::propose_configuration(validated, requester, answer))
+    } else {
+        Ok(CommandAction::Persist(Box::new(change), answer))
+    }
 }
 
 /// Refuses a change that needs an admin's review. A gap that the active configuration has was accepted before.
@@ -132,14 +135,15 @@ pub(crate) fn needs_head(live: &ActiveConfig, new: &Fleet) -> bool {
 pub(super) fn committed_elsewhere(
     cx: Context,
     live: &ActiveConfig,
-    Candidate { fleet: whole, bundle, sources }: Candidate,
+    candidate: Candidate,
     requester: &Requester,
     now: Now,
 ) -> Result<ValidatedConfig, Denial> {
+    let Candidate { fleet: whole, bundle, sources } = candidate;
     let mask = Arc::new(bundle.mask(&whole, None).mask);
     let fleet = own_part(&whole, cx.current.cell.as_deref());
     let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
-    let row = new_rollout(cx, live, &whole.revision, &sources, requester, Default::default(), now)?;
+    let row = new_rollout(cx, live, &whole.revision, &sources, requester, &[], now)?;
     let row = Rollout { why: "another cell committed it".to_owned(), ..row };
     let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps }, documents: sources };
     Ok(ValidatedConfig { config_change, row, yes_remove: false, accept_gap: false })
@@ -169,7 +173,8 @@ fn check_comparison(command: &ReloadCommand, live: &ActiveConfig) -> Result<(), 
 fn canary_edge(
     cx: Context,
     rollouts: &Rollouts,
-    fleets: (&Fleet, &Fleet),
+    old: &Fleet,
+    new: &Fleet,
     changed: &[ChangedItem],
     mode: &RolloutMode,
     now: Now,
@@ -183,7 +188,7 @@ fn canary_edge(
     }
     let stats = |edge: &str| cx.observed.window.request_stats(edge, now.mono);
     let untried = |edge: &str| unexercised(cx, changed, edge, now).len();
-    canary::choose(fleets, named.as_deref(), edges, stats, untried).cloned()
+    canary::choose(old, new, named.as_deref(), edges, stats, untried).cloned()
 }
 
 /// Returns the changes that a canary on `edge` would not exercise.
@@ -192,13 +197,14 @@ fn unexercised<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now
     changed.iter().filter(|c| c.exercised_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
 }
 
+/// The row of a rollout that goes to all edges at once.
 fn new_rollout(
     cx: Context,
     live: &ActiveConfig,
     to: &Revision,
     documents: &[(String, Vec<u8>)],
     requester: &Requester,
-    (changes, edge): (Vec<String>, ConnectedEdge),
+    changes: &[String],
     now: Now,
 ) -> Result<Rollout, Denial> {
     let too_long = || {
@@ -207,7 +213,9 @@ fn new_rollout(
     };
     let omitted = changes.len().saturating_sub(CHANGES_MAX);
     let mut changes: Vec<String> = changes.iter().take(CHANGES_MAX).map(|c| clip(c, CHANGE_MAX)).collect();
-    changes.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    if omitted > 0 {
+        changes.push(format!("and {omitted} more"));
+    }
     Ok(Rollout {
         // The journal sequence grows with every persisted rollout, so ids are unique.
         id: cx.journal.end.sequence + 1,
@@ -218,8 +226,8 @@ fn new_rollout(
         to: *to,
         documents: persist::root_of(documents).ok_or_else(too_long)?,
         changes,
-        edge: edge.name,
-        group: edge.group,
+        edge: String::new(),
+        group: String::new(),
         decision: 0,
         sequence: 0,
         plan: None,
@@ -254,10 +262,14 @@ pub(super) fn apply_config_change(
         event(&requester.by, "the new configuration no longer has its location", kind)
     }));
     let answer = CommandReply::applied(row.id, messages);
-    let rollout = Some(Rollout { stage: Complete, ended: Some(now.wall), ..row });
-    let config_change = Some(config_change);
-    let intents = Some(intents);
-    (StateChange { config_change, intents, rollout, events, ..StateChange::default() }, answer)
+    let change = StateChange {
+        config_change: Some(config_change),
+        intents: Some(intents),
+        rollout: Some(Rollout { stage: Complete, ended: Some(now.wall), ..row }),
+        events,
+        ..StateChange::default()
+    };
+    (change, answer)
 }
 
 /// Promotes a canary to all edges, once it has passed.

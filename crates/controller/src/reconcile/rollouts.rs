@@ -38,8 +38,10 @@ pub(crate) struct Rollouts {
     pub(crate) canary: Option<RunningCanary>,
     /// Rows with changes that are not persisted yet.
     unwritten: Vec<Rollout>,
-    /// Rollouts completed and rolled back since startup.
-    pub(crate) ended: (u64, u64),
+    /// Rollouts completed since startup.
+    pub(crate) completed: u64,
+    /// Canaries rolled back since startup.
+    pub(crate) rolled_back: u64,
     cooldown: Option<CanaryCooldown>,
     /// Expiry of a canary run by another server, whose edge may be connected here.
     remote_canary_until: Option<Mono>,
@@ -80,8 +82,16 @@ impl RunningCanary {
     }
 
     pub(crate) fn new(config: ValidatedConfig, plan: Arc<Plan>, now: Now) -> Self {
-        let (before, since, classes) = Default::default();
-        Self { config, plan, sent: now.mono, acked: None, before, since, classes, passes: false }
+        Self {
+            config,
+            plan,
+            sent: now.mono,
+            acked: None,
+            before: RequestStats::default(),
+            since: RequestStats::default(),
+            classes: BTreeMap::new(),
+            passes: false,
+        }
     }
 }
 
@@ -139,7 +149,7 @@ impl Rollouts {
         let mut row = canary.config.row.clone();
         if step.to == RolledBack {
             row.ended = Some(now.wall);
-            self.ended.1 += 1;
+            self.rolled_back += 1;
             self.end_canary(out, now);
         }
         self.record_rollout(row, out, now);
@@ -149,7 +159,8 @@ impl Rollouts {
     pub(crate) fn begin_canary(
         &mut self,
         mut canary: RunningCanary,
-        (decision, sequence): (&Decision, u64),
+        decision: &Decision,
+        sequence: u64,
         fleet: Option<&Fleet>,
         window: &TrafficWindow,
         out: &mut Outbox,
@@ -183,8 +194,8 @@ impl Rollouts {
     /// Rolls back a canary started by the previous leader, because its measurements are lost. This server has
     /// already stopped serving it, when it loaded the persisted state.
     pub(crate) fn roll_back_orphaned_canary(&mut self, out: &mut Outbox, now: Now) {
-        let orphan = self.newest.clone().filter(|_| self.canary.is_none());
-        if let Some(row) = orphan
+        if self.canary.is_none()
+            && let Some(row) = self.newest.clone()
             && let Some(step) = stages::next(row.stage, CanaryEvent::Orphaned)
         {
             let why = step.message.to_owned();
@@ -218,7 +229,10 @@ impl Rollouts {
 
     /// Maps a change in the canary edge's state to an event.
     pub(crate) fn edge_event(&self, id: u64, state: CanaryEdgeState) -> Option<(CanaryEvent, String)> {
-        self.canary.as_ref().filter(|running| running.config.row.id == id).map(|_| match state {
+        if self.canary.as_ref()?.config.row.id != id {
+            return None;
+        }
+        Some(match state {
             CanaryEdgeState::Acked => (CanaryEvent::Acked, String::new()),
             CanaryEdgeState::Untranslatable { message } => (CanaryEvent::Untranslatable, message),
             CanaryEdgeState::Disconnected => (CanaryEvent::Left, String::new()),
@@ -236,7 +250,7 @@ impl Rollouts {
         let watch = fleet.map_or(WATCH_MIN, |fleet| fleet.rules.settle.max(WATCH_MIN));
         // Keep checking after it has passed, because promotion may have to wait for the store.
         let canary = self.canary.as_mut()?;
-        let acked_at = canary.acked.filter(|_| canary.config.row.stage == CanaryRunning);
+        let acked_at = if canary.config.row.stage == CanaryRunning { canary.acked } else { None };
         let Some(acked_at) = acked_at else {
             let late = canary.sent + ACK_TIMEOUT <= now.mono;
             return late.then(|| (CanaryEvent::Silent, format!("no answer for {ACK_TIMEOUT}")));

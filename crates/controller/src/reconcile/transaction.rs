@@ -131,11 +131,17 @@ pub(crate) fn prepare(
         Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
     };
     draft.puts.extend(cell.iter().flat_map(|cell| persist::cell_rows(cell)));
-    let cycled = outcome.input.now;
-    let safety = outcome.safety;
-    let rows = rollout.into_iter().collect();
-    let output = Some(outcome.output);
-    let pending = PendingWrite { config_change, intents, cell, output, cycled, reply, safety, rows, ..filled };
+    let pending = PendingWrite {
+        config_change,
+        intents,
+        cell,
+        cycled: outcome.input.now,
+        safety: outcome.safety,
+        output: Some(outcome.output),
+        reply,
+        rows: rollout.into_iter().collect(),
+        ..filled
+    };
     Ok(Transaction { draft, blobs, pending })
 }
 
@@ -171,9 +177,12 @@ pub(crate) fn propose_canary(
     let row = Rollout { decision: id, sequence, plan: Some(root), stage: CanarySent, ended: None, ..validated.row };
     let plan = Arc::new(outcome.output.state.plan.unwrap_or_default());
     let canary = RunningCanary::new(ValidatedConfig { row: row.clone(), ..validated }, plan, now);
-    let canary = Some(Box::new(canary));
-    let decision = Some(decision);
-    let pending = PendingWrite { canary, decision, rows: vec![row], ..PendingWrite::default() };
+    let pending = PendingWrite {
+        canary: Some(Box::new(canary)),
+        decision: Some(decision),
+        rows: vec![row],
+        ..PendingWrite::default()
+    };
     Ok(Transaction { draft, blobs, pending })
 }
 
@@ -187,8 +196,11 @@ fn fill(
     outcome: &CycleOutcome,
 ) -> Result<(BlobBatch, PendingWrite), BlobError> {
     let mut blobs = BlobBatch::default();
-    let documents =
-        config_change.map(|t| &t.documents).or((!cx.current.documents_stored).then_some(&cx.current.documents));
+    let documents = match config_change {
+        Some(switch) => Some(&switch.documents),
+        None if !cx.current.documents_stored => Some(&cx.current.documents),
+        None => None,
+    };
     if let Some(documents) = documents {
         let root = blobs.add(&keys::encode_documents(documents))?;
         draft.puts.push((keys::DOCUMENTS.to_owned(), root.0.to_vec()));
@@ -227,7 +239,9 @@ fn draft_decision(
         why: clip(&tidegate_planner::why::reason_message(&m.cause, &live.fleet), WHY_MAX),
     });
     let (input_root, fleet_blob) = blobs.add_input(input)?;
-    let next = (cx.decisions.generation + 1).max(cx.current.cell.as_ref().map_or(0, |cell| cell.generation_min()));
+    // A cell whose store was wiped has forgotten the generation that its edges hold, and they may refuse an older one.
+    let generation_min = cx.current.cell.as_ref().map_or(0, |cell| cell.generation_min());
+    let next = (cx.decisions.generation + 1).max(generation_min);
     let decision = Decision {
         id: cx.decisions.decision_id + 1,
         at: input.view.wall,

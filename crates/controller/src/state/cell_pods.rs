@@ -16,8 +16,9 @@ fn state(model: &Model) -> Option<&CellState> {
 
 /// The term under which this leader scales the clusters of `region`, or `None` if another cell owns them.
 ///
-/// Agents obey the highest term, and each cell's store counts its own. The upper bits are therefore the owner's tenure, or
-/// the sequence of the head that ended the cells.
+/// An agent obeys the highest term that it has seen, but each cell counts terms in its own store. When a region changes
+/// owner, the new owner's term may be the lower one, and the agent would ignore it. So the upper bits hold a number that
+/// rises with each change of owner: the owner's tenure, or the sequence of the head that removed the last cell.
 #[must_use]
 pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
     let Some(state) = state(model) else { return Some(model.term) };
@@ -31,7 +32,8 @@ pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
     Some((since << TERM_BITS).saturating_add(model.term))
 }
 
-/// A restore raises a term to the Unix time in tenths of a second, which fits.
+/// The lower bits of a scaling term, which hold the cell's own term. A restore of the store raises that to the Unix time
+/// in tenths of a second, so there must be enough of them for such a number.
 const TERM_BITS: u32 = 36;
 
 /// The replicas that a pool must run, given the `planned` ones of this cell.
@@ -39,36 +41,48 @@ const TERM_BITS: u32 = 36;
 pub fn replicas_to_run(model: &Model, pool: PoolIx, planned: Option<u32>) -> Option<u32> {
     let Some(state) = state(model).filter(|state| state.phase != Phase::Standalone) else { return planned };
     let placement = model.whole_fleet.placement_of(pool);
-    let is_forbidden = tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool);
     if placement.per_pod().is_none() {
-        let worker = layout_name(placement);
-        let cluster = model.fleet.cluster_of(pool);
-        let count = match is_forbidden {
-            // The owner empties a forbidden cluster without waiting for the lock.
-            true => state.layouts.get(&worker)?.sites.get(cluster.name.as_str())?.count.map(|_| 0),
-            false => {
-                state.worker_replicas(&worker, cluster.name.as_str(), &region_resource(&model.fleet, cluster.region))
-            }
-        };
-        return count.filter(|_| placement.scaled_by != Scaler::Nobody);
+        return worker_replicas_to_run(model, state, pool);
     }
-    if is_forbidden {
+    if tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool) {
         return planned;
     }
+    let planned = planned?;
     let name = pool_resource(&model.fleet, pool);
-    // An autoscaler's floor takes away no pod that is granted.
+    let wanted = u64::from(planned) + state.wanted_elsewhere(&name);
     let needed = match placement.scaled_by {
-        Scaler::Tidegate => state.pods_to_run(&name)?.max(u64::from(planned?) + state.wanted_elsewhere(&name)),
-        Scaler::Hpa | Scaler::Keda | Scaler::Nobody => u64::from(planned?) + state.wanted_elsewhere(&name),
+        // Another cell's edges may still send to pods that it was granted, so the count must not fall below the grants.
+        Scaler::Tidegate => state.pods_to_run(&name)?.max(wanted),
+        // An autoscaler gets the count only as its floor, and a lower floor removes no pod by itself.
+        Scaler::Hpa | Scaler::Keda | Scaler::Nobody => wanted,
     };
-    let most = model.fleet.cluster_of(pool).pods_max.max(planned?);
+    let most = model.fleet.cluster_of(pool).pods_max.max(planned);
     Some(u32::try_from(needed).unwrap_or(u32::MAX).min(most).max(placement.min_replicas))
 }
 
-/// Maximum layouts written between two heartbeats.
+/// The replicas that a worker's layout gives to a pool. `None` leaves the cluster as it is.
+fn worker_replicas_to_run(model: &Model, state: &CellState, pool: PoolIx) -> Option<u32> {
+    let placement = model.whole_fleet.placement_of(pool);
+    if placement.scaled_by == Scaler::Nobody {
+        return None;
+    }
+    let worker = layout_name(placement);
+    let cluster = model.fleet.cluster_of(pool);
+    if tidegate_planner::is_forbidden(&model.fleet, &model.mask, pool) {
+        // A new layout needs the lock, and so the global store. Residency must not wait for that, so the owner removes
+        // the replicas that a layout has put into a forbidden cluster by itself.
+        let site = state.layouts.get(&worker)?.sites.get(cluster.name.as_str())?;
+        return site.count.is_some().then_some(0);
+    }
+    state.worker_replicas(&worker, cluster.name.as_str(), &region_resource(&model.fleet, cluster.region))
+}
+
+/// Maximum layouts written in one call of [`sync_layouts`]. The lock's heartbeat is sent only at the start of a call, and
+/// many writes would delay the next one.
 const WRITES_MAX: usize = 8;
 
-/// The name of a worker's layout. It is that of the Deployment, so that renaming a placement forgets no replica.
+/// The name of a worker's layout. It is that of the Deployment: under the placement's name, a rename would start a new
+/// layout that has no record of the replicas that are running.
 fn layout_name(placement: &Placement) -> String {
     placement.deployment.to_string()
 }
@@ -85,13 +99,17 @@ pub fn sync_layouts(
     model: &Model,
     lock: &mut Lock,
 ) -> Result<(Option<BTreeMap<String, Layout>>, bool), GlobalError> {
-    let state = model.cell.as_ref().map(|cell| &*cell.state).filter(|state| state.phase == Phase::Active);
-    let Some(state) = state.filter(|_| scaled_workers(model).next().is_some()) else {
-        lock.release()?;
-        return Ok((None, false));
+    let has_workers = scaled_workers(model).next().is_some();
+    let state = match state(model) {
+        Some(state) if state.phase == Phase::Active && has_workers => state,
+        Some(_) | None => {
+            lock.release()?;
+            return Ok((None, false));
+        }
     };
     if !model.is_leader || !state.may_publish() {
-        // The wait for a dead leader's lock overlaps the election.
+        // A dead holder's lock can be taken only after it was seen unchanged for a while. This server watches it already,
+        // so that the wait does not begin only once it has become the leader.
         lock.release()?;
         lock.observe()?;
         return Ok((None, false));
@@ -118,8 +136,11 @@ fn worker(model: &Model, state: &CellState, index: PlacementIx, name: &str) -> O
     let WorkloadRole::Worker { replicas, safe_to_run_twice } = fleet.kubernetes.placements[index.at()].role else {
         return None;
     };
-    // The counts of the last cycle belong to another fleet for a moment after a change of the configuration.
-    let plan = model.plan.as_ref().filter(|_| model.pods.pools.len() == fleet.kubernetes.pools.len())?;
+    // Between a change of the configuration and the next cycle, the pod counts are not indexed by this fleet's pools.
+    if model.pods.pools.len() != fleet.kubernetes.pools.len() {
+        return None;
+    }
+    let plan = model.plan.as_ref()?;
     let site = |pool: PoolIx| {
         let cluster = fleet.cluster_of(pool);
         let observed = &model.pods.pools[pool.at()];

@@ -63,13 +63,25 @@ pub(crate) enum CommandAction {
     /// would change.
     Canary(Box<(ValidatedConfig, StateChange)>, CommandReply),
     /// Commit the change in the global store, and reply once this cell has adopted it.
-    Propose(Box<(HeadChange, Option<ValidatedConfig>)>, CommandReply),
+    Propose(Box<ProposedChange>, CommandReply),
+}
+
+/// A change of the head, which is the record in the global store that all cells follow.
+pub(crate) struct ProposedChange {
+    pub(crate) change: HeadChange,
+    /// The new configuration, if the change brings one.
+    pub(crate) config: Option<ValidatedConfig>,
 }
 
 impl CommandAction {
     /// Replies that nothing was changed.
     pub(crate) fn unchanged(message: impl Into<String>) -> Self {
         Self::Reply(CommandReply::unchanged(vec![message.into()]))
+    }
+
+    /// Commits `change` in the global store, then replies with `answer`.
+    pub(crate) fn propose(change: HeadChange, config: Option<ValidatedConfig>, answer: CommandReply) -> Self {
+        Self::Propose(Box::new(ProposedChange { change, config }), answer)
     }
 
     /// Stores `intents` and journals `events`, then replies with `answer`.

@@ -25,11 +25,14 @@ pub(crate) struct ActiveConfig {
 
 /// The fleet that a server with this cell state plans for.
 pub(crate) fn own_part(whole: &Arc<Fleet>, cell: Option<&CellState>) -> Arc<Fleet> {
-    let part = cell.filter(|_| !whole.cells.is_empty()).and_then(|cell| {
+    if !whole.cells.is_empty()
+        && let Some(cell) = cell
+        && let Ok(name) = Name::new(&cell.name)
+    {
         let denies: Vec<Deny> = cell.denies().map(|(.., deny)| deny).collect();
-        Some(whole.for_cell(&Name::new(&cell.name).ok()?, &denies))
-    });
-    part.map_or_else(|| Arc::clone(whole), Arc::new)
+        return Arc::new(whole.for_cell(&name, &denies));
+    }
+    Arc::clone(whole)
 }
 
 /// The state that the next cycle starts from.
@@ -64,11 +67,12 @@ impl Current {
     pub(crate) fn announce_expiries(&mut self, out: &mut Outbox, now: Now) {
         let Some(live) = &self.live else { return };
         let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);
-        let fresh: Vec<String> =
-            soon.iter().filter(|(which, _)| !self.announced.contains(which)).map(|(_, text)| text.clone()).collect();
-        self.announced = soon.into_iter().map(|(which, _)| which).collect();
-        for alarm in fresh {
-            out.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
+        let announced_before = std::mem::take(&mut self.announced);
+        for (which, alarm) in soon {
+            if !announced_before.contains(&which) {
+                out.note(now, "expiry", "", EventKind::AlarmRaised { alarm });
+            }
+            self.announced.insert(which);
         }
     }
 }

@@ -25,6 +25,22 @@ pub struct LastDecision {
     pub acked: Option<Mono>,
 }
 
+/// When a decision was made, in the journal's order and by this process's clock.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DecisionTimes {
+    /// The sequence of its journal entry.
+    pub(crate) sequence: u64,
+    /// The time of the cycle that made it.
+    pub(crate) cycled: Mono,
+}
+
+/// The decision that produced a generation.
+#[derive(Debug, Clone, Copy)]
+struct GenerationOrigin {
+    generation: u64,
+    decision: u64,
+}
+
 /// The newest committed decisions.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
@@ -32,8 +48,8 @@ pub(crate) struct Decisions {
     pub(crate) decision_id: u64,
     pub(crate) last_decision_sequence: u64,
     pub(crate) last_decision: Option<LastDecision>,
-    /// (generation, decision id) pairs, newest last.
-    decisions: VecDeque<(u64, u64)>,
+    /// Newest last.
+    origins: VecDeque<GenerationOrigin>,
     pub(crate) published: Option<Arc<Plan>>,
     /// The newest generation that all edges have acknowledged.
     acked: u64,
@@ -51,14 +67,14 @@ impl Decisions {
 
     /// The decision that produced a recent generation.
     pub(crate) fn of_generation(&self, generation: u64) -> Option<u64> {
-        self.decisions.iter().find(|d| d.0 == generation).map(|d| d.1)
+        self.origins.iter().find(|origin| origin.generation == generation).map(|origin| origin.decision)
     }
 
     /// Records which decision produced a generation, because edges refer to generations.
     pub(crate) fn remember_decision(&mut self, generation: u64, decision: u64) {
-        self.decisions.push_back((generation, decision));
-        if self.decisions.len() > DECISIONS_MAX {
-            self.decisions.pop_front();
+        self.origins.push_back(GenerationOrigin { generation, decision });
+        if self.origins.len() > DECISIONS_MAX {
+            self.origins.pop_front();
         }
     }
 
@@ -100,23 +116,27 @@ impl Decisions {
         decision: &Decision,
         fleet: Arc<Fleet>,
         plan: Arc<Plan>,
-        (sequence, cycled): (u64, Mono),
+        times: DecisionTimes,
         out: &mut Outbox,
         now: Now,
     ) {
         self.generation = decision.generation;
         self.decision_id = decision.id;
-        self.last_decision_sequence = sequence;
+        self.last_decision_sequence = times.sequence;
         self.published = Some(Arc::clone(&plan));
         // A decision that some edges have not acknowledged by now never will be, so count it as superseded.
-        self.superseded +=
-            u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
-        let id = decision.id;
-        let at = decision.at;
-        let summary = decision.summary.clone();
-        self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
+        if self.last_decision.as_ref().is_some_and(|last| last.acked.is_none() && last.mono.is_some()) {
+            self.superseded += 1;
+        }
+        self.last_decision = Some(LastDecision {
+            id: decision.id,
+            at: decision.at,
+            mono: Some(times.cycled),
+            summary: decision.summary.clone(),
+            acked: None,
+        });
         self.remember_decision(decision.generation, decision.id);
-        out.push(Effect::Publish { fleet, plan, generation: decision.generation, decision: id });
-        out.push(Effect::Notify(decision_notification(sequence, now.mono, decision)));
+        out.push(Effect::Publish { fleet, plan, generation: decision.generation, decision: decision.id });
+        out.push(Effect::Notify(decision_notification(times.sequence, now.mono, decision)));
     }
 }

@@ -106,7 +106,9 @@ pub(crate) fn waive_dwell(fleet: &Fleet, intents: &mut Intents, scope: Scope, se
 /// The command, in backticks, with which any operator ends the drain.
 pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
     let mut target = drain.scope.name(fleet);
-    if let Some(service) = drain.service.filter(|_| !matches!(drain.scope, Scope::Endpoint(_))) {
+    if let Some(service) = drain.service
+        && !matches!(drain.scope, Scope::Endpoint(_))
+    {
         target = format!("{target} --service {}", fleet.services[service.at()].name);
     }
     let mut owner = drain.by.0.clone();
@@ -118,7 +120,7 @@ pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
 
 /// Describes an alarm. If it is about a class that lacks regions, names the drains that withhold some.
 pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> String {
-    let message = tidegate_planner::why::alarm_message(alarm, fleet);
+    let mut message = tidegate_planner::why::alarm_message(alarm, fleet);
     let (Alarm::AllDown { class } | Alarm::Shedding { class, .. }) = *alarm else { return message };
     let service = fleet.classes[class.at()].service;
     let withholds = |drain: &&Drain| {
@@ -126,11 +128,12 @@ pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> S
             fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && fleet.permits(class, e.region));
         usable.any(|(i, e)| drain.scope == Scope::Endpoint(i.into()) || drain.covers(fleet, service, e.region))
     };
-    drains.iter().filter(withholds).take(NAMED_MAX).fold(message, |message, drain| {
+    for drain in drains.iter().filter(withholds).take(NAMED_MAX) {
         let location = drain.scope.name(fleet);
         let command = restore_command(fleet, drain);
-        format!("{message}. {location} is drained by drain #{}; to use it, run {command}", drain.id)
-    })
+        message += &format!(". {location} is drained by drain #{}; to use it, run {command}", drain.id);
+    }
+    message
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -148,18 +151,20 @@ impl ExpiredIntents {
     }
     /// Returns the events to journal.
     pub(crate) fn events(&self, fleet: &Fleet) -> Vec<Event> {
-        let drains = self.drains.iter().filter_map(|drain| {
-            let location = Location::new(&drain.scope.name(fleet)).ok()?;
+        let mut events = Vec::new();
+        for drain in &self.drains {
+            let Ok(location) = Location::new(&drain.scope.name(fleet)) else { continue };
             let service = drain.service.map(|s| fleet.services[s.at()].name.clone());
-            Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, location, service }))
-        });
-        let resumed =
-            |kind: &MoveKind| event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind });
-        let api_event = |index: &ProviderIx| {
+            events.push(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, location, service }));
+        }
+        for kind in &self.pauses {
+            events.push(event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind }));
+        }
+        for index in &self.api_overrides {
             let provider = fleet.providers[index.at()].name.clone();
-            event("expiry", "the override expired", EventKind::ApiOverrideEnded { provider })
-        };
-        drains.chain(self.pauses.iter().map(resumed)).chain(self.api_overrides.iter().map(api_event)).collect()
+            events.push(event("expiry", "the override expired", EventKind::ApiOverrideEnded { provider }));
+        }
+        events
     }
 }
 
@@ -201,51 +206,43 @@ fn pause_end(switch: &AutomationSwitch) -> Option<Wall> {
 /// Returns the next expiry time of each kind of override.
 pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
     let Intents { drains, restores: _, automation, ramps_paused: _, ramps_aborted_until, api_overrides } = intents;
-    let overrides = api_overrides.iter().map(|api| ("api_word", Some(api.until)));
-    let drains = drains.iter().map(|d| ("drain", d.until)).chain(overrides);
-    let others = [
-        ("drain", None),
-        ("safety_pause", pause_end(&automation.safety)),
-        ("economic_pause", pause_end(&automation.economic)),
-        ("ramp_abort", *ramps_aborted_until),
-        ("api_word", None),
-    ];
-    let mut next = BTreeMap::new();
-    for (kind, end) in drains.chain(others) {
-        // Skip overrides that have already expired and are only waiting for the store.
-        let end = end.filter(|e| *e > wall);
-        let first: &mut Option<Wall> = next.entry(kind).or_default();
-        *first = first.iter().copied().chain(end).min();
-    }
-    next
+    // Skip overrides that have already expired and are only waiting for the store.
+    let is_ahead = |end: &Wall| *end > wall;
+    BTreeMap::from([
+        ("drain", drains.iter().filter_map(|drain| drain.until).filter(is_ahead).min()),
+        ("safety_pause", pause_end(&automation.safety).filter(is_ahead)),
+        ("economic_pause", pause_end(&automation.economic).filter(is_ahead)),
+        ("ramp_abort", ramps_aborted_until.filter(is_ahead)),
+        ("api_word", api_overrides.iter().map(|api| api.until).filter(is_ahead).min()),
+    ])
 }
 
 /// Returns the overrides that expire within 15 minutes, with a message for each.
 pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(Override, String)> {
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
-    let drains = intents.drains.iter().filter_map(|d| {
-        let until = soon(d.until)?;
-        let location = d.scope.name(fleet);
-        Some((Override::Drain(d.id, until), format!("the drain of {location} ends in {}", until - wall)))
-    });
+    let mut ending = Vec::new();
+    for drain in &intents.drains {
+        let Some(until) = soon(drain.until) else { continue };
+        let message = format!("the drain of {} ends in {}", drain.scope.name(fleet), until - wall);
+        ending.push((Override::Drain(drain.id, until), message));
+    }
     let Automation { safety, economic } = &intents.automation;
-    let switches = [(MoveKind::Safety, safety), (MoveKind::Economic, economic)];
-    let pauses = switches.into_iter().filter_map(|(kind, switch)| {
-        let until = soon(pause_end(switch))?;
-        Some((
-            Override::Pause(kind, until),
-            format!("the pause of {} automation ends in {}", kind.as_str(), until - wall),
-        ))
-    });
-    let api_overrides = intents.api_overrides.iter().filter_map(|api| {
-        let until = soon(Some(api.until))?;
+    for (kind, switch) in [(MoveKind::Safety, safety), (MoveKind::Economic, economic)] {
+        let Some(until) = soon(pause_end(switch)) else { continue };
+        let message = format!("the pause of {} automation ends in {}", kind.as_str(), until - wall);
+        ending.push((Override::Pause(kind, until), message));
+    }
+    for api in &intents.api_overrides {
+        let Some(until) = soon(Some(api.until)) else { continue };
         let name = &fleet.providers[api.provider.at()].name;
-        let text = format!("the override for the API of {name} ends in {}", until - wall);
-        Some((Override::ProviderApi(api.provider, until), text))
-    });
-    let abort = soon(intents.ramps_aborted_until)
-        .map(|until| (Override::Abort(until), format!("the hold on ramps after an abort ends in {}", until - wall)));
-    drains.chain(pauses).chain(api_overrides).chain(abort).collect()
+        let message = format!("the override for the API of {name} ends in {}", until - wall);
+        ending.push((Override::ProviderApi(api.provider, until), message));
+    }
+    if let Some(until) = soon(intents.ramps_aborted_until) {
+        let message = format!("the hold on ramps after an abort ends in {}", until - wall);
+        ending.push((Override::Abort(until), message));
+    }
+    ending
 }
 
 pub(crate) fn paused(reason: &str, by: &str, until: Option<Wall>) -> AutomationSwitch {

@@ -114,7 +114,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Whether this server may promote databases. A cell that is joining or removed may not know of a deny.
+    /// Whether this server may promote databases. A cell that is joining or removed may not know of a deny, and could
+    /// promote a member in a denied country, so even its leader may not.
     #[must_use]
     pub fn may_coordinate(&self) -> bool {
         let is_informed = |cell: &CellSnapshot| matches!(cell.state.phase, Phase::Standalone | Phase::Active);
@@ -183,14 +184,7 @@ impl Model {
     fn waits_for(&self, filter: impl Fn(&Reason) -> bool) -> Vec<String> {
         let fleet = &self.fleet;
         let mut all: Vec<String> = Vec::new();
-        let not_permitted = |r: &Reason| matches!(r, Reason::NotPermitted { .. });
-        let forbidden = |s: &SplitReport| {
-            let all_forbidden =
-                s.regions.iter().all(|r| r.disposition == Disposition::Excluded && r.reasons.iter().any(not_permitted));
-            let serving = self.plan.as_ref().and_then(|p| p.split(s.class, s.group)).map(|s| s.serving);
-            serving == Some(Serving::WrongJurisdiction) || (!s.regions.is_empty() && all_forbidden)
-        };
-        for split in self.report.splits.iter().filter(|s| !forbidden(s)) {
+        for split in self.report.splits.iter().filter(|split| !self.is_forbidden(split)) {
             let first = all.len();
             for reason in split.waits.iter().filter(|reason| filter(reason)) {
                 let class = fleet.class_name(split.class);
@@ -202,6 +196,20 @@ impl Model {
             }
         }
         all
+    }
+
+    /// Whether residency rules permit no region for the split, or not the country of its client group.
+    fn is_forbidden(&self, split: &SplitReport) -> bool {
+        let planned = self.plan.as_ref().and_then(|plan| plan.split(split.class, split.group));
+        if planned.is_some_and(|planned| planned.serving == Serving::WrongJurisdiction) {
+            return true;
+        }
+        let not_permitted = |reason: &Reason| matches!(reason, Reason::NotPermitted { .. });
+        !split.regions.is_empty()
+            && split
+                .regions
+                .iter()
+                .all(|r| r.disposition == Disposition::Excluded && r.reasons.iter().any(not_permitted))
     }
 
     /// Explains why a vantage is not eligible to vote. `None` if it is.

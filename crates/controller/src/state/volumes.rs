@@ -2,13 +2,16 @@
 
 use crate::protocol::input::Now;
 use crate::state::model::Model;
-use tidegate_domain::{DeploymentName, MoveKind, Name, Placement, PoolIx, PoolStatus, ProblemKind, RegionIx};
+use tidegate_domain::{
+    DeploymentName, MoveKind, Name, Placement, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
+};
 use tidegate_planner::forbids_region;
 use tidegate_volumes::{Advice, Cause, ClusterFacts, Facts, WorkloadReport};
 
 impl Model {
     /// The facts of a workload with managed volumes, or `None` if there is no such workload. `report` returns the last
-    /// report of a connected agent. `now` is read after the reports.
+    /// report of a connected agent. `now` is a function so that the clock is read after the reports, as [`Facts::now`]
+    /// requires.
     pub fn volume_facts(
         &self,
         workload: &DeploymentName,
@@ -20,12 +23,8 @@ impl Model {
         let mut placements = fleet.kubernetes.placements.iter().enumerate();
         let (index, placement) = placements.find(|(_, p)| p.deployment == *workload && p.volumes.is_some())?;
         let settings = placement.volumes.clone()?;
-        // After a change of the configuration, the last cycle's tables belong to another fleet for a moment.
-        let is_planned = self.plan.as_ref().is_some_and(|plan| plan.fleet == fleet.revision);
-        let status = |pool: PoolIx| Some(self.report.pools.get(pool.at()).filter(|_| is_planned)?.status);
-        let name = |pool: PoolIx| fleet.cluster_of(pool).name.to_string();
-        let holder = self.pods.volume_site(index.into()).map(|site| site.holder).filter(|_| is_planned);
-        let cause = match holder.and_then(status) {
+        let holder = if self.is_planned() { self.pods.volume_site(index.into()).map(|site| site.holder) } else { None };
+        let cause = match holder.and_then(|pool| self.pool_status(pool)) {
             Some(PoolStatus::Down) => Cause::Outage,
             Some(PoolStatus::Forbidden) => Cause::Residency,
             Some(PoolStatus::AwaitingMove) => Cause::Drain,
@@ -33,27 +32,10 @@ impl Model {
         };
         let kind =
             if matches!(cause, Cause::Outage | Cause::Residency) { MoveKind::Safety } else { MoveKind::Voluntary };
-        let cluster = |pool: PoolIx| {
-            let cluster = fleet.cluster_of(pool);
-            let observed = self.pods.pools.get(pool.at()).filter(|_| is_planned);
-            let is_fresh = observed.is_some_and(|observed| observed.fresh);
-            let mut stored_in = cluster.storage.snapshot_regions.iter().chain([&cluster.region]);
-            let facts = ClusterFacts {
-                report: report(&cluster.name).filter(|_| is_fresh),
-                permitted: !stored_in.any(|region| forbids_region(fleet, &self.mask, placement, *region)),
-                closed: self.closed_to_volumes(pool, kind),
-                down: status(pool) == Some(PoolStatus::Down) && !is_fresh,
-                provider: fleet.providers[fleet.provider_of(cluster.region).at()].name.to_string(),
-                witness: cluster.storage.witness.clone(),
-                snapshot_class: cluster.storage.snapshot_class.clone(),
-            };
-            (name(pool), facts)
-        };
-        let clusters = fleet.pools_of(index.into()).map(cluster).collect();
-        let wanted = fleet.pools_of(index.into()).find(|pool| status(*pool) == Some(PoolStatus::WantsVolumes));
-        let is_routed = |pool: &PoolIx| {
-            self.pods.plan_acknowledged && self.pods.pools.get(pool.at()).is_some_and(|observed| observed.ready > 0)
-        };
+        let name = |pool: PoolIx| fleet.cluster_of(pool).name.to_string();
+        let pools = || fleet.pools_of(index.into());
+        let clusters = pools().map(|pool| (name(pool), self.cluster_facts(pool, kind, &report))).collect();
+        let wanted = pools().find(|pool| self.pool_status(*pool) == Some(PoolStatus::WantsVolumes));
         let Now { mono, wall } = now();
         Some(Facts {
             workload: workload.to_string(),
@@ -63,13 +45,57 @@ impl Model {
             min_dwell: fleet.rules.min_dwell,
             clusters,
             advice: holder.zip(wanted).map(|(from, to)| Advice { from: name(from), to: name(to), cause }),
-            routed_to: holder.filter(is_routed).map(name),
+            routed_to: holder.filter(|pool| self.is_routed(*pool)).map(name),
             incarnation,
             wall,
             now: mono,
         })
     }
 
+    /// Whether the plan was made for the present fleet. Just after a change of the configuration it was not, and an index
+    /// into the last cycle's tables could find another pool, so those must not be read.
+    fn is_planned(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| plan.fleet == self.fleet.revision)
+    }
+
+    fn pool_status(&self, pool: PoolIx) -> Option<PoolStatus> {
+        if self.is_planned() { self.report.pools.get(pool.at()).map(|report| report.status) } else { None }
+    }
+
+    fn pool_observation(&self, pool: PoolIx) -> Option<&PoolObservation> {
+        if self.is_planned() { self.pods.pools.get(pool.at()) } else { None }
+    }
+
+    /// Whether the pool has ready pods, and all proxies have acknowledged the plan.
+    fn is_routed(&self, pool: PoolIx) -> bool {
+        self.pods.plan_acknowledged && self.pods.pools.get(pool.at()).is_some_and(|observed| observed.ready > 0)
+    }
+
+    /// The facts of a pool's cluster, as the target of a move of this kind.
+    fn cluster_facts(
+        &self,
+        pool: PoolIx,
+        kind: MoveKind,
+        report: impl Fn(&Name) -> Option<WorkloadReport>,
+    ) -> ClusterFacts {
+        let fleet = &*self.fleet;
+        let cluster = fleet.cluster_of(pool);
+        let placement = fleet.placement_of(pool);
+        let is_fresh = self.pool_observation(pool).is_some_and(|observed| observed.fresh);
+        // A snapshot is a copy of the data, so residency must permit its regions as well as the cluster's.
+        let mut stored_in = cluster.storage.snapshot_regions.iter().chain([&cluster.region]);
+        ClusterFacts {
+            report: if is_fresh { report(&cluster.name) } else { None },
+            permitted: !stored_in.any(|region| forbids_region(fleet, &self.mask, placement, *region)),
+            closed: self.closed_to_volumes(pool, kind),
+            down: self.pool_status(pool) == Some(PoolStatus::Down) && !is_fresh,
+            provider: fleet.providers[fleet.provider_of(cluster.region).at()].name.to_string(),
+            witness: cluster.storage.witness.clone(),
+            snapshot_class: cluster.storage.snapshot_class.clone(),
+        }
+    }
+
+    /// The message for operators if residency forbids one of the `regions` in which the bucket stores backups.
     fn forbidden_bucket(&self, placement: &Placement, regions: &[RegionIx]) -> Option<String> {
         let region = regions.iter().find(|region| forbids_region(&self.fleet, &self.mask, placement, **region))?;
         let country = self.fleet.regions[region.at()].jurisdiction;

@@ -32,6 +32,7 @@ pub struct WhatIf {
 /// Length of a forecast, in the hours that prices refer to. Tests and demos may configure shorter hours.
 const HORIZON: Millis = Millis(24 * Millis::HOUR.0);
 const STEPS_MAX: u64 = 288;
+const NEVER: Wall = Wall(i64::MAX);
 /// Limit on splits × regions × steps per query. Large fleets take longer steps.
 const WORK_MAX: usize = 10_000_000;
 
@@ -102,6 +103,8 @@ impl Model {
         let mut economy = self.economy.as_ref().clone();
         let before = hourly(&cost_breakdowns(&input, &economy));
         economy.quotes = self.repriced(economics, prices, now.wall)?;
+        // The immediate effect needs only the cheapest regions at the new prices. This evaluation gets a copy of the cost
+        // state, so that the forecast below starts from the real one.
         let mut cost_state = economy.cost_state.as_ref().clone();
         input.view.cost.cheapest =
             cost::evaluate(&cost_input(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
@@ -126,7 +129,10 @@ impl Model {
             input.state = output.state;
             input.now = input.now + tick;
             input.view.wall = input.view.wall + tick;
-            input.view.reports.iter_mut().flatten().for_each(|report| report.arrived = report.arrived + tick);
+            // No report arrives in a forecast. The last ones move along with the clock, or they would all go stale.
+            for report in input.view.reports.iter_mut().flatten() {
+                report.arrived = report.arrived + tick;
+            }
         }
         let breakdowns = cost_breakdowns(&input, &economy);
         let end = input.state.plan.unwrap_or_default();
@@ -167,15 +173,18 @@ impl Model {
         Ok(WhatIf { before, after: plan, gaps, starts })
     }
 
-    /// Returns the quotes with these price changes applied. Figures that are fresh now never go stale.
+    /// Returns the quotes with these price changes applied.
+    ///
+    /// No feed delivers readings during a forecast, and the planner makes no economic move on stale figures. So those
+    /// that are fresh now are made to stay fresh.
     fn repriced(&self, economics: &Economics, prices: &[PriceChange], now: Wall) -> Result<Vec<Quote>, Denial> {
         let mut quotes = self.economy.quotes.clone();
         quotes.resize(self.fleet.regions.len(), Quote::default());
-        let never = Wall(i64::MAX);
         for Quote { on_demand, spot, available, carbon } in &mut quotes {
-            let prices = [on_demand, spot].map(|price| price.as_mut().map(|f| &mut f.fresh_until));
-            let others = [available.as_mut().map(|f| &mut f.fresh_until), carbon.as_mut().map(|f| &mut f.fresh_until)];
-            prices.into_iter().chain(others).flatten().filter(|until| **until > now).for_each(|until| *until = never);
+            keep_fresh(on_demand, now);
+            keep_fresh(spot, now);
+            keep_fresh(available, now);
+            keep_fresh(carbon, now);
         }
         for PriceChange { location, percent } in prices {
             let scope = intents::scope(&self.fleet, location)?;
@@ -188,7 +197,7 @@ impl Model {
             }
             for pool in economics.pools.iter().filter(within) {
                 let quote = &mut quotes[pool.region.at()];
-                let list_price = AcceptedValue { value: pool.list_price, at: now, fresh_until: never };
+                let list_price = AcceptedValue { value: pool.list_price, at: now, fresh_until: NEVER };
                 let listed = quote.on_demand.get_or_insert(list_price);
                 for figure in quote.spot.iter_mut().chain([listed]) {
                     figure.value = figure.value.mul_div(u64::from(*percent), 100);
@@ -220,7 +229,17 @@ impl Model {
     }
 }
 
-fn cost_input<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
+/// Makes a figure that is fresh at `now` stay so.
+fn keep_fresh<T>(figure: &mut Option<AcceptedValue<T>>, now: Wall) {
+    if let Some(figure) = figure
+        && figure.fresh_until > now
+    {
+        figure.fresh_until = NEVER;
+    }
+}
+
+fn cost_input<'a>(input: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
+    let CycleInput { fleet, mask, state, view, now } = input;
     CostInput { fleet, mask, state, view, quotes, policy: None, now: *now }
 }
 

@@ -25,14 +25,21 @@ pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
     Event { subject: Principal(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
 }
 
+/// The journal's part of the write in flight.
+#[derive(Debug, Clone, Copy)]
+struct InFlight {
+    last_sequence: u64,
+    /// Number of queued events that the write includes.
+    taken: usize,
+}
+
 /// Events queued for the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// The persisted journal end.
     pub(crate) end: ChainLink,
     waiting: VecDeque<(Now, Event)>,
-    /// Sequence of the last entry in flight, and how many of `waiting` are in that write.
-    in_flight: Option<(u64, usize)>,
+    in_flight: Option<InFlight>,
     /// Set when another server writes the journal. Local events then go to subscribers but are not persisted.
     pub(crate) read_only: bool,
     /// Events that were never written.
@@ -77,8 +84,8 @@ impl Journal {
             self.dropped += u64::from(!self.read_only);
             return notification(0, now, &event);
         }
-        let (last, ahead) = self.in_flight.unwrap_or((self.end.sequence, 0));
-        let sequence = last + (self.waiting.len() - ahead) as u64 + 1;
+        let write = self.in_flight.unwrap_or(InFlight { last_sequence: self.end.sequence, taken: 0 });
+        let sequence = write.last_sequence + (self.waiting.len() - write.taken) as u64 + 1;
         let queued = notification(sequence, now, &event);
         self.waiting.push_back((now, event));
         queued
@@ -101,12 +108,12 @@ impl Journal {
 
     /// Marks the draft as in flight.
     pub(crate) fn sent(&mut self, draft: &Draft) {
-        self.in_flight = Some((draft.end.sequence, draft.taken));
+        self.in_flight = Some(InFlight { last_sequence: draft.end.sequence, taken: draft.taken });
     }
 
     /// Marks the draft as durable up to `end`.
     pub(crate) fn on_persisted(&mut self, end: ChainLink) {
-        let taken = self.in_flight.take().map_or(0, |(_, taken)| taken);
+        let taken = self.in_flight.take().map_or(0, |write| write.taken);
         self.waiting.drain(..taken.min(self.waiting.len()));
         self.end = end;
     }

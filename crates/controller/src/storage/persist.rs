@@ -136,8 +136,11 @@ impl HeadPoller {
         let (revision, leader_row) = heads.leader()?;
         let written =
             [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::CELL[0]].map(|key| heads.written(key));
-        let leader_row = (self.leader.replace(revision) != Some(revision)).then_some((revision, leader_row));
-        Ok(HeadChanges { leader: leader_row, state_changed: self.revisions.replace(written) != Some(written), heads })
+        let leader_changed = self.leader != Some(revision);
+        let state_changed = self.revisions != Some(written);
+        self.leader = Some(revision);
+        self.revisions = Some(written);
+        Ok(HeadChanges { leader: leader_changed.then_some((revision, leader_row)), state_changed, heads })
     }
     /// Polls the store and returns the changes as controller inputs. State is `read` only if `follows`, checked after
     /// the poll, is true, because a leader knows its own writes. After an error the changes are reported again.
@@ -203,8 +206,10 @@ pub fn take_term(
         Op::put(keys::END, keys::encode_end(&loaded.end)),
     ]);
     let end = revision_is(loaded.end_revision);
-    let txn = txn.when(keys::END, end).when(keys::TERM, before);
-    let txn = claim.row.into_iter().fold(txn, |txn, row| txn.when(keys::LEADER, revision_is(row)));
+    let mut txn = txn.when(keys::END, end).when(keys::TERM, before);
+    if let Some(revision) = claim.row {
+        txn = txn.when(keys::LEADER, revision_is(revision));
+    }
     let outcome = store.txn(txn.urgent())?;
     Ok(outcome.succeeded.then_some((term, LoadedState { end_revision: outcome.revision, term, ..loaded })))
 }
@@ -304,7 +309,8 @@ pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, Jour
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
 }
 
-/// The keys and values that store a cell's state. A state that is too large makes the last value one that the store refuses.
+/// The keys and values that store a cell's state, which can be larger than one value. The last key takes all that is left,
+/// so a state that is too large for all of them is refused by the store instead of being cut short.
 pub(crate) fn cell_rows(state: &CellState) -> Vec<(String, Vec<u8>)> {
     let mut rest = codec::encode(state);
     let row = |(at, key): (usize, &str)| {
@@ -355,8 +361,11 @@ pub fn save_resolved(
     }
     let puts = parts.iter().enumerate().map(|(n, part)| Op::put(resolved_key(n), keys::encode_documents(part)));
     let unused = (parts.len()..RESOLVED_KEYS).map(|n| Op::delete(resolved_key(n)));
-    let txn = Txn::of(puts.chain(unused).collect());
-    store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, term_is(term)))).map(|_| ())
+    let mut txn = Txn::of(puts.chain(unused).collect());
+    if let Some(term) = term {
+        txn = txn.when(keys::TERM, term_is(term));
+    }
+    store.txn(txn).map(|_| ())
 }
 
 /// Writes or deletes the last known state of a pool, unless `term` has ended.
