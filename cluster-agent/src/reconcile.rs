@@ -42,8 +42,15 @@ impl Reconciler {
     pub(crate) fn new(client: Client, settings: VolumeSettings, metrics: Arc<Metrics>) -> Self {
         let changed = Arc::new(Notify::new());
         let cluster = Cluster::start(client.clone(), settings, Arc::clone(&changed));
-        let (workloads, writes, writing) = Default::default();
-        Self { client, cluster, changed, metrics, workloads, writes, writing }
+        Self {
+            client,
+            cluster,
+            changed,
+            metrics,
+            workloads: Default::default(),
+            writes: JoinSet::new(),
+            writing: Default::default(),
+        }
     }
 
     /// Returns only if a write panics.
@@ -107,7 +114,9 @@ impl Reconciler {
         }
         let found = &mut observation.report.problems;
         found.extend(decision.problems);
-        found.extend((desired.only_stale_leaders() && goal.replicas.is_some()).then(problems::stale_leader));
+        if desired.only_stale_leaders() && goal.replicas.is_some() {
+            found.push(problems::stale_leader());
+        }
         problems::sort(found);
         let known = workload.last.as_ref().map_or(&[][..], |last| &last.report.problems);
         for problem in found.iter().filter(|problem| !known.contains(problem)) {

@@ -236,15 +236,20 @@ fn setup_problems(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
         (Scaler::Nobody, _) | (_, None) => Vec::new(),
         (scaler, Some(autoscaler)) => {
             let is_hpa = scaler == Scaler::Hpa;
-            let surplus = is_hpa && goal.replicas == Some(0) && deployment.value > 0;
-            let found = [
-                problems::set_by_manifest(autoscaler),
-                if is_hpa { problems::set_by_manifest(deployment) } else { None },
-                surplus.then(|| problems::floor_cannot_empty(autoscaler)),
-                (goal.replicas > autoscaler.max).then(|| problems::above_maximum(autoscaler)),
-                (autoscaler.pause == Pause::Other).then(|| problems::paused(autoscaler)),
-            ];
-            found.into_iter().flatten().collect()
+            let mut found = Vec::from_iter(problems::set_by_manifest(autoscaler));
+            if is_hpa {
+                found.extend(problems::set_by_manifest(deployment));
+            }
+            if is_hpa && goal.replicas == Some(0) && deployment.value > 0 {
+                found.push(problems::floor_cannot_empty(autoscaler));
+            }
+            if goal.replicas > autoscaler.max {
+                found.push(problems::above_maximum(autoscaler));
+            }
+            if autoscaler.pause == Pause::Other {
+                found.push(problems::paused(autoscaler));
+            }
+            found
         }
     }
 }

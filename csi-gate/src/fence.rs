@@ -66,7 +66,9 @@ impl Fence {
         for (target, phase, cannot_restart) in pending {
             if cannot_restart && running.as_ref().is_some_and(|uids| !uids.contains(target.pod_uid())) {
                 stopped.insert(target.clone());
-                self.sealed.extend((phase == Phase::Published).then(|| target.clone()));
+                if phase == Phase::Published {
+                    self.sealed.insert(target.clone());
+                }
             }
         }
         stopped

@@ -16,8 +16,13 @@ const QUEUE_MAX: usize = 32_768;
 /// Pause between two writes, during which lines accumulate.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where a request or session was last sent: the cluster, the index of its locality, and the endpoint.
-pub(crate) type Destination = (Arc<Cluster>, usize, Arc<Host>);
+/// Where a request or session was last sent.
+pub(crate) struct Destination {
+    pub(crate) cluster: Arc<Cluster>,
+    /// An index into the cluster's localities.
+    pub(crate) locality: usize,
+    pub(crate) host: Arc<Host>,
+}
 
 enum Message {
     Line(Arc<str>, String),
@@ -40,7 +45,7 @@ pub(crate) fn entry(
     destination: Option<&Destination>,
 ) -> Value {
     let at = time::OffsetDateTime::from(began);
-    let locality = destination.map(|(cluster, locality, _)| &cluster.localities[*locality]);
+    let locality = destination.map(|to| &to.cluster.localities[to.locality]);
     json!({
         "time": format!("{}T{:02}:{:02}:{:02}.{:03}Z", at.date(), at.hour(), at.minute(), at.second(), at.millisecond()),
         "listener": listener,
@@ -48,7 +53,7 @@ pub(crate) fn entry(
         "class": class,
         "region": locality.map(|locality| &*locality.region),
         "country": locality.map(|locality| &locality.jurisdiction),
-        "endpoint": destination.map(|(.., host)| host.address.to_string()),
+        "endpoint": destination.map(|to| to.host.address.to_string()),
         "duration_ms": began.elapsed().unwrap_or_default().as_millis() as u64,
     })
 }

@@ -14,8 +14,12 @@ use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, LocalityTo
 /// Maximum localities tracked. Any beyond this are served but not reported.
 const LOCALITIES_MAX: usize = 20_000;
 
-/// Cluster, region, zone.
-type Key = (String, String, String);
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct LocalityKey {
+    cluster: String,
+    region: String,
+    zone: String,
+}
 
 /// Request counts by result, and the latency of successful responses, for one endpoint or one locality.
 #[derive(Debug, Default)]
@@ -134,13 +138,13 @@ impl<T> Entry<T> {
 
 /// Counters of all localities.
 #[derive(Debug, Default)]
-pub(crate) struct Loads(Mutex<BTreeMap<Key, Entry<LocalityCounters>>>);
+pub(crate) struct Loads(Mutex<BTreeMap<LocalityKey, Entry<LocalityCounters>>>);
 
 impl Loads {
     /// A locality's counters. The same instance is returned while it is referenced.
     pub(crate) fn locality(&self, cluster: &str, region: &str, zone: &str) -> Arc<LocalityCounters> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (cluster.to_owned(), region.to_owned(), zone.to_owned());
+        let key = LocalityKey { cluster: cluster.to_owned(), region: region.to_owned(), zone: zone.to_owned() };
         if let Some(entry) = all.get_mut(&key) {
             return entry.used();
         }
@@ -155,7 +159,7 @@ impl Loads {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, entry| !entry.is_final);
         let mut by_cluster: BTreeMap<String, Vec<LocalityTotals>> = BTreeMap::new();
-        for ((cluster, region, zone), entry) in all.iter_mut() {
+        for (LocalityKey { cluster, region, zone }, entry) in all.iter_mut() {
             // The routing table and requests in flight hold the references.
             by_cluster.entry(cluster.clone()).or_default().push(entry.read().totals(region, zone));
         }

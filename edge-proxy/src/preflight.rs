@@ -81,9 +81,11 @@ pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Reject
     let results = handshakes.join_all().await;
     for (name, address, result) in &results {
         let any_accepted = results.iter().any(|(other, _, result)| other == name && matches!(result, Some(Ok(()))));
-        if let (Some(Err(error)), false) = (result, any_accepted) {
-            problems
-                .extend(BackendTls::rejection(error).map(|why| (name.clone(), format!("endpoint {address}: {why}"))));
+        if !any_accepted
+            && let Some(Err(error)) = result
+            && let Some(why) = BackendTls::rejection(error)
+        {
+            problems.insert(name.clone(), format!("endpoint {address}: {why}"));
         }
     }
     problems

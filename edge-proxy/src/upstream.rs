@@ -42,9 +42,12 @@ impl Upstream {
         let http1 =
             |stream: Stream, reused| Self { session: Session::Http1(Box::new(HttpSession::new(stream))), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
-        let pooled = || match spec.http2 {
-            true => pool.take_http2(spec, now_ms).map(|connection| http2(connection, true)),
-            false => pool.take_http1(spec).map(|stream| http1(stream, true)),
+        let pooled = || {
+            if spec.http2 {
+                pool.take_http2(spec, now_ms).map(|connection| http2(connection, true))
+            } else {
+                pool.take_http1(spec).map(|stream| http1(stream, true))
+            }
         };
         if let Some(upstream) = pooled() {
             return Some(upstream);
@@ -101,7 +104,9 @@ impl Upstream {
         let session = match &mut self.session {
             Session::Http1(session) => session,
             Session::Http2(_, stream) => {
-                stream.iter_mut().for_each(|(body, _)| body.queued = Some((data.clone(), end)));
+                if let Some((body, _)) = stream {
+                    body.queued = Some((data.clone(), end));
+                }
                 return Ok(());
             }
         };

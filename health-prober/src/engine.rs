@@ -55,21 +55,17 @@ impl Engine {
         tls: Connectors,
         sinks: EngineSinks,
     ) -> Self {
-        let requests = Vec::new();
-        let user_paths = Vec::new();
-        let prober = Prober::new(tuning);
-        let running = JoinSet::new();
         Self {
             clock,
             metrics,
             sinks,
             tls,
             verified: BTreeMap::new(),
-            prober,
-            requests,
-            user_paths,
+            prober: Prober::new(tuning),
+            requests: Vec::new(),
+            user_paths: Vec::new(),
             last_report: None,
-            running,
+            running: JoinSet::new(),
         }
     }
 

@@ -115,11 +115,16 @@ impl Engine for Postgres {
             tls,
             member: Some(Arc::new(MemberAccess::new(Arc::clone(&me), sql(), login.clone()))),
         };
-        let bin = run.paths.bin.clone();
         let state = run.state_dir.clone();
-        let name = me.name.to_string();
         let deps = AgentDeps {
-            data_dir: DataDir { data, bin, state, name, slot: agent::slot_name(me.id), login },
+            data_dir: DataDir {
+                data,
+                bin: run.paths.bin.clone(),
+                state,
+                name: me.name.to_string(),
+                slot: agent::slot_name(me.id),
+                login,
+            },
             sql: sql(),
             stamp_file: StampFile::new(&run.state_dir),
             watchdog: run.paths.watchdog_socket(),

@@ -106,8 +106,9 @@ async fn follow_file<E: Engine>(
             Ok(()) if me.database().quorum != me.quorum => Some("restart the agent to apply writesWaitFor".to_owned()),
             Ok(()) => None,
         };
-        if errors.send_replace(error.clone()) != error {
-            error.iter().for_each(|error| tracing::error!("{error}"));
+        let is_new = errors.send_replace(error.clone()) != error;
+        if is_new && let Some(error) = error {
+            tracing::error!("{error}");
         }
     }
 }

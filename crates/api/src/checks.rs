@@ -145,9 +145,10 @@ fn servers(all: &[ServerLine]) -> CheckLine {
 fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
     let skew = max_clock_skew(all);
     let skewed = skew.ms > MAX_CLOCK_SKEW_MS;
-    let found = match skewed {
-        true => format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow),
-        false => format!("largest confirmed skew: {} ms", skew.ms),
+    let found = if skewed {
+        format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow)
+    } else {
+        format!("largest confirmed skew: {} ms", skew.ms)
     };
     let fix_clock = "run `tidegate members` to find the outlier, then check time synchronization on that host";
     let upgrade = "run `tidegate version` to find the older ones, then upgrade them, the leader last";

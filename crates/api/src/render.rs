@@ -270,10 +270,16 @@ pub fn what_if(
     gaps: Vec<String>,
 ) -> crate::WhatIf {
     let lines = |plan: Option<&Plan>| plan.map_or_else(Vec::new, |p| splits(fleet, p));
-    let api_version = crate::VERSION.to_owned();
     let before = lines(before);
     let after = lines(after);
-    crate::WhatIf { api_version, lost: lost.to_vec(), before, after, gaps, ..Default::default() }
+    crate::WhatIf {
+        api_version: crate::VERSION.to_owned(),
+        lost: lost.to_vec(),
+        before,
+        after,
+        gaps,
+        ..Default::default()
+    }
 }
 
 /// Renders reasons per class, group and region. `keep` selects splits and `describe` formats each reason.
@@ -380,46 +386,67 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
 /// Unhealthy services not covered by their region's entry: those with all endpoints down there, and those that edges
 /// report as failing or slow.
 fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
-    let is_down = |v: &&Verdict| v.health == Health::Down;
-    let regions =
-        || verdicts.iter().filter_map(|v| if let Subject::Region(r) = v.subject { Some((r, v)) } else { None });
-    let endpoints =
-        || verdicts.iter().filter_map(|v| if let Subject::Endpoint(e) = v.subject { Some((e, v)) } else { None });
-    let entry = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
-    let gone: BTreeSet<RegionIx> = regions().filter(|(_, v)| is_down(v)).map(|(r, _)| r).collect();
-    // Use the endpoint that failed last: the whole service has been down there since then.
-    let mut lost: BTreeMap<(RegionIx, ServiceIx), &Verdict> = BTreeMap::new();
-    for (e, v) in endpoints().filter(|(e, v)| is_down(v) && !gone.contains(&entry(*e).0)) {
-        let last = lost.entry(entry(e)).or_insert(v);
-        if v.since > last.since {
-            *last = v;
-        }
-    }
-    for (e, _) in endpoints().filter(|(_, v)| !is_down(v)) {
-        if lost.is_empty() {
-            break;
-        }
-        lost.remove(&entry(e));
-    }
-    let name =
-        |(r, s): &(RegionIx, ServiceIx)| format!("{} in {}", fleet.services[s.at()].name, fleet.regions[r.at()].name);
-    let unhealthy = |name: &str, health: Health, since: Mono, evidence: String| crate::UnhealthySubject {
+    let entry = |name: &str, health: Health, since: Mono, evidence: String| crate::UnhealthySubject {
         what: format!("place {name}"),
         health: health.as_str().to_owned(),
         for_ms: now.since(since).0,
         evidence,
     };
-    let mut all: Vec<crate::UnhealthySubject> =
-        lost.iter().map(|(at, v)| unhealthy(&name(at), Health::Down, v.since, v.evidence(fleet, found))).collect();
-    let failing_now = regions().filter(|(_, v)| matches!(v.health, Health::Down | Health::Degraded));
-    let reported: BTreeSet<String> = failing_now.map(|(r, _)| fleet.regions[r.at()].name.to_string()).collect();
-    let lost: BTreeSet<String> = lost.keys().map(name).collect();
-    let is_new = |f: &&Finding| {
-        let region = f.name.split_once(" in ").map_or("", |(_, region)| region);
-        f.kind == "place" && !lost.contains(&f.name) && !reported.contains(region)
-    };
-    all.extend(found.iter().filter(is_new).map(|f| unhealthy(&f.name, Health::Degraded, f.since, f.evidence.clone())));
+    let mut all = Vec::new();
+    let mut listed_services = BTreeSet::new();
+    for ((region, service), verdict) in lost_services(fleet, verdicts) {
+        let name = format!("{} in {}", fleet.services[service.at()].name, fleet.regions[region.at()].name);
+        all.push(entry(&name, Health::Down, verdict.since, verdict.evidence(fleet, found)));
+        listed_services.insert(name);
+    }
+    let listed_regions: BTreeSet<String> = regions_with(verdicts, &[Health::Down, Health::Degraded])
+        .iter()
+        .map(|r| fleet.regions[r.at()].name.to_string())
+        .collect();
+    for finding in found.iter().filter(|finding| finding.kind == "place") {
+        let region = finding.name.split_once(" in ").map_or("", |(_, region)| region);
+        if !listed_services.contains(&finding.name) && !listed_regions.contains(region) {
+            all.push(entry(&finding.name, Health::Degraded, finding.since, finding.evidence.clone()));
+        }
+    }
     all
+}
+
+/// The regions whose verdict is one of `healths`.
+fn regions_with(verdicts: &[Verdict], healths: &[Health]) -> BTreeSet<RegionIx> {
+    let region = |verdict: &Verdict| match verdict.subject {
+        Subject::Region(region) if healths.contains(&verdict.health) => Some(region),
+        Subject::Provider(_) | Subject::Region(_) | Subject::Endpoint(_) => None,
+    };
+    verdicts.iter().filter_map(region).collect()
+}
+
+/// The services that have all endpoints down in a region that is not down itself. Each comes with the verdict of the
+/// endpoint that failed last, because the whole service has been down there since then.
+fn lost_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<(RegionIx, ServiceIx), &'a Verdict> {
+    let down_regions = regions_with(verdicts, &[Health::Down]);
+    let site = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
+    let mut lost = BTreeMap::new();
+    for verdict in verdicts.iter().filter(|verdict| verdict.health == Health::Down) {
+        let Subject::Endpoint(endpoint) = verdict.subject else { continue };
+        let (region, service) = site(endpoint);
+        if down_regions.contains(&region) {
+            continue;
+        }
+        let last = lost.entry((region, service)).or_insert(verdict);
+        if verdict.since > last.since {
+            *last = verdict;
+        }
+    }
+    for verdict in verdicts.iter().filter(|verdict| verdict.health != Health::Down) {
+        if lost.is_empty() {
+            break;
+        }
+        if let Subject::Endpoint(endpoint) = verdict.subject {
+            lost.remove(&site(endpoint));
+        }
+    }
+    lost
 }
 
 /// One entry for all regions of unknown health, or for providers if no region is unknown.

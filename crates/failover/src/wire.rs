@@ -145,9 +145,8 @@ pub fn encode_response(response: AgentResponse) -> AgentReply {
     let seen = Some(encode_stamp(seen));
     let alive_ms = alive.map(|at| at.0);
     let group = group.map(encode_group);
-    let warnings = audit.warnings;
     let settings = audit.settings.into_iter().collect();
-    AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings, settings }
+    AgentReply { seen, promised, leased, primary, alive_ms, standby, group, warnings: audit.warnings, settings }
 }
 
 const GROUP_STATES: [(GroupState, w::GroupState); 4] = [
@@ -161,9 +160,17 @@ fn encode_group(status: GroupStatus) -> w::GroupStatus {
     let GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat, election_failed } = status;
     let state = GROUP_STATES.iter().find(|(own, _)| *own == state).map_or(0, |(_, wire)| *wire as i32);
     let view = view.into_iter().collect();
-    let transactions = transactions.to_string();
     let heartbeat_ms = heartbeat.map(|at| at.0);
-    w::GroupStatus { state, uuid, primary, view, writable, transactions, heartbeat_ms, election_failed }
+    w::GroupStatus {
+        state,
+        uuid,
+        primary,
+        view,
+        writable,
+        transactions: transactions.to_string(),
+        heartbeat_ms,
+        election_failed,
+    }
 }
 
 fn decode_group(wire: w::GroupStatus) -> Result<GroupStatus, WireError> {

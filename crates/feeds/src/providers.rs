@@ -44,8 +44,7 @@ impl Provider {
         let body_max = if feed.kind == FeedKind::GcpPrices { 32 << 20 } else { 4 << 20 };
         let pause_max = Duration::from_secs(if feed.kind.is_notices() { 5 } else { 3600 });
         let http = RateLimitedClient::new(&feed.access, body_max, pause_max);
-        let (session, sdk, aws_credentials) = Default::default();
-        Self { http, session, sdk, aws_credentials }
+        Self { http, session: Default::default(), sdk: Default::default(), aws_credentials: Default::default() }
     }
 
     /// Returns the cached token, or a new one from `login`. WattTime's tokens last 30 minutes.

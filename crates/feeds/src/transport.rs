@@ -74,8 +74,13 @@ impl Transport {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let plain = client_builder(timeout).no_proxy().tls_certs_only([]).build();
         let plain = plain.expect("a client without proxies or certificates depends on nothing outside the process");
-        let (tls, tls_without_proxy) = Default::default();
-        Self { timeout, plain, tls, tls_without_proxy, blocking: Arc::new(Semaphore::new(1)) }
+        Self {
+            timeout,
+            plain,
+            tls: Default::default(),
+            tls_without_proxy: Default::default(),
+            blocking: Arc::new(Semaphore::new(1)),
+        }
     }
 
     pub(crate) fn request(&self, method: Method, url: Url) -> RequestBuilder {

@@ -75,9 +75,14 @@ impl Identity {
         }
         args.check(wanted.as_ref().map(|wanted| wanted.0))?;
         let loaded = ArcSwapOption::empty();
-        let reload_status = Mutex::default();
-        let refused = Mutex::default();
-        Ok(Some(Self { args: args.clone(), wanted, loaded, reload_status, refused, others: Mutex::default() }))
+        Ok(Some(Self {
+            args: args.clone(),
+            wanted,
+            loaded,
+            reload_status: Mutex::default(),
+            refused: Mutex::default(),
+            others: Mutex::default(),
+        }))
     }
 
     fn reload_status(&self) -> MutexGuard<'_, ReloadStatus> {

@@ -122,9 +122,11 @@ impl Capacity {
         let mut free = HashMap::new();
         nodes.for_each(|node| {
             if node.schedulable {
-                let resources = node.allocatable.clone();
                 let pods = node.allocatable.get("pods") / 1000;
-                free.insert(node.name.clone(), FreeNode { node: Arc::clone(node), resources, pods });
+                free.insert(
+                    node.name.clone(),
+                    FreeNode { node: Arc::clone(node), resources: node.allocatable.clone(), pods },
+                );
             }
         });
         pods.for_each(|pod| {

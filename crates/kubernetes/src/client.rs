@@ -128,9 +128,10 @@ impl Client {
             Ok(Err(error)) => {
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
                 let cause = causes.last().unwrap_or(&error).to_string();
-                let fix = match cause.contains("certificate") {
-                    true => "check the API server's certificate and the CA in the kubeconfig",
-                    false => REACH,
+                let fix = if cause.contains("certificate") {
+                    "check the API server's certificate and the CA in the kubeconfig"
+                } else {
+                    REACH
                 };
                 Err(LivenessError(format!("is unreachable ({cause}): {fix}")))
             }

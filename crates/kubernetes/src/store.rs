@@ -51,8 +51,12 @@ pub(crate) struct Store<T> {
 
 impl<T> Default for Store<T> {
     fn default() -> Self {
-        let (groups, group_of, state, revision) = Default::default();
-        Self { groups, group_of, state, revision }
+        Self {
+            groups: Default::default(),
+            group_of: Default::default(),
+            state: Default::default(),
+            revision: Default::default(),
+        }
     }
 }
 

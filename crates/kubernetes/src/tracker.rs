@@ -97,7 +97,15 @@ pub struct Tracker {
     access: Vec<Arc<PatchAccess>>,
     ready: ReadyPods,
     counts: PodCounts,
-    headroom: Option<(Arc<Capacity>, Scheduling, u32)>,
+    headroom: Option<CachedHeadroom>,
+}
+
+/// How many more pods fit on the nodes, with the inputs from which that was computed.
+#[derive(Debug)]
+struct CachedHeadroom {
+    capacity: Arc<Capacity>,
+    scheduling: Scheduling,
+    pods: u32,
 }
 
 /// The part of `spec` that determines the watches.
@@ -116,12 +124,16 @@ fn find_port(
     found: &mut Vec<WorkloadProblem>,
 ) -> Option<(Arc<Service>, Port)> {
     let Some(service) = watch.first(&at.name) else {
-        found.extend(has_view(&watch.state()).then(|| problems::missing("Service", &at.namespace, &at.name)));
+        if has_view(&watch.state()) {
+            found.push(problems::missing("Service", &at.namespace, &at.name));
+        }
         return None;
     };
-    let port = service.port(&at.port).cloned();
-    found.extend(port.is_none().then(|| problems::missing_port(&at.namespace, &at.name, &at.port)));
-    Some((service, port?))
+    let Some(port) = service.port(&at.port).cloned() else {
+        found.push(problems::missing_port(&at.namespace, &at.name, &at.port));
+        return None;
+    };
+    Some((service, port))
 }
 
 impl Tracker {
@@ -132,9 +144,10 @@ impl Tracker {
         let serves = !spec.service.is_empty();
         Self {
             spec: watched(spec),
-            workloads: match spec.stateful_set {
-                true => Workloads::StatefulSets(cluster.watch(namespace)),
-                false => Workloads::Deployments(cluster.watch(namespace)),
+            workloads: if spec.stateful_set {
+                Workloads::StatefulSets(cluster.watch(namespace))
+            } else {
+                Workloads::Deployments(cluster.watch(namespace))
             },
             pods: pod_watch(cluster, namespace),
             quotas: cluster.watch(namespace),
@@ -171,10 +184,11 @@ impl Tracker {
         let workload = self.workloads.get(&name);
         let group = pods::group(self.workloads.kind(), &namespace, &name);
         self.pods.read(&group, |pods| self.counts.update(pods));
-        self.volumes.take_if(|_| spec.volumes.is_none());
         if let Some(order) = &spec.volumes {
             let volumes = self.volumes.get_or_insert_with(|| Volumes::new(cluster, &namespace, &name));
             volumes.update(order, workload.clone(), current.then_some(self.counts.total));
+        } else {
+            self.volumes = None;
         }
         let claims = self.claims(cluster, workload.as_deref())?;
         let mut found = found?;
@@ -212,7 +226,9 @@ impl Tracker {
         };
         if let Some(workload) = workload.filter(|workload| workload.mounts.deleted_on_scale_down) {
             let idle = self.spec.scaler() == Scaler::Nobody || (self.spec.forbidden && workload.scalable.value == 0);
-            found.extend((!idle).then(|| problems::deletes_claims(&workload.scalable)));
+            if !idle {
+                found.push(problems::deletes_claims(&workload.scalable));
+            }
             replicas = None;
         }
         problems::sort(&mut found);
@@ -305,7 +321,9 @@ impl Tracker {
         let objects = written.into_iter().flatten();
         self.access = objects.clone().map(|object| cluster.patch_access(object)).collect();
         for (object, access) in objects.zip(&self.access) {
-            found.extend(access.is_denied()?.then(|| problems::write_denied(object)));
+            if access.is_denied()? {
+                found.push(problems::write_denied(object));
+            }
         }
         Some(())
     }
@@ -333,15 +351,20 @@ impl Tracker {
     fn add_limits(&mut self, cluster: &Cluster, workload: &Workload, targets: &Targets, report: &mut WorkloadReport) {
         let template = &workload.template;
         self.headroom = cluster.capacity.load_full().map(|capacity| match self.headroom.take() {
-            Some(cached) if Arc::ptr_eq(&cached.0, &capacity) && cached.1 == template.scheduling => cached,
-            _ => (Arc::clone(&capacity), template.scheduling.clone(), capacity.headroom(&template.scheduling)),
+            Some(cached) if Arc::ptr_eq(&cached.capacity, &capacity) && cached.scheduling == template.scheduling => {
+                cached
+            }
+            Some(_) | None => {
+                let pods = capacity.headroom(&template.scheduling);
+                CachedHeadroom { capacity, scheduling: template.scheduling.clone(), pods }
+            }
         });
         let autoscaler = if self.spec.scaler() == Scaler::Tidegate { None } else { targets.autoscaler.as_ref() };
         let quota_max = self.quotas.read("", |all| {
             all.items.values().filter_map(|quota| quota.replicas_max(template, self.counts.total)).min()
         });
         report.replicas = workload.scalable.value;
-        report.node_headroom = self.headroom.as_ref().map(|(_, _, headroom)| *headroom);
+        report.node_headroom = self.headroom.as_ref().map(|headroom| headroom.pods);
         report.replicas_max = quota_max.into_iter().chain(autoscaler.and_then(|autoscaler| autoscaler.max)).min();
         report.autoscaler_min = autoscaler.map(|autoscaler| autoscaler.value);
         report.has_volume_claims = template.has_volume_claims || !workload.mounts.is_empty();
@@ -354,12 +377,18 @@ impl Tracker {
 
     fn workload_problems(&self, workload: &Workload, targets: &Targets, found: &mut Vec<WorkloadProblem>) {
         let object = &workload.scalable;
-        found.extend(workload.replica_failure.as_ref().map(|message| problems::pods_refused(object, message)));
-        found.extend((self.counts.unschedulable > 0).then(|| problems::unschedulable(object)));
-        found.extend(self.counts.failure.as_ref().map(|failure| problems::not_starting(object, failure)));
-        found.extend(
-            (self.services.is_some() && !workload.template.has_pre_stop).then(|| problems::no_pre_stop(object)),
-        );
+        if let Some(message) = &workload.replica_failure {
+            found.push(problems::pods_refused(object, message));
+        }
+        if self.counts.unschedulable > 0 {
+            found.push(problems::unschedulable(object));
+        }
+        if let Some(failure) = &self.counts.failure {
+            found.push(problems::not_starting(object, failure));
+        }
+        if self.services.is_some() && !workload.template.has_pre_stop {
+            found.push(problems::no_pre_stop(object));
+        }
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,
             Scaler::Keda => ScalableKind::ScaledObject,

@@ -230,11 +230,19 @@ impl Context {
                 return fail(format!("claim {name} is not bound, so it cannot be backed up: {fix}"));
             }
         }
-        match task.snapshots {
-            true => self.take_snapshots(order, task, claims).await,
-            false => self.velero_backup(order, task, claims).await,
+        if task.snapshots {
+            self.take_snapshots(order, task, claims).await
+        } else {
+            self.velero_backup(order, task, claims).await
         }
     }
+}
+
+/// The backup location and bucket that were last checked.
+struct LocationCheck {
+    backup_location: String,
+    bucket: String,
+    at: Instant,
 }
 
 struct Executor {
@@ -243,18 +251,25 @@ struct Executor {
     output: Output,
     /// The input for which the claims have been marked.
     marked: Option<Input>,
-    /// The location and bucket that were last checked, and when.
-    location_checked: Option<((String, String), Instant)>,
-    /// The latest task's report and start. A result is final.
-    task: (TaskReport, Instant),
+    location_checked: Option<LocationCheck>,
+    /// The latest task's report. A result is final.
+    task_report: TaskReport,
+    task_started: Instant,
     failing_since: Option<Instant>,
 }
 
 impl Executor {
     fn new(context: Arc<Context>, publish: watch::Sender<Output>) -> Self {
-        let (output, marked, location_checked, failing_since) = Default::default();
-        let task = (TaskReport::default(), Instant::now());
-        Self { context, publish, output, marked, location_checked, task, failing_since }
+        Self {
+            context,
+            publish,
+            output: Output::default(),
+            marked: None,
+            location_checked: None,
+            task_report: TaskReport::default(),
+            task_started: Instant::now(),
+            failing_since: None,
+        }
     }
 
     async fn run(mut self, mut inputs: watch::Receiver<Input>) {
@@ -288,8 +303,9 @@ impl Executor {
         let obeyed = seal.after(order).is_some();
         let location = self.check_location(order).await;
         let task = if obeyed { order.task.as_ref() } else { None };
-        if let Some(name) = task.map(task_name).filter(|name| *name != self.task.0.name) {
-            self.task = (TaskReport { name: name.to_owned(), ..TaskReport::default() }, Instant::now());
+        if let Some(name) = task.map(task_name).filter(|name| *name != self.task_report.name) {
+            self.task_report = TaskReport { name: name.to_owned(), ..TaskReport::default() };
+            self.task_started = Instant::now();
         }
         let seal::Seal { incarnation, revision, epoch, holder, holder_epoch } = seal;
         let known = std::mem::take(self.report());
@@ -299,7 +315,7 @@ impl Executor {
             epoch,
             holder,
             holder_epoch,
-            task: task.map(|_| self.task.0.clone()),
+            task: task.map(|_| self.task_report.clone()),
             backup_problem: location.unwrap_or(known.backup_problem),
             ..known
         };
@@ -318,14 +334,14 @@ impl Executor {
             self.publish();
         }
         let Some(task) = task else { return Ok(()) };
-        if self.task.0.state() != State::Running {
+        if self.task_report.state() != State::Running {
             return Ok(());
         }
         let step = match (task, &input.mounts) {
             (_, None) => fail(format!("{context} does not exist in this cluster: deploy it")),
             (Task::Backup(task), Some(mounts)) => context.back_up(order, task, mounts).await,
             (Task::Restore(task), Some(mounts)) => {
-                context.restore(order, task, mounts, input.stopped, self.task.1.elapsed()).await
+                context.restore(order, task, mounts, input.stopped, self.task_started.elapsed()).await
             }
         };
         self.record(step)
@@ -333,11 +349,18 @@ impl Executor {
 
     /// The new text of `backup_problem`, if a check was due and the API answered.
     async fn check_location(&mut self, order: &VolumeOrder) -> Option<String> {
-        let location = (order.backup_location.clone(), order.bucket.clone());
-        if self.location_checked.as_ref().is_some_and(|(known, at)| *known == location && at.elapsed() < POLL_IDLE) {
+        if let Some(last) = &self.location_checked
+            && last.backup_location == order.backup_location
+            && last.bucket == order.bucket
+            && last.at.elapsed() < POLL_IDLE
+        {
             return None;
         }
-        self.location_checked = Some((location, Instant::now()));
+        self.location_checked = Some(LocationCheck {
+            backup_location: order.backup_location.clone(),
+            bucket: order.bucket.clone(),
+            at: Instant::now(),
+        });
         match self.context.check_location(order, true).await {
             Ok(()) => Some(String::new()),
             Err(StepError::Failed(message) | StepError::Refused(message)) => Some(shorten(message)),
@@ -357,13 +380,13 @@ impl Executor {
             Err(StepError::Refused(message)) if self.errors_persist() => failed(message),
             step => step?,
         };
-        let report = TaskReport { name: self.task.0.name.clone(), message: shorten(report.message), ..report };
-        if (report.state, &report.message) != (self.task.0.state, &self.task.0.message) {
+        let report = TaskReport { name: self.task_report.name.clone(), message: shorten(report.message), ..report };
+        if (report.state, &report.message) != (self.task_report.state, &self.task_report.message) {
             let state = report.state().as_str_name();
             tracing::info!(workload = %self.context, task = report.name, state, "{}", report.message);
         }
         self.report().task = Some(report.clone());
-        self.task.0 = report;
+        self.task_report = report;
         Ok(())
     }
 
@@ -373,7 +396,7 @@ impl Executor {
             self.failing_since = None;
             self.report().problem.clear();
             let busy = self.report().task.as_ref().is_some_and(|task| task.state() == State::Running);
-            return if busy { (self.task.1.elapsed() / 50).clamp(POLL_MIN, POLL_MAX) } else { POLL_IDLE };
+            return if busy { (self.task_started.elapsed() / 50).clamp(POLL_MIN, POLL_MAX) } else { POLL_IDLE };
         };
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let definite = matches!(error, StepError::Refused(_) | StepError::Failed(_));

@@ -101,7 +101,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     let mut thresholds = cluster.circuit_breakers.iter().flat_map(|breakers| &breakers.thresholds);
     let streams = thresholds.find(|thresholds| thresholds.priority == RoutingPriority::High as i32);
     let assignment = cluster.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
-    let (requests_max, per_host_max, budget) = limits(cluster.circuit_breakers.as_ref());
+    let RequestLimits { requests_max, per_host_max, budget } = limits(cluster.circuit_breakers.as_ref());
     Ok(ClusterSpec {
         class: text(cluster.metadata.as_ref(), metadata::CLASS).unwrap_or_else(|| name.to_owned()),
         permitted,
@@ -202,7 +202,14 @@ fn ejection(config: &OutlierDetection) -> Ejection {
     }
 }
 
-fn limits(breakers: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
+/// The limits that a cluster's circuit breakers set at the default priority.
+struct RequestLimits {
+    requests_max: u32,
+    per_host_max: u32,
+    budget: RetryBudget,
+}
+
+fn limits(breakers: Option<&CircuitBreakers>) -> RequestLimits {
     let default = RoutingPriority::Default as i32;
     let cluster = breakers.and_then(|b| b.thresholds.iter().find(|t| t.priority == default));
     let per_host = breakers.and_then(|b| b.per_host_thresholds.iter().find(|t| t.priority == default));
@@ -213,8 +220,8 @@ fn limits(breakers: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
         },
         None => RetryBudget::Fixed(value_or(cluster.and_then(|t| t.max_retries), 3)),
     };
-    let requests = value_or(cluster.and_then(|t| t.max_requests), 1024);
+    let requests_max = value_or(cluster.and_then(|t| t.max_requests), 1024);
     // A connection carries one request at a time, so a connection limit is also a request limit.
-    let host = value_or(per_host.and_then(|t| t.max_connections), u32::MAX);
-    (requests, host, budget)
+    let per_host_max = value_or(per_host.and_then(|t| t.max_connections), u32::MAX);
+    RequestLimits { requests_max, per_host_max, budget }
 }

@@ -74,8 +74,7 @@ pub(crate) struct TcpSettings {
 pub(crate) struct HttpSettings {
     /// Name of the route configuration.
     pub(crate) routes: String,
-    /// The trusted hops, and the name of their route configuration.
-    pub(crate) trusted: Option<(Vec<IpNet>, String)>,
+    pub(crate) trusted: Option<TrustedHops>,
     /// Time allowed from the first byte of a request to the end of its headers.
     pub(crate) headers_timeout: Duration,
     pub(crate) idle_timeout: Duration,
@@ -85,11 +84,19 @@ pub(crate) struct HttpSettings {
     pub(crate) token_verifiers: BTreeMap<String, TokenVerifier>,
 }
 
+/// The hops whose forwarded headers a listener trusts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TrustedHops {
+    ranges: Vec<IpNet>,
+    /// The name of their route configuration.
+    routes: String,
+}
+
 impl HttpSettings {
     /// The route configuration for a trusted hop at `address`, if it is one.
     pub(crate) fn trusted_routes(&self, address: IpAddr) -> Option<&String> {
-        let (hops, routes) = self.trusted.as_ref()?;
-        hops.iter().any(|range| range.contains(&address)).then_some(routes)
+        let TrustedHops { ranges, routes } = self.trusted.as_ref()?;
+        ranges.iter().any(|range| range.contains(&address)).then_some(routes)
     }
 }
 
@@ -112,7 +119,7 @@ impl ListenerSpec {
     /// Names of its route configurations.
     pub(crate) fn routes(&self) -> Vec<&String> {
         match self.service().map(|service| &service.protocol) {
-            Some(Protocol::Http(http)) => http.trusted.iter().map(|(_, routes)| routes).chain([&http.routes]).collect(),
+            Some(Protocol::Http(http)) => http.trusted.iter().map(|hops| &hops.routes).chain([&http.routes]).collect(),
             Some(Protocol::Tcp(_)) | None => Vec::new(),
         }
     }
@@ -163,8 +170,14 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         (Protocol::Tcp(settings), proxy.access_log)
     } else {
         let (manager, routes) = connection_manager(chain)?;
-        let trusted =
-            trusted.map(|trusted| Ok((self::sources(trusted)?.1, connection_manager(trusted)?.1))).transpose()?;
+        let trusted = match trusted {
+            Some(chain) => {
+                let (_, ranges) = self::sources(chain)?;
+                let (_, routes) = connection_manager(chain)?;
+                Some(TrustedHops { ranges, routes })
+            }
+            None => None,
+        };
         (Protocol::Http(Arc::new(http(&manager, routes, trusted)?)), manager.access_log)
     };
     Ok(ListenerKind::Service(Arc::new(ServiceListener {
@@ -247,7 +260,7 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
 fn http(
     manager: &HttpConnectionManager,
     routes: String,
-    trusted: Option<(Vec<IpNet>, String)>,
+    trusted: Option<TrustedHops>,
 ) -> Result<HttpSettings, InvalidResourceError> {
     let common = manager.common_http_protocol_options.unwrap_or_default();
     only_fields!("", &common; idle_timeout)?;

@@ -134,7 +134,7 @@ impl Attempt {
     }
 
     pub(crate) fn destination(&self) -> Destination {
-        (Arc::clone(&self.cluster), self.locality, Arc::clone(&self.host))
+        Destination { cluster: Arc::clone(&self.cluster), locality: self.locality, host: Arc::clone(&self.host) }
     }
 
     /// Makes later attempts prefer other endpoints and providers.

@@ -48,18 +48,17 @@ enum Step {
 
 impl<'a> Forwarding<'a> {
     pub(super) fn new(client: &'a Client, route: &'a Forward) -> Self {
-        let (session_key, whole_body, destination, tried, permit, deadline) = Default::default();
         Self {
             client,
             route,
-            session_key,
-            whole_body,
-            destination,
-            tried,
+            session_key: None,
+            whole_body: None,
+            destination: None,
+            tried: TriedUpstreams::default(),
             retries: 0,
-            permit,
+            permit: None,
             stale_used: false,
-            deadline,
+            deadline: None,
         }
     }
 

@@ -93,7 +93,9 @@ fn normal_path(path: &[u8]) -> Vec<u8> {
             _ => segments.push(segment),
         }
     }
-    segments.extend(ends_in_dots.then_some(&b""[..]));
+    if ends_in_dots {
+        segments.push(b"");
+    }
     [&b"/"[..], &segments.join(&b'/')].concat()
 }
 

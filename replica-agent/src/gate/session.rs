@@ -59,7 +59,7 @@ impl ClientConnection<'_> {
         let tls = self.gate.tls.load_full();
         let late = || FatalError::new("08P01", "timed out waiting for the startup packet");
         let negotiated = timeout(STARTUP_TIMEOUT, handshake(client, tls.as_deref())).await;
-        let (mut client, packet, startup) = negotiated.unwrap_or_else(|_| Err(late().into()))?;
+        let Negotiated { mut client, packet, startup } = negotiated.unwrap_or_else(|_| Err(late().into()))?;
         let Some(startup) = startup else { return self.cancel(&packet).await };
         let user = String::from_utf8_lossy(&startup.user);
         let database = String::from_utf8_lossy(&startup.database);
@@ -268,11 +268,17 @@ impl ReplyProgress {
     }
 }
 
-/// Negotiates encryption and returns the first packet meant for PostgreSQL. No parameters mean that it is a cancel request.
-async fn handshake(
-    plain: TcpStream,
-    tls: Option<&GateTls>,
-) -> Result<(Client, Vec<u8>, Option<StartupParams>), SessionError> {
+/// A connection whose encryption is settled.
+struct Negotiated {
+    client: Client,
+    /// The first packet meant for PostgreSQL.
+    packet: Vec<u8>,
+    /// `None` if the packet is a cancel request.
+    startup: Option<StartupParams>,
+}
+
+/// Negotiates encryption, and reads the first packet meant for PostgreSQL.
+async fn handshake(plain: TcpStream, tls: Option<&GateTls>) -> Result<Negotiated, SessionError> {
     let accept =
         async |tls: &GateTls, plain| TlsAcceptor::from(Arc::clone(&tls.config)).accept(plain).await.map(Box::new);
     let mut first = [0];
@@ -302,8 +308,8 @@ async fn handshake(
                 client.write_all(b"N").await?;
                 client
             }
-            (Opening::Cancel, _, client) => return Ok((client, packet, None)),
-            (Opening::Session(startup), _, client) => return Ok((client, packet, Some(startup))),
+            (Opening::Cancel, _, client) => return Ok(Negotiated { client, packet, startup: None }),
+            (Opening::Session(startup), _, client) => return Ok(Negotiated { client, packet, startup: Some(startup) }),
         };
     }
     Err(refuse(&mut client, FatalError::new("08P01", "too many encryption requests")).await)

@@ -98,7 +98,9 @@ impl Mysql {
             let database = this.me.database();
             let error = operation.run(&this.server, &this.login, &database, database.member(this.me.id)).await.err();
             let why = error.map(|error| format!("could not {}: {}", operation.as_str(), describe(&error)));
-            why.iter().for_each(|why| tracing::error!("{why}"));
+            if let Some(why) = &why {
+                tracing::error!("{why}");
+            }
             let mut state = this.state();
             state.running = None;
             state.failure = why.map(|why| Failure { operation, epoch, at: Instant::now(), why });

@@ -40,9 +40,8 @@ pub(crate) fn request_drain(
         return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
     let (id, at) = own.map_or((next_id(cx, fleet), now.wall), |d| (d.id, d.at));
-    let grace = command.grace;
     let reason = clip(&requester.reason, REASON_MAX);
-    let mut drain = Drain { id, scope, service, until, grace, break_glass, reason, by, at };
+    let mut drain = Drain { id, scope, service, until, grace: command.grace, break_glass, reason, by, at };
     let (mut messages, plans) = match own {
         // A new expiry moves no traffic, so no rule may refuse it.
         Some(own) if own.break_glass == break_glass => (Vec::new(), None),

@@ -43,9 +43,8 @@ impl Requester {
 
     /// Rejects the command and records the rejection.
     pub(crate) fn refuse(&self, denial: Denial, out: &mut Outbox, now: Now) {
-        let request = self.description.clone();
         let why = denial.describe();
-        out.note(now, &self.by, &self.reason, EventKind::Refused { request, why });
+        out.note(now, &self.by, &self.reason, EventKind::Refused { request: self.description.clone(), why });
         self.deny(denial, out);
     }
 }

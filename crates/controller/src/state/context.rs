@@ -56,8 +56,6 @@ impl Context<'_> {
         if let Some(cell) = change.cell.as_ref().or(self.current.cell.as_ref()) {
             self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
         }
-        let fleet = Arc::clone(&live.fleet);
-        let mask = Arc::clone(&live.mask);
-        (CycleInput { fleet, mask, state, view, now: now.mono }, live)
+        (CycleInput { fleet: Arc::clone(&live.fleet), mask: Arc::clone(&live.mask), state, view, now: now.mono }, live)
     }
 }

@@ -222,10 +222,13 @@ impl Model {
             intents: self.intents.as_ref().clone(),
             wall: now.wall,
         };
-        let fleet = Arc::clone(&self.fleet);
-        let mask = Arc::clone(&self.mask);
-        let state = self.state.as_ref().clone();
-        CycleInput { fleet, mask, state, view, now: now.mono }
+        CycleInput {
+            fleet: Arc::clone(&self.fleet),
+            mask: Arc::clone(&self.mask),
+            state: self.state.as_ref().clone(),
+            view,
+            now: now.mono,
+        }
     }
 }
 

@@ -27,10 +27,19 @@ fn address(last: u8) -> SocketAddr {
 
 fn node(keyring: Keyring, name: Name) -> Node {
     let advertise = address(1);
-    let role = Role::Prober;
-    let incarnation = START_MS;
-    let wall_ms = START_MS;
-    Node::new(Config { name, incarnation, wall_ms, advertise, seeds: vec![], keyring, role, seed: [7; 32] }, NOW)
+    Node::new(
+        Config {
+            name,
+            incarnation: START_MS,
+            wall_ms: START_MS,
+            advertise,
+            seeds: vec![],
+            keyring,
+            role: Role::Prober,
+            seed: [7; 32],
+        },
+        NOW,
+    )
 }
 
 /// The key-holding peer. Every corpus entry that names a sender names this one.

@@ -38,8 +38,16 @@ const PROBE_FRESH: Millis = Millis(1_750);
 #[derive(Debug, Default)]
 pub(crate) struct LocalHealth {
     late_until: Option<Mono>,
-    /// The latest probes: when each expires, and the member that did not answer, if any.
-    probes: [Option<(Mono, Option<SocketAddr>)>; PROBES],
+    /// The latest probes, newest first.
+    probes: [Option<RecentProbe>; PROBES],
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RecentProbe {
+    /// It counts towards local health until then.
+    until: Mono,
+    /// The member that did not answer, if any.
+    failed: Option<SocketAddr>,
 }
 
 impl LocalHealth {
@@ -52,7 +60,7 @@ impl LocalHealth {
     pub(crate) fn probed(&mut self, failed: Option<SocketAddr>, took: Millis, now: Mono) {
         let fresh = PROBE_FRESH.max(Millis(took.0 * 7 / 2));
         self.probes.rotate_right(1);
-        self.probes[0] = Some((now + fresh, failed));
+        self.probes[0] = Some(RecentProbe { until: now + fresh, failed });
     }
 
     /// Whether the problem is probably local. The failed probes must have gone to different members, so one dead member
@@ -61,8 +69,8 @@ impl LocalHealth {
         if self.late_until.is_some_and(|until| now < until) {
             return true;
         }
-        let fresh = self.probes.iter().flatten().filter(|(until, _)| now <= *until);
-        let mut failed: Vec<SocketAddr> = fresh.filter_map(|(_, failed)| *failed).collect();
+        let fresh = self.probes.iter().flatten().filter(|probe| now <= probe.until);
+        let mut failed: Vec<SocketAddr> = fresh.filter_map(|probe| probe.failed).collect();
         failed.sort_unstable();
         failed.dedup();
         failed.len() >= PROBES_FAILED

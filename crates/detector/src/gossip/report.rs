@@ -257,9 +257,10 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
         if states_hash(wire.revision, wire.target_count, &states) != wire.states_hash {
             return None;
         }
-        let rtt = match wire.rtt.is_empty() {
-            true => Vec::new(),
-            false => unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count),
+        let rtt = if wire.rtt.is_empty() {
+            Vec::new()
+        } else {
+            unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count)
         };
         let mut states = unpack_states(&states, count);
         if !wire.user_paths.is_empty() {

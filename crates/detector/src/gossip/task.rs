@@ -381,9 +381,13 @@ impl Task {
         self.members_changed = false;
         let members = self.node.members();
         let counters = *self.node.counters();
-        let outputs_dropped = self.outputs_dropped;
         let locally_degraded = self.node.is_locally_degraded(self.clock.now());
-        self.snapshot_out.send_replace(Snapshot { members, counters, outputs_dropped, locally_degraded });
+        self.snapshot_out.send_replace(Snapshot {
+            members,
+            counters,
+            outputs_dropped: self.outputs_dropped,
+            locally_degraded,
+        });
     }
 
     fn read(&mut self, buffer: &mut [u8]) {

@@ -59,8 +59,7 @@ impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
         let sealer = Sealer::new(keyring, ours[0]);
-        let peers = PeerTable::default();
-        Self { sealer, own, ours, peers, identities: IdentityCache::default() }
+        Self { sealer, own, ours, peers: PeerTable::default(), identities: IdentityCache::default() }
     }
 
     /// See [`Sealer::set_keyring`].

@@ -112,7 +112,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let kind = match check.kind.as_ref().ok_or_else(|| bad("unknown kind of check"))? {
         v1::check::Kind::Tcp(v1::TcpCheck {}) => CheckKind::Tcp,
         v1::check::Kind::Http(request) => {
-            let (path, tls, host) = http(request).map_err(bad)?;
+            let HttpRequest { path, tls, host } = http(request).map_err(bad)?;
             CheckKind::Http { path, tls, host }
         }
         v1::check::Kind::Grpc(v1::GrpcCheck { service, tls, host }) => {
@@ -149,12 +149,20 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     })
 }
 
-/// Path, TLS and the host to send.
-fn http(v1::HttpCheck { path, tls, host }: &v1::HttpCheck) -> Result<(String, bool, Option<String>), &'static str> {
+/// The validated fields of an HTTP check.
+struct HttpRequest {
+    path: String,
+    tls: bool,
+    /// The host to send, if the check names one.
+    host: Option<String>,
+}
+
+fn http(check: &v1::HttpCheck) -> Result<HttpRequest, &'static str> {
+    let v1::HttpCheck { path, tls, host } = check;
     if !path.starts_with('/') || !HealthCheck::is_sendable(path) || !HealthCheck::is_sendable(host) {
         return Err("path must start with `/`; path and host must not contain spaces or control characters");
     }
-    Ok((path.clone(), *tls, Some(host.clone()).filter(|host| !host.is_empty())))
+    Ok(HttpRequest { path: path.clone(), tls: *tls, host: Some(host.clone()).filter(|host| !host.is_empty()) })
 }
 
 fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static str> {
@@ -170,7 +178,7 @@ fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static
 }
 
 fn user_path(wire: &v1::UserPath) -> Result<UserPath, &'static str> {
-    let (path, tls, host) = http(wire.http.as_ref().ok_or("a user path without a path")?)?;
+    let HttpRequest { path, tls, host } = http(wire.http.as_ref().ok_or("a user path without a path")?)?;
     let name = &wire.header_name;
     let value = &wire.header_value;
     let none = name.is_empty() && value.is_empty();

@@ -146,7 +146,9 @@ pub(crate) fn outlook(query: &FailoverQuery) -> Vec<(MemberId, Vec<CandidateReje
         if !member.promotable {
             return (member.id, reasons);
         }
-        reasons.extend(member.status.is_some_and(|answer| answer.promised).then_some(CandidateRejection::Promised));
+        if member.status.is_some_and(|answer| answer.promised) {
+            reasons.push(CandidateRejection::Promised);
+        }
         reasons.extend(match member.status.map(|answer| answer.postgres) {
             Some(PostgresState::Standby(replica)) => match replica.position() {
                 Some(position) => diverged(query, member.id, &replica).or_else(|| lag(query, position, &replica)),

@@ -143,9 +143,24 @@ pub(super) struct Watched<S: Source> {
 struct WatchState<V> {
     value: Option<V>,
     checked: Option<Instant>,
-    /// Inode and change time of each file when the value was read.
-    stamps: Vec<Option<(u64, i64, i64)>>,
+    /// The stamp of each file when the value was read.
+    stamps: Vec<Option<FileStamp>>,
     logged: Option<IdentityError>,
+}
+
+/// The inode and change time of a file, which differ once it has been rewritten or replaced.
+#[derive(Debug, PartialEq, Eq)]
+struct FileStamp {
+    inode: u64,
+    changed_seconds: i64,
+    changed_nanos: i64,
+}
+
+impl FileStamp {
+    fn of(path: impl AsRef<std::path::Path>) -> Option<Self> {
+        let file = std::fs::metadata(path).ok()?;
+        Some(Self { inode: file.ino(), changed_seconds: file.ctime(), changed_nanos: file.ctime_nsec() })
+    }
 }
 
 impl<S: Source<Value: Clone>> Watched<S> {
@@ -164,8 +179,7 @@ impl<S: Source<Value: Clone>> Watched<S> {
     }
 
     fn reload(&self, state: &mut WatchState<S::Value>) {
-        let stamp = |path| std::fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
-        let stamps: Vec<_> = self.source.paths().into_iter().map(stamp).collect();
+        let stamps: Vec<_> = self.source.paths().into_iter().map(FileStamp::of).collect();
         if stamps == state.stamps {
             return;
         }

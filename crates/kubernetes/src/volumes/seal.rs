@@ -51,9 +51,8 @@ impl Seal {
     pub(super) fn after(&self, order: &VolumeOrder) -> Option<Self> {
         let VolumeOrder { incarnation, revision, holder_epoch, .. } = *order;
         let epoch = order.epoch.max(self.epoch);
-        let holder = order.holder.clone();
         let obeyed = revision > 0 && (incarnation, revision) >= (self.incarnation, self.revision);
-        obeyed.then_some(Self { incarnation, revision, epoch, holder, holder_epoch })
+        obeyed.then_some(Self { incarnation, revision, epoch, holder: order.holder.clone(), holder_epoch })
     }
 
     fn annotations(&self) -> Value {

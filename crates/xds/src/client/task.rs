@@ -278,8 +278,15 @@ pub struct ClientTask {
     /// Events not yet delivered to the caller. While any are queued, nothing is read from the server.
     queue: VecDeque<ClientEvent>,
     requests: Option<mpsc::Sender<DeltaDiscoveryRequest>>,
-    /// Why the caller is leaving this server, and the deadline for the server to read the remaining requests.
-    leaving: Option<(String, Instant)>,
+    leaving: Option<Leaving>,
+}
+
+/// The caller's request to leave the current server.
+#[derive(Debug, Clone)]
+struct Leaving {
+    reason: String,
+    /// The server has until then to read the remaining requests.
+    deadline: Instant,
 }
 
 impl ClientTask {
@@ -353,10 +360,10 @@ impl ClientTask {
         self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
         let events = self.events.clone();
         let mut served = false;
-        let left = |leaving: Option<(String, Instant)>| Ok((false, leaving.map(|(why, _)| why).unwrap_or_default()));
+        let left = |leaving: Option<Leaving>| Ok((false, leaving.map(|leaving| leaving.reason).unwrap_or_default()));
         loop {
             let leaving = self.leaving.clone();
-            let leave_deadline = leaving.as_ref().map_or_else(Instant::now, |(_, deadline)| *deadline);
+            let leave_deadline = leaving.as_ref().map_or_else(Instant::now, |leaving| leaving.deadline);
             if self.requests.is_none() && leaving.is_none() {
                 return Ok((served, "the server stopped reading requests".to_owned()));
             }
@@ -427,7 +434,7 @@ impl ClientTask {
             Command::NackPartial(token, rejected, reason) => self.state.nack_partial(&token, &rejected, reason),
             Command::Leave(connection, reason) => {
                 if connection == self.state.connection() && self.requests.take().is_some() {
-                    self.leaving = Some((reason, Instant::now() + self.config.connect_timeout));
+                    self.leaving = Some(Leaving { reason, deadline: Instant::now() + self.config.connect_timeout });
                 }
                 return Ok(());
             }

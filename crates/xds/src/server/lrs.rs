@@ -277,9 +277,11 @@ fn add_metrics(sums: &mut Vec<MetricLoad>, stats: Vec<EndpointLoadMetricStats>) 
             sum.finished = sum.finished.saturating_add(metric.num_requests_finished_with_metric);
             sum.total = (sum.total + metric.total_metric_value).min(f64::MAX);
         } else if sums.len() < METRICS_MAX && metric.metric_name.len() <= NAME_BYTES_MAX {
-            let finished = metric.num_requests_finished_with_metric;
-            let total = metric.total_metric_value;
-            sums.push(MetricLoad { name: metric.metric_name, finished, total });
+            sums.push(MetricLoad {
+                name: metric.metric_name,
+                finished: metric.num_requests_finished_with_metric,
+                total: metric.total_metric_value,
+            });
         }
     }
 }

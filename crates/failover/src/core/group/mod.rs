@@ -256,11 +256,17 @@ impl GroupQuery<'_> {
         let record = self.view.record;
         passed_over.retain(|(id, _)| *id != to);
         let loss = if record.accepted_loss.is_some() { DataLoss::Unknown } else { DataLoss::Nothing };
-        let epoch = record.stamp.epoch;
         let from = record.primary;
         let planned = record.switchover_target == Some(to);
-        let promotion =
-            PromotionDecision { epoch, from, to, planned, proof: FenceProof::GroupMajority, loss, passed_over };
+        let promotion = PromotionDecision {
+            epoch: record.stamp.epoch,
+            from,
+            to,
+            planned,
+            proof: FenceProof::GroupMajority,
+            loss,
+            passed_over,
+        };
         // Nobody is replaced when the first primary is opened, or the same member again.
         let is_change = (from != Some(to) && record.sample.is_some()) || loss != DataLoss::Nothing;
         let last_promotion = if is_change { Some(promotion) } else { record.last_promotion.clone() };

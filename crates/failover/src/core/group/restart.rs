@@ -43,26 +43,31 @@ pub(super) fn founder(view: &GroupView) -> Option<Result<MemberId, FailoverBlock
     };
     let clean = || offline.iter().filter(|(_, own)| is_clean(own)).map(|(id, own)| (*id, &own.transactions));
     let is_within = |set: &GtidSet| clean().all(|(_, own)| own.difference(set).is_empty());
-    let needed = match primary.filter(|primary| is_within(&primary.transactions)) {
-        Some(_) => view.record.tried.union(view.record.primary.into_iter().collect()),
-        None => view.voters(),
+    let needed = if primary.is_some_and(|primary| is_within(&primary.transactions)) {
+        view.record.tried.union(view.record.primary.into_iter().collect())
+    } else {
+        view.voters()
     };
     let present: MemberSet = offline.iter().map(|(id, _)| *id).collect();
     if !view.is_majority(present) || !needed.intersection(view.voters()).is_subset(present) {
         return None;
     }
     let (_, largest) = clean().max_by_key(|(_, set)| set.len())?;
-    let rejections = |(id, own): (MemberId, &GtidSet)| {
-        let info = view.info(id)?;
+    let mut evaluated = Vec::new();
+    for (id, own) in clean() {
+        let Some(info) = view.info(id) else { continue };
+        let mut reasons = Vec::new();
+        if !info.permitted {
+            reasons.push(CandidateRejection::Forbidden(info.jurisdiction));
+        }
         let errant = own.difference(largest).len();
-        let found = [
-            (!info.permitted).then_some(CandidateRejection::Forbidden(info.jurisdiction)),
-            (errant > 0).then_some(CandidateRejection::Errant(errant)),
-            (errant == 0 && !is_within(own)).then_some(CandidateRejection::NotInGroup),
-        ];
-        Some((id, found.into_iter().flatten().collect::<Vec<_>>()))
-    };
-    let evaluated: Vec<_> = clean().filter_map(rejections).collect();
+        if errant > 0 {
+            reasons.push(CandidateRejection::Errant(errant));
+        } else if !is_within(own) {
+            reasons.push(CandidateRejection::NotInGroup);
+        }
+        evaluated.push((id, reasons));
+    }
     let complete = evaluated.iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| *id);
     let founder = complete.min_by_key(|id| Some(*id) != view.record.primary);
     Some(founder.ok_or(FailoverBlocker::NoCandidate(evaluated)))
