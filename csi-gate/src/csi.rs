@@ -41,7 +41,10 @@ pub(crate) struct PluginInfo {
 /// Decodes a gRPC body of exactly one uncompressed message.
 pub(crate) fn decode<T: Message + Default>(body: &[u8]) -> Option<T> {
     let (&[compressed, length @ ..], message) = body.split_first_chunk::<5>()?;
-    (compressed == 0 && u32::from_be_bytes(length) as usize == message.len()).then(|| T::decode(message).ok())?
+    if compressed != 0 || u32::from_be_bytes(length) as usize != message.len() {
+        return None;
+    }
+    T::decode(message).ok()
 }
 
 /// Whether the kubelet made this ID for an inline ephemeral volume, which has no PersistentVolume.

@@ -86,16 +86,22 @@ impl Engine {
             let wait = Duration::from_nanos((next.0.div_ceil(step) * step).saturating_sub(now.0));
             tokio::select! {
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => {
-                    done.into_iter().for_each(|event| self.feed(event));
+                    if let Ok(event) = done {
+                        self.feed(event);
+                    }
                 }
                 Ok(()) = lists.changed() => {
                     let list = lists.borrow_and_update().clone();
-                    list.into_iter().for_each(|list| self.switch(list));
+                    if let Some(list) = list {
+                        self.switch(list);
+                    }
                 }
                 () = sleep(wait) => {}
             }
             while let Some(done) = self.running.try_join_next() {
-                done.into_iter().for_each(|event| self.feed(event));
+                if let Ok(event) = done {
+                    self.feed(event);
+                }
             }
             self.feed(Event::Tick);
         }

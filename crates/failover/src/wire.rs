@@ -106,10 +106,10 @@ fn check_recipient(format: u32, database: &str, member: u32, me: (&str, MemberId
     if format != FORMAT {
         return Err(WireError(format!("protocol version {format} is not supported; this agent uses version {FORMAT}")));
     }
-    if (database, member) != (me.0, u32::from(me.1.0)) {
+    let (own_database, own_id) = me;
+    if database != own_database || member != u32::from(own_id.0) {
         return Err(WireError(format!(
-            "this is the agent of `{}`, {}, and not of `{database}`, member {member}",
-            me.0, me.1
+            "this is the agent of `{own_database}`, {own_id}, and not of `{database}`, member {member}"
         )));
     }
     Ok(())

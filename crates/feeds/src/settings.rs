@@ -396,7 +396,8 @@ impl SettingsValidator<'_> {
             .or(region.as_ref().map(|name| name.region.to_string()))
             .unwrap_or_default();
         let machine = self.take(&raw.machine, "machine", plain_token).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
-        let size = [(&raw.cores, "cores"), (&raw.gib, "gib")].map(|(t, key)| self.take(t, key, amount).unwrap_or(0));
+        let cores = self.take(&raw.cores, "cores", amount).unwrap_or(0);
+        let gib = self.take(&raw.gib, "gib", amount).unwrap_or(0);
         let own = self.take(&raw.url, "url", |text| address(text, false));
         let name =
             self.take(&raw.endpoint, "endpoint", plain_token).or(demand).or(region.map(|name| name.to_string()))?;
@@ -412,7 +413,7 @@ impl SettingsValidator<'_> {
                 .ok()?,
         };
         let zones = raw.zones.clone().unwrap_or_default();
-        Some(FeedSubject { name, url, provider_key, machine: machine.unwrap_or_default(), zones, size })
+        Some(FeedSubject { name, url, provider_key, machine: machine.unwrap_or_default(), zones, size: [cores, gib] })
     }
 
     fn history(&mut self, name: &str, raw: &RawHistory) -> Option<HistoryLocation> {

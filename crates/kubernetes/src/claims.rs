@@ -237,7 +237,11 @@ impl Storage {
 
     pub(crate) fn class_names(&self) -> Vec<String> {
         let mut names = Vec::new();
-        self.classes.for_each(|class| names.extend(class.provisions.then(|| class.name.clone())));
+        self.classes.for_each(|class| {
+            if class.provisions {
+                names.push(class.name.clone());
+            }
+        });
         names.sort();
         names
     }

@@ -83,7 +83,8 @@ const SHOULD_BE_EQUAL: &str = "select name, setting from pg_settings where name 
 pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
     loop {
         if let Ok(connection) = deps.sql.connect().await {
-            let mut slow = (Instant::now(), Vec::new());
+            let mut slow_checks_due = Instant::now();
+            let mut slow_warnings = Vec::new();
             while connection.is_usable() {
                 let slots = slots::maintain(&deps, &connection).await;
                 let mut audit = audit(&deps, &connection).await.unwrap_or_else(|why| MemberAudit {
@@ -93,12 +94,12 @@ pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
                 audit
                     .warnings
                     .extend(slots.err().map(|why| format!("the agent cannot maintain replication slots: {why}")));
-                if slow.0 <= Instant::now() {
+                if slow_checks_due <= Instant::now() {
                     let error = login_error(&deps).await;
-                    let next = Instant::now() + if error.is_some() { INTERVAL } else { SLOW_INTERVAL };
-                    slow = (next, error.into_iter().chain(unlogged_tables(&connection).await).collect());
+                    slow_checks_due = Instant::now() + if error.is_some() { INTERVAL } else { SLOW_INTERVAL };
+                    slow_warnings = error.into_iter().chain(unlogged_tables(&connection).await).collect();
                 }
-                audit.warnings.extend(slow.1.clone());
+                audit.warnings.extend(slow_warnings.clone());
                 if connection.is_usable() {
                     findings.send_replace(audit);
                     sleep(INTERVAL).await;

@@ -21,12 +21,13 @@ impl<C> ClaimThrottle<C> {
     /// Queues a new claim and returns the claim to send now, if any.
     pub(super) fn submit(&mut self, claim: C, at: Mono) -> Option<(C, Mono)> {
         self.next = Some((claim, at));
-        self.in_flight.is_none_or(|since| at.since(since) >= CLAIM_TIMEOUT).then(|| self.send())?
+        let is_awaited = self.in_flight.is_some_and(|since| at.since(since) < CLAIM_TIMEOUT);
+        if is_awaited { None } else { self.send() }
     }
 
     /// Records a response and returns the claim to send now, if any.
     pub(super) fn on_response(&mut self, sent: Mono) -> Option<(C, Mono)> {
-        (self.in_flight == Some(sent)).then(|| self.send())?
+        if self.in_flight == Some(sent) { self.send() } else { None }
     }
 
     fn send(&mut self) -> Option<(C, Mono)> {

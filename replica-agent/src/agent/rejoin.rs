@@ -54,7 +54,7 @@ fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<R
     }
     let ended = history.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
-        (fields.next()?.parse() == Ok(position.timeline)).then(|| lsn(fields.next()?))?
+        if fields.next()?.parse() == Ok(position.timeline) { lsn(fields.next()?) } else { None }
     });
     let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == position.timeline;
     Some(match ended {

@@ -80,8 +80,8 @@ impl BoundExchange {
         for mask in [signature(&secret.stored, signed), signature(&secret.stored, &unbound)] {
             proof.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
         }
-        let [proof, verifier] =
-            [&proof, signature(&secret.server, signed).as_ref()].map(|bytes| BASE64_STANDARD.encode(bytes));
+        let proof = BASE64_STANDARD.encode(&proof);
+        let verifier = BASE64_STANDARD.encode(signature(&secret.server, signed));
         Ok((format!("{unbound},p={proof}"), format!("v={verifier}")))
     }
 }

@@ -243,8 +243,10 @@ pub struct Frames {
     left: usize,
     /// Length of the prefix of [`SYNC_WAIT_CANCELLED`] matched at the end of the current notice.
     matched: usize,
-    /// The first four bytes of `BackendKeyData`, and how many of them have arrived.
-    pid: (u32, u8),
+    /// The first four bytes of `BackendKeyData`.
+    pid: u32,
+    /// How many of those have arrived.
+    pid_bytes: u8,
 }
 
 impl Frames {
@@ -256,8 +258,9 @@ impl Frames {
             if self.head[0] == b'N' {
                 self.notice(&bytes[..body])?;
             } else if self.head[0] == b'K' {
-                for byte in bytes[..body].iter().take(usize::from(4 - self.pid.1)) {
-                    self.pid = (self.pid.0 << 8 | u32::from(*byte), self.pid.1 + 1);
+                for byte in bytes[..body].iter().take(usize::from(4 - self.pid_bytes)) {
+                    self.pid = self.pid << 8 | u32::from(*byte);
+                    self.pid_bytes += 1;
                 }
             }
             bytes = &bytes[body..];
@@ -298,7 +301,7 @@ impl Frames {
     /// The pid of the session's backend, which PostgreSQL sends after a successful login.
     #[must_use]
     pub fn backend_pid(&self) -> Option<u32> {
-        (self.pid.1 == 4).then_some(self.pid.0)
+        (self.pid_bytes == 4).then_some(self.pid)
     }
 
     /// Whether the stream is at a message boundary.

@@ -109,7 +109,9 @@ impl WatchdogProcess {
             WatchdogCommand::Start(_) if self.postgres.is_some() => Some(WatchdogStatus::Running),
             WatchdogCommand::Start(until) => {
                 self.deadline.disarm();
-                until.into_iter().for_each(|until| self.deadline.allow(until));
+                if let Some(until) = until {
+                    self.deadline.allow(until);
+                }
                 match self.instance.start() {
                     Ok(postgres) => self.postgres = Some(postgres),
                     Err(error) => {

@@ -7,7 +7,7 @@ use crate::gossip::identity::{Id, Role, WireCodec, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
 use crate::gossip::keyring::Keyring;
 use crate::gossip::node::Node;
-use crate::gossip::report::{OwnReport, decode, encode_full};
+use crate::gossip::report::{OwnReport, ReportBody, decode, encode_full};
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM, OVERHEAD, Sealer};
 use crate::gossip::wire::{self, Content, ContentBody};
 use foca::Codec;
@@ -99,7 +99,7 @@ pub fn datagram(data: &[u8]) -> bool {
 pub fn report(data: &[u8]) -> bool {
     let Ok(parsed) = decode(data) else { return false };
     // A digest has no body; it refers to a full report.
-    let Some((states, rtt, causes)) = parsed.body.clone() else { return true };
+    let Some(ReportBody { states, rtt, causes }) = parsed.body.clone() else { return true };
     let own = OwnReport { revision_short: parsed.revision, own: parsed.own, states, rtt, causes };
     // A report in a non-canonical encoding may be too long when re-encoded.
     let Some(again) = encode_full(parsed.vantage.as_str(), parsed.incarnation, parsed.sequence, &own) else {

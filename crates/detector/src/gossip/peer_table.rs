@@ -35,7 +35,10 @@ impl ReplayWindow {
             if counter - self.highest >= WINDOW {
                 self.bits = [0; (WINDOW / 64) as usize];
             } else {
-                (self.highest + 1..counter).for_each(|c| self.bits[slot(c).0] &= !slot(c).1);
+                for skipped in self.highest + 1..counter {
+                    let (word, bit) = slot(skipped);
+                    self.bits[word] &= !bit;
+                }
             }
             self.highest = counter;
             self.bits[word] |= bit;

@@ -201,8 +201,13 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
     }
 }
 
-/// States, round-trip times and causes.
-pub(crate) type Body = (Vec<TargetState>, Vec<RttClass>, Vec<(u32, ProbeFailure)>);
+/// The part of a full report that a digest leaves out.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct ReportBody {
+    pub(crate) states: Vec<TargetState>,
+    pub(crate) rtt: Vec<RttClass>,
+    pub(crate) causes: Vec<(u32, ProbeFailure)>,
+}
 
 /// A decoded and validated report.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,7 +219,7 @@ pub(crate) struct DecodedReport {
     pub(crate) own: VantageHealth,
     pub(crate) hash: u64,
     /// None in a digest.
-    pub(crate) body: Option<Body>,
+    pub(crate) body: Option<ReportBody>,
 }
 
 /// Failure to decode a report.
@@ -267,7 +272,7 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
             mark_user_paths(&mut states, &rle_decode(&wire.user_paths, count.div_ceil(8))?);
         }
         let causes = unpack_causes(&states, &wire.causes)?;
-        Some((states, rtt, causes))
+        Some(ReportBody { states, rtt, causes })
     } else {
         None
     };

@@ -4,7 +4,7 @@
 //! digest that cannot be resolved is relayed but not delivered.
 
 use crate::gossip::identity::{Id, Role};
-use crate::gossip::report::{DecodeReportError, DecodedReport, ReceivedReport, decode};
+use crate::gossip::report::{DecodeReportError, DecodedReport, ReceivedReport, ReportBody, decode};
 use foca::{BroadcastHandler, Invalidates};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -43,9 +43,10 @@ const REPLACED_AFTER: u8 = 30;
 #[derive(Debug, Clone)]
 struct CachedReports {
     incarnation: u64,
-    /// Sequence of the newest report with a lower incarnation, and how many arrived since the last one of the current
-    /// incarnation.
-    earlier: (u64, u8),
+    /// Sequence of the newest report with a lower incarnation.
+    earlier_sequence: u64,
+    /// How many such reports have arrived since the last one of the current incarnation.
+    earlier_count: u8,
     full: Option<DecodedReport>,
     digest: Option<DecodedReport>,
 }
@@ -70,22 +71,29 @@ impl ReportCache {
         if !self.known.contains_key(&parsed.vantage) && self.known.len() >= VANTAGES_MAX {
             return false;
         }
-        let fresh = CachedReports { incarnation: parsed.incarnation, earlier: (0, 0), full: None, digest: None };
+        let fresh = CachedReports {
+            incarnation: parsed.incarnation,
+            earlier_sequence: 0,
+            earlier_count: 0,
+            full: None,
+            digest: None,
+        };
         let known = self.known.entry(parsed.vantage.clone()).or_insert_with(|| fresh.clone());
         if parsed.incarnation < known.incarnation {
-            let (newest, count) = known.earlier;
-            if parsed.sequence <= newest {
+            if parsed.sequence <= known.earlier_sequence {
                 return false;
             }
-            known.earlier = (parsed.sequence, count + 1);
-            if known.earlier.1 < REPLACED_AFTER {
+            known.earlier_sequence = parsed.sequence;
+            known.earlier_count += 1;
+            if known.earlier_count < REPLACED_AFTER {
                 return false;
             }
             *known = fresh;
         } else if parsed.incarnation > known.incarnation {
             *known = fresh;
         } else {
-            known.earlier = (0, 0);
+            known.earlier_sequence = 0;
+            known.earlier_count = 0;
         }
         let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
         if slot.as_ref().is_some_and(|held| held.sequence >= parsed.sequence) {
@@ -122,7 +130,7 @@ impl CachedReports {
 }
 
 fn report_of(full: &DecodedReport, newest: &DecodedReport) -> ReceivedReport {
-    let (states, rtt, causes) = full.body.clone().unwrap_or_default();
+    let ReportBody { states, rtt, causes } = full.body.clone().unwrap_or_default();
     ReceivedReport {
         vantage: full.vantage.clone(),
         incarnation: full.incarnation,

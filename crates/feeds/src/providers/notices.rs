@@ -97,7 +97,7 @@ fn left(deadline: Option<Wall>, response: &ProviderResponse, overdue_max: Millis
 fn validated_text(response: &ProviderResponse) -> Result<String, FeedError> {
     let text = response.text();
     let plain = (1..=1024).contains(&text.len()) && !text.contains(|c: char| c.is_control() || "<{".contains(c));
-    plain.then(|| text.to_owned()).ok_or_else(|| malformed("the response is not in the documented format"))
+    if plain { Ok(text.to_owned()) } else { Err(malformed("the response is not in the documented format")) }
 }
 
 #[derive(Deserialize)]

@@ -348,9 +348,9 @@ impl Engine {
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
-        self.shared.statuses.progress(|(synced_tag, synced_seq)| match &current {
-            Some(p) if p.tag == tag => synced_seq >= p.seq,
-            _ => synced_tag >= tag,
+        self.shared.statuses.progress(|synced| match &current {
+            Some(p) if p.tag == tag => synced.seq >= p.seq,
+            _ => synced.tag >= tag,
         })
     }
 

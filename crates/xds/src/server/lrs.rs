@@ -181,8 +181,9 @@ struct Reporter {
     config: Arc<LoadConfig>,
     node: Arc<NodeInfo>,
     stream: u64,
-    /// Start of the current one-second window, and the reports received in it.
-    rate_window: (Instant, u32),
+    /// Start of the current one-second window.
+    window_start: Instant,
+    reports_in_window: u32,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -198,11 +199,12 @@ impl Reporter {
         if report.node.as_ref().is_some_and(|node| !node.id.is_empty() && node.id != self.node.id) {
             return Err(Status::invalid_argument("node.id changed on an open stream"));
         }
-        if self.rate_window.0.elapsed() >= Duration::from_secs(1) {
-            self.rate_window = (Instant::now(), 0);
+        if self.window_start.elapsed() >= Duration::from_secs(1) {
+            self.window_start = Instant::now();
+            self.reports_in_window = 0;
         }
-        self.rate_window.1 += 1;
-        if self.rate_window.1 > config.limits.reports_per_second {
+        self.reports_in_window += 1;
+        if self.reports_in_window > config.limits.reports_per_second {
             return Err(Status::resource_exhausted("too many load reports within a second"));
         }
         let clusters = read(report.cluster_stats, &config.limits)?;
@@ -317,8 +319,14 @@ impl LoadReportingService for LoadReports {
         config.admission.admit(&node).map_err(|denied| status_of(denied.into()))?;
         let stream = self.opened.fetch_add(1, Ordering::Relaxed) + 1;
         config.observer.opened(&node, stream);
-        let rate_window = (Instant::now(), 0);
-        let mut reporter = Reporter { config: Arc::clone(config), node, stream, rate_window, _slot };
+        let mut reporter = Reporter {
+            config: Arc::clone(config),
+            node,
+            stream,
+            window_start: Instant::now(),
+            reports_in_window: 0,
+            _slot,
+        };
         if !first.cluster_stats.is_empty() {
             reporter.on_report(first)?;
         }

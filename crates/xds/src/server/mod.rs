@@ -38,5 +38,5 @@ pub use request::Request;
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};
 pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};
-pub use stream_state::{ClientReply, StreamError, StreamState};
+pub use stream_state::{ClientReply, StreamError, StreamState, Synced};
 pub use wire::Response;

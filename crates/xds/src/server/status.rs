@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::admission::NodeInfo;
 use super::engine::Progress;
 use super::snapshot::Variant;
-use super::stream_state::StreamState;
+use super::stream_state::{StreamState, Synced};
 use super::subscription::ResourceStatus;
 use crate::TypeUrl;
 
@@ -94,7 +94,7 @@ pub(crate) struct TypeRecord {
     wildcard: Option<bool>,
     sent: Option<GenerationStamp>,
     acked: Option<GenerationStamp>,
-    synced: Option<(u64, u64)>,
+    synced: Option<Synced>,
     nacked: Option<Box<Nack>>,
     /// The number of responses, ACKs and NACKs.
     counts: [u64; 3],
@@ -125,7 +125,7 @@ impl TypeRecord {
     }
 
     /// Updates the subscription state and returns whether it changed.
-    pub(crate) fn update_state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
+    pub(crate) fn update_state(&mut self, wildcard: Option<bool>, synced: Option<Synced>) -> bool {
         let before = (self.wildcard, self.synced);
         self.wildcard = wildcard;
         self.synced = synced;
@@ -138,7 +138,7 @@ impl TypeRecord {
             wildcard: self.wildcard?,
             sent: self.sent.map(|a| a.age(now_ms)),
             acked: self.acked.map(|a| a.age(now_ms)),
-            synced_tag: self.synced.map(|(tag, _)| tag),
+            synced_tag: self.synced.map(|synced| synced.tag),
             nacked: self.nacked.as_ref().map(|n| NackStatus {
                 generation: n.at.age(now_ms),
                 message: n.message.clone(),
@@ -295,14 +295,14 @@ impl StatusRegistry {
             let variant = record.variant.lock().unwrap_or_else(PoisonError::into_inner);
             let held = &record.types()[type_url.index()];
             if held.wildcard.is_some() && included(&variant) {
-                progress.count(&record.node.id, held.synced.is_some_and(|(_, synced)| synced >= seq));
+                progress.count(&record.node.id, held.synced.is_some_and(|synced| synced.seq >= seq));
             }
         }
         progress
     }
 
     /// Subscribers for which `is_synced` holds on every subscribed type, and the ids of the others.
-    pub(crate) fn progress(&self, is_synced: impl Fn((u64, u64)) -> bool) -> Progress {
+    pub(crate) fn progress(&self, is_synced: impl Fn(Synced) -> bool) -> Progress {
         let mut progress = Progress::default();
         for record in self.records().live.values() {
             let types = record.types();

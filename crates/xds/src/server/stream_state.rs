@@ -83,6 +83,15 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 /// How many of a refused response's resources are kept.
 const NACK_RESOURCES_MAX: usize = 16;
 
+/// A publication that a client has accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Synced {
+    /// Its [`Published::tag`].
+    pub tag: u64,
+    /// Its [`Published::seq`].
+    pub seq: u64,
+}
+
 /// One ADS stream.
 #[derive(Debug)]
 pub struct StreamState {
@@ -92,7 +101,7 @@ pub struct StreamState {
     subscriptions: [Option<Subscription>; TypeUrl::COUNT],
     /// Set for each subscribed type of a state-of-the-world stream.
     adapters: [Option<Box<SotwAdapter>>; TypeUrl::COUNT],
-    synced: [Option<(u64, u64)>; TypeUrl::COUNT],
+    synced: [Option<Synced>; TypeUrl::COUNT],
     last_nonce: u64,
     started_ms: u64,
     /// Token bucket, in thousandths of a request.
@@ -239,7 +248,7 @@ impl StreamState {
         }
         let clean = !subscription.has_rejected();
         if outstanding.complete && clean {
-            self.synced[index] = Some((tag, outstanding.seq));
+            self.synced[index] = Some(Synced { tag, seq: outstanding.seq });
         }
         Some(ClientReply::Acked { type_url, tag, clean })
     }
@@ -275,7 +284,7 @@ impl StreamState {
                 return self.send(type_url, difference);
             }
             if !subscription.pending() && !subscription.has_rejected() {
-                self.synced[index] = Some((self.published.tag, self.published.seq));
+                self.synced[index] = Some(Synced { tag: self.published.tag, seq: self.published.seq });
             }
         }
         None
@@ -354,10 +363,9 @@ impl StreamState {
         self.subscription(TypeUrl::Cds).map(Subscription::rejected_fresh).unwrap_or_default()
     }
 
-    /// The newest publication (tag, seq) for which the client has accepted all subscribed resources of this type, if
-    /// any.
+    /// The newest publication for which the client has accepted all subscribed resources of this type, if any.
     #[must_use]
-    pub fn synced(&self, type_url: TypeUrl) -> Option<(u64, u64)> {
+    pub fn synced(&self, type_url: TypeUrl) -> Option<Synced> {
         self.synced[type_url.index()]
     }
 

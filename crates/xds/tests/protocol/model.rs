@@ -9,7 +9,7 @@ use envoy_types::pb::google::rpc::Status as RpcStatus;
 use proptest::prelude::*;
 use prost::Message;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{Limits, Published, Request, StreamState};
+use tidegate_xds::server::{Limits, Published, Request, StreamState, Synced};
 
 use crate::support::{request, snapshot, subscribe, unsubscribe, variant};
 
@@ -250,7 +250,7 @@ impl Run {
             assert_eq!(client.holds, expected, "{type_url}");
             assert!(!client.unanswered, "the wildcard of {type_url} was never answered");
             if client.started {
-                let newest = Some((self.published.tag, self.published.seq));
+                let newest = Some(Synced { tag: self.published.tag, seq: self.published.seq });
                 assert_eq!(self.state.synced(*type_url), newest, "{type_url} counts as acked");
                 for name in client.names.iter().filter(|n| !expected.contains_key(*n)) {
                     assert!(client.reported_missing.contains(name), "{name} was never reported missing");
@@ -292,7 +292,7 @@ fn nacked_removal_does_not_count_as_synced() {
     for step in [star, ack.clone(), publish_c(Some(0)), ack, publish_c(None), Step::Nack(TypeUrl::Eds)] {
         run.step(step);
     }
-    assert_eq!(run.state.synced(TypeUrl::Eds), Some((20, 2)), "the removal's generation is 30");
+    assert_eq!(run.state.synced(TypeUrl::Eds), Some(Synced { tag: 20, seq: 2 }), "the removal's generation is 30");
 }
 
 proptest! {

@@ -9,7 +9,7 @@ use envoy_types::pb::google::rpc::Status as RpcStatus;
 use proptest::prelude::*;
 use prost::Message;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{Limits, Published, Request, StreamState};
+use tidegate_xds::server::{Limits, Published, Request, StreamState, Synced};
 
 use crate::sotw_support::{contents, listing};
 use crate::support::{snapshot, variant};
@@ -180,7 +180,11 @@ impl Run {
             expected.retain(|name, _| client.wants(type_url, name));
             holds.retain(|name, _| type_url.full_state() || expected.contains_key(name));
             assert_eq!(holds, expected, "{type_url}");
-            assert_eq!(self.state.synced(type_url), Some((self.published.tag, self.published.seq)), "{type_url}");
+            assert_eq!(
+                self.state.synced(type_url),
+                Some(Synced { tag: self.published.tag, seq: self.published.seq }),
+                "{type_url}"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use super::world::{KEY, START_MS, addr, name, node};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
 use crate::gossip::keyring::hex_of;
-use crate::gossip::report::{DecodeReportError, decode, encode_digest, encode_full};
+use crate::gossip::report::{DecodeReportError, ReportBody, decode, encode_digest, encode_full};
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::Sealer;
 use crate::gossip::wire::{Content, ContentBody, MemberRef, Update, read, write};
@@ -178,7 +178,7 @@ fn reports_keep_their_bytes() {
     for ((name, bytes), sent) in stored.iter().zip(&sent) {
         let parsed = decode(bytes).unwrap();
         let (vantage, revision_short) = (parsed.vantage.as_str(), parsed.revision);
-        let again = if let Some((states, rtt, causes)) = parsed.body.clone() {
+        let again = if let Some(ReportBody { states, rtt, causes }) = parsed.body.clone() {
             let own = OwnReport { revision_short, own: parsed.own, states, rtt, causes };
             assert_eq!(&own, sent, "{name}");
             encode_full(vantage, parsed.incarnation, parsed.sequence, &own).unwrap()

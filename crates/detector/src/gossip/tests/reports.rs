@@ -2,7 +2,7 @@
 
 use super::world::{START_MS, World, name};
 use crate::gossip::identity::Id;
-use crate::gossip::report::{REPORT_MAX, decode, encode_digest, encode_full};
+use crate::gossip::report::{REPORT_MAX, ReportBody, decode, encode_digest, encode_full};
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::rle::{rle_decode, rle_encode};
 use crate::gossip::{GossipOutput, OwnReport, PublishError, ReceivedReport, Role};
@@ -152,12 +152,15 @@ fn a_restarted_server_gets_full_reports_again() {
 fn five_hundred_targets_fit_and_too_many_are_refused() {
     let full = encode_full(&"n".repeat(63), u64::MAX, u64::MAX, &all_ok(500)).unwrap();
     assert!(full.len() <= REPORT_MAX);
-    assert_eq!(decode(&full).unwrap().body.unwrap().1.len(), 500);
+    assert_eq!(decode(&full).unwrap().body.unwrap().rtt.len(), 500);
     // A larger fleet goes without round-trip times.
     let rtt = (0..4_000_u32).map(|i| RttClass((i * i / 3 % 16) as u8)).collect();
     let large = OwnReport { rtt, ..all_ok(4_000) };
     let large = encode_full("v1", 1, 1, &large).unwrap();
-    assert_eq!(decode(&large).unwrap().body.unwrap(), (all_ok(4_000).states, Vec::new(), Vec::new()));
+    assert_eq!(
+        decode(&large).unwrap().body.unwrap(),
+        ReportBody { states: all_ok(4_000).states, rtt: Vec::new(), causes: Vec::new() }
+    );
     let mut node = super::world::node(0, START_MS, 1, Mono(1));
     let refused = node.publish_report(all_ok(5_000), Mono(2));
     assert_eq!(refused, Err(PublishError::TooManyTargets { targets: 5_000 }));
@@ -252,7 +255,10 @@ fn targets_that_are_not_probed_cost_little() {
     let rtt = (0..2_000).map(|i| RttClass(if seen(i) { (i / 40 % 7) as u8 } else { 0 })).collect();
     let report = OwnReport { rtt, ..some };
     let full = encode_full("v1", START_MS, 1, &report).unwrap();
-    assert_eq!(decode(&full).unwrap().body.unwrap(), (report.states, report.rtt, Vec::new()));
+    assert_eq!(
+        decode(&full).unwrap().body.unwrap(),
+        ReportBody { states: report.states, rtt: report.rtt, causes: Vec::new() }
+    );
     assert!(full.len() < 500, "{} bytes", full.len());
 }
 
@@ -262,7 +268,8 @@ fn user_path_round_trips_and_older_members_read_slow() {
     let report_with = |cause: TargetState| states(18, move |i| if i == 2 || i == 3 { cause } else { TargetState::Ok });
     let (slow, user_path) = (report_with(TargetState::Slow), report_with(TargetState::UserPath));
     let bytes = |report| encode_full("v1", START_MS, 1, report).unwrap();
-    let expected = Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()));
+    let expected =
+        Some(ReportBody { states: user_path.states.clone(), rtt: user_path.rtt.clone(), causes: Vec::new() });
     assert_eq!(decode(&bytes(&user_path)).unwrap().body, expected);
     assert_eq!(bytes(&user_path).len() - bytes(&slow).len(), 6);
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&user_path)[..]).unwrap();
@@ -276,7 +283,7 @@ fn user_path_round_trips_and_older_members_read_slow() {
     // The bitmap is omitted if it does not fit.
     let mix = |i: usize| [TargetState::UserPath, TargetState::Slow, TargetState::Ok][i * i % 7 % 3];
     let large = OwnReport { rtt: Vec::new(), ..states(4_000, mix) };
-    let decoded = decode(&bytes(&large)).unwrap().body.unwrap().0;
+    let decoded = decode(&bytes(&large)).unwrap().body.unwrap().states;
     let plain = |s: &TargetState| if *s == TargetState::UserPath { TargetState::Slow } else { *s };
     assert!(decoded == large.states || decoded == large.states.iter().map(plain).collect::<Vec<_>>());
 }
@@ -293,7 +300,7 @@ fn causes_are_encoded_for_failing_targets() {
     };
     let bytes = |report: &OwnReport| encode_full("v1", START_MS, 1, report).unwrap();
     let one_cause = with_causes(&|_| ProbeFailure::Status(503));
-    assert_eq!(decode(&bytes(&one_cause)).unwrap().body.unwrap().2, one_cause.causes);
+    assert_eq!(decode(&bytes(&one_cause)).unwrap().body.unwrap().causes, one_cause.causes);
     assert_eq!(bytes(&one_cause).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one_cause)[..]).unwrap();
     wire.causes.clear();
@@ -308,18 +315,18 @@ fn causes_are_encoded_for_failing_targets() {
         (vec![u32::MAX, u32::MAX], None),
     ] {
         wire.causes = runs.clone();
-        let read = decode(&wire.encode_to_vec()).ok().map(|parsed| parsed.body.unwrap().2.len());
+        let read = decode(&wire.encode_to_vec()).ok().map(|parsed| parsed.body.unwrap().causes.len());
         assert_eq!(read, taken, "{runs:?}");
     }
     // With a different cause per target, round-trip times are dropped to make room. In a larger fleet the causes go
     // too.
     let many = with_causes(&|at| ProbeFailure::Status(100 + (at * 7 % 900) as u16));
     let decoded = decode(&bytes(&many)).unwrap().body.unwrap();
-    assert!(decoded.2 == many.causes && decoded.1.is_empty());
+    assert!(decoded.causes == many.causes && decoded.rtt.is_empty());
     let all = states(1_000, |_| TargetState::Failing);
     let all =
         OwnReport { causes: (0..1_000).map(|at| (at, ProbeFailure::Status(100 + (at % 900) as u16))).collect(), ..all };
-    assert!(decode(&bytes(&all)).unwrap().body.unwrap().2.is_empty());
+    assert!(decode(&bytes(&all)).unwrap().body.unwrap().causes.is_empty());
 }
 
 #[test]
@@ -416,10 +423,10 @@ proptest! {
         prop_assert_eq!((parsed.incarnation, parsed.sequence, parsed.revision), (incarnation, sequence, revision));
         prop_assert_eq!(parsed.own, own);
         // If a large report does not fit, round-trip times are dropped first, then causes.
-        let (_, rtt, decoded_causes) = parsed.body.clone().unwrap_or_default();
+        let ReportBody { rtt, causes: decoded_causes, .. } = parsed.body.clone().unwrap_or_default();
         prop_assert!(rtt == report.rtt || rtt.is_empty());
         prop_assert!(decoded_causes == report.causes || decoded_causes.is_empty() && rtt.is_empty());
-        prop_assert_eq!(parsed.body, Some((report.states.clone(), rtt, decoded_causes)));
+        prop_assert_eq!(parsed.body, Some(ReportBody { states: report.states.clone(), rtt, causes: decoded_causes }));
         let digest = decode(&encode_digest("v1", incarnation, sequence, &report, 1)).unwrap();
         prop_assert_eq!((digest.hash, digest.body), (parsed.hash, None));
     }

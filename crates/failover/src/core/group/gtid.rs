@@ -70,9 +70,11 @@ impl FromStr for GtidSet {
         }
         for ranges in all.values_mut() {
             ranges.sort_unstable();
-            ranges.dedup_by(|next, kept| {
-                let touches = next.0 <= kept.1 + 1;
-                kept.1 = if touches { kept.1.max(next.1) } else { kept.1 };
+            ranges.dedup_by(|(next_first, next_last), (_, last)| {
+                let touches = *next_first <= *last + 1;
+                if touches {
+                    *last = (*last).max(*next_last);
+                }
                 touches
             });
         }

@@ -227,7 +227,10 @@ impl GroupQuery<'_> {
                     (id, if reasons.is_empty() { vec![CandidateRejection::NotElected] } else { reasons })
                 };
                 let is_due = is_due && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
-                is_due.then(|| FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect()))?
+                if !is_due {
+                    return None;
+                }
+                FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect())
             }
             // In a new epoch, so that no command to another member is still valid.
             (None, Some(Ok(founder))) if !record.tried.contains(founder) => {
