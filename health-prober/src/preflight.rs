@@ -37,8 +37,9 @@ pub(crate) async fn serve(vantage: Name, server: Server) -> anyhow::Result<()> {
             let mut requests = client.watch(WatchPreflights { vantage: vantage.to_string() }).await?.into_inner();
             delays = backoff();
             while let Some(request) = requests.message().await? {
+                let id = request.id;
                 let results = probe_all(request, &tls).await;
-                client.report(PreflightReport { vantage: vantage.to_string(), id: request.id, results }).await?;
+                client.report(PreflightReport { vantage: vantage.to_string(), id, results }).await?;
             }
             anyhow::Ok(())
         };

@@ -53,7 +53,8 @@ impl Controller {
         }
         let fleet = own_part(&whole, self.current.cell.as_deref());
         let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
-        // A deny narrows the classes without a new revision, so equal revisions do not prove that the fleet is the same.
+        // A deny narrows the classes without a new revision, so equal revisions do not prove that the fleet is the
+        // same.
         let unchanged = self.current.live.as_ref().is_some_and(|live| {
             live.fleet.revision == fleet.revision && live.fleet.classes == fleet.classes && live.mask == mask
         });

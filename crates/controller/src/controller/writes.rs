@@ -85,11 +85,10 @@ impl Controller {
             self.current.intents_stored = true;
         }
         if let (Some(canary), Some(decision)) = (pending.canary, &pending.decision) {
-            let sequence = pending.end.sequence;
             let fleet = self.current.fleet();
             self.decisions.decision_id = decision.id;
-            self.decisions.last_decision_sequence = sequence;
-            self.rollouts.begin_canary(*canary, decision, sequence, fleet, &self.observed.window, &mut self.out, now);
+            self.decisions.last_decision_sequence = pending.end.sequence;
+            self.rollouts.begin_canary(*canary, decision, fleet, &self.observed.window, &mut self.out, now);
         }
         if let Some(mut output) = pending.output {
             let plan = output.state.plan.clone();

@@ -93,8 +93,8 @@ impl CellObservations {
         recent.map(|(cell, _)| cell.clone()).filter(|cell| is_current(cell)).collect()
     }
 
-    /// The cells that count as silent. Such a cell cannot return its quota, so an owner lends the others the margin above
-    /// safe utilisation instead. A short silence is enough if a verdict on the cell's providers explains it.
+    /// The cells that count as silent. Such a cell cannot return its quota, so an owner lends the others the margin
+    /// above safe utilisation instead. A short silence is enough if a verdict on the cell's providers explains it.
     pub(crate) fn silent(
         &self,
         state: &CellState,
@@ -122,7 +122,8 @@ impl CellObservations {
         let quota = |region: usize| MilliRps(state.quota(&region_resource(fleet, region.into())));
         let quotas = (0..fleet.regions.len()).map(quota).collect();
         view.cell = Some(CellView { quotas, places_workers: self.holds_workers_lock });
-        // A cell makes economic moves only while it reaches the global store. Without cost decisions the planner makes none.
+        // A cell makes economic moves only while it reaches the global store. Without cost decisions the planner makes
+        // none.
         if !self.global_store_answers {
             view.cost.decisions = Arc::default();
         }
@@ -160,8 +161,8 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
         let name = pool_resource(fleet, index);
         let others = elsewhere[index.at()];
         let own = own(index);
-        // When pods die, the grants add up to more than is ready until the owner lowers them, and the owner may be out of
-        // reach. So each cell scales its own quota down by the ratio of ready to granted pods.
+        // When pods die, the grants add up to more than is ready until the owner lowers them, and the owner may be out
+        // of reach. So each cell scales its own quota down by the ratio of ready to granted pods.
         let granted = state.ledger(&name, &region_resource(fleet, cluster.region)).map_or(0, |ledger| ledger.granted());
         let quota = state.quota(&name);
         let all_ready = u64::from(real.ready);
@@ -177,8 +178,8 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
             None if is_owner => total.saturating_sub(others),
             None => ready.min(total),
         };
-        real.replicas = part(real.replicas);
         real.autoscaler_min = real.autoscaler_min.map(part);
+        real.replicas = part(real.replicas);
         real.running = real.running.saturating_sub(others).min(real.replicas).max(real.ready);
         let in_cluster = own.unwrap_or(0).saturating_add(cluster.pods_max.saturating_sub(claimed[pool.cluster.at()]));
         real.replicas_max =

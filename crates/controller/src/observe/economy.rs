@@ -1,8 +1,8 @@
 //! Feed readings, cost state, and the schedule of cost evaluations.
 //!
-//! An economic move needs regret, the cost of not having moved, which builds up over days. Followers maintain this state
-//! too, so that a new leader does not start from nothing. This module resolves names and tracks time. The planner decides
-//! which readings to accept and which moves pay off.
+//! An economic move needs regret, the cost of not having moved, which builds up over days. Followers maintain this
+//! state too, so that a new leader does not start from nothing. This module resolves names and tracks time. The planner
+//! decides which readings to accept and which moves pay off.
 
 use crate::observe::names::NameIndex;
 use crate::observe::solver::solve;
@@ -143,7 +143,8 @@ impl Economy {
         all.map(|(at, _)| at.into()).collect()
     }
 
-    /// Merges demand measured by the edges with demand read from feeds. Where both have a figure, the higher one counts.
+    /// Merges demand measured by the edges with demand read from feeds. Where both have a figure, the higher one
+    /// counts.
     pub(crate) fn with_demand(
         &self,
         mut all: Vec<(ClassIx, GroupIx, MilliRps)>,
@@ -207,8 +208,8 @@ impl Economy {
 
     /// Runs the evaluation that was due at `due`, and schedules the next.
     pub(crate) fn tick(&mut self, input: CostInput, bundle: &Bundle, due: Mono, tick: Millis, now: Now) {
-        // After a stall, several ticks may have passed. Catching up would count today's prices for times at which nobody
-        // observed them, so the schedule starts again from now.
+        // After a stall, several ticks may have passed. Catching up would count today's prices for times at which
+        // nobody observed them, so the schedule starts again from now.
         let is_on_schedule = self.evaluations > 0 && due + tick > now.mono;
         self.next = if is_on_schedule { due + tick } else { now.mono + tick };
         self.evaluate(input, bundle, tick);

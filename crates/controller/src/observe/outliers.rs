@@ -131,7 +131,13 @@ mod tests {
 
     #[test]
     fn slow_endpoint_must_take_twice_as_long_as_the_others() {
-        let pool = |slow, ms: u64| EndpointTotals { issued: 50, errors: 0, timed: 3, slow, latency: (50, 50 * ms) };
+        let pool = |slow, ms: u64| EndpointTotals {
+            issued: 50,
+            errors: 0,
+            timed: 3,
+            slow,
+            latency: LatencySum { requests: 50, total_ms: 50 * ms },
+        };
         let found = |others| find_outliers(&[(EndpointIx(0), pool(3, 84)), (EndpointIx(1), pool(0, others))].into());
         assert_eq!((found(42), found(43)), (Some(vec![EndpointIx(0)]), None));
     }
@@ -144,7 +150,7 @@ mod tests {
                 errors: if e < bad { 40 } else { 0 },
                 timed: 3,
                 slow,
-                latency: (0, 0),
+                latency: LatencySum::default(),
             };
             let pools = (0..all)
                 .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));

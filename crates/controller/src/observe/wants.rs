@@ -18,8 +18,8 @@ const NEAREST: u16 = Want::FIRST_IDLE_RANK;
 const CUT_OFF: u16 = NEAREST + 1;
 /// The rank of the load after the worst loss of one provider.
 const PROVIDER_LOST: u16 = NEAREST + 2;
-/// Wants for a region are rounded to this many steps of its limit. Measured demand changes all the time, and each change
-/// of a want is a write in every cell.
+/// Wants for a region are rounded to this many steps of its limit. Measured demand changes all the time, and each
+/// change of a want is a write in every cell.
 const STEPS: u64 = 100;
 
 /// The configuration and observations from which wants are estimated.
@@ -138,8 +138,8 @@ impl WantInputs<'_> {
             want.tiers.values_mut().for_each(|amount| *amount = total.min(*amount));
             want.tiers.insert(NEAREST, total);
             if placement.scaled_by == Scaler::Tidegate {
-                // The owner grants all of the limit, and never scales below its grants. If the limit included pods that no
-                // cell wants, they could never be removed.
+                // The owner grants all of the limit, and never scales below its grants. If the limit included pods that
+                // no cell wants, they could never be removed.
                 limit = limit.min((elsewhere + total).max(u64::from(placement.min_replicas)));
             }
         }
@@ -221,7 +221,8 @@ impl WantInputs<'_> {
         let mut wants = vec![Want::default(); empty.len()];
         let mut loads = empty.clone();
         let mut used = empty.clone();
-        // Each priority has two ranks: first the load that the plan routes, then the load that it sheds or has not placed.
+        // Each priority has two ranks: first the load that the plan routes, then the load that it sheds or has not
+        // placed.
         for priority in splits.iter().map(|split| split.priority).collect::<BTreeSet<u8>>() {
             let splits = || splits.iter().filter(|split| split.priority == priority);
             for (region, load) in splits().flat_map(|split| split.planned.iter().flatten()) {

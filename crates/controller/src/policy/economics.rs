@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tidegate_domain::{Fleet, GB, Millis, MoveBasis, PicoDollars, PolicyAnswer};
 use tidegate_planner::cost::{MovePolicy, ProposedMove, RegionFacts};
 
-/// The most time that the rule may take in one cost evaluation, over all moves. It runs in the control loop, so a safety
-/// move would have to wait for it. Once the time is used up, the remaining moves are vetoed unasked.
+/// The most time that the rule may take in one cost evaluation, over all moves. It runs in the control loop, so a
+/// safety move would have to wait for it. Once the time is used up, the remaining moves are vetoed unasked.
 const TICK_TIME_MAX: Duration = Duration::from_millis(EVALUATION_MAX_MS);
 /// 1970-01-01 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday"];

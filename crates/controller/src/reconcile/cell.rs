@@ -194,8 +194,8 @@ impl CellSync {
         (next != **cell).then(|| StateChange { cell: Some(Arc::new(next)), ..StateChange::default() })
     }
 
-    /// The change that adopts a newer head, if there is one: the one last read from the global store, or the one that this
-    /// server has just committed.
+    /// The change that adopts a newer head, if there is one: the one last read from the global store, or the one that
+    /// this server has just committed.
     fn adoption(
         &mut self,
         cx: Context,
@@ -222,8 +222,8 @@ impl CellSync {
         };
         let mut next = cell.with_head(head.clone(), &limits);
         if cell.phase == Phase::Standalone && next.phase == Phase::Active {
-            // These servers become the first cell. A cell takes its intents from the shared set, so the drains and pauses
-            // that are active would end unless they were copied there.
+            // These servers become the first cell. A cell takes its intents from the shared set, so the drains and
+            // pauses that are active would end unless they were copied there.
             let intents = NamedIntents::of(&cx.current.intents, &live.fleet);
             next =
                 next.with_intents((&NamedIntents::default(), &intents), &head.configuration.author, now.wall).ok()?;
@@ -269,8 +269,9 @@ fn has_documents(head: &Head, documents: &[(String, Vec<u8>)]) -> bool {
     codec::digest(&keys::encode_documents(documents)) == head.configuration.documents
 }
 
-/// The size of each resource under `new`, for servers that have run the whole fleet and become its first cell. Their edges
-/// may be using any of it, so they start with all of each region's safe capacity and each pool's ready pods as quota.
+/// The size of each resource under `new`, for servers that have run the whole fleet and become its first cell. Their
+/// edges may be using any of it, so they start with all of each region's safe capacity and each pool's ready pods as
+/// quota.
 fn founding_limits(
     cx: Context,
     new: &ActiveConfig,
@@ -311,8 +312,8 @@ fn resources(
     WantInputs { fleet: &live.fleet, whole: &live.whole, mask: &live.mask, planner, report, view, cell }.resources()
 }
 
-/// Ends the intents whose location has left the fleet. A cell with another head may still route to that location and need
-/// its drain, so this waits until all cells have the same head.
+/// Ends the intents whose location has left the fleet. A cell with another head may still route to that location and
+/// need its drain, so this waits until all cells have the same head.
 fn without_orphans(cell: CellState, live: &ActiveConfig, now: Now) -> CellState {
     let all = cell.shared.intents();
     let (resolved, _) = all.resolve(&live.fleet);

@@ -57,7 +57,8 @@ pub(crate) fn request_deny(
 ) -> Result<CommandAction, Denial> {
     let cell = own_cell(cx)?;
     let whole = &live.whole;
-    // A deny of a misspelt country would be reported as enforced and protect nothing, so the fleet must have the country.
+    // A deny of a misspelt country would be reported as enforced and protect nothing, so the fleet must have the
+    // country.
     let known = whole.regions.iter().map(|r| r.jurisdiction).chain(whole.groups.iter().map(|g| g.jurisdiction));
     let known: BTreeSet<Jurisdiction> = known.collect();
     let found = known.iter().find(|known| known.as_str().eq_ignore_ascii_case(country));
@@ -128,8 +129,8 @@ pub(crate) fn request_lift(cx: Context, requester: &Requester, id: String) -> Re
     Ok(CommandAction::propose(change, None, CommandReply::applied(0, vec![message])))
 }
 
-/// Evicts a silent cell. That frees its quota for the others, so a cell that is still heard is refused: its edges may be
-/// using that quota.
+/// Evicts a silent cell. That frees its quota for the others, so a cell that is still heard is refused: its edges may
+/// be using that quota.
 pub(crate) fn request_evict(
     cx: Context,
     requester: &Requester,
@@ -193,8 +194,8 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
             return refuse(format!("client group {group} would move from cell {from} to cell {to}"), remedy);
         }
     }
-    // Nothing waits for a removed cell, and its quota goes to others. So it must have no client groups, and have confirmed
-    // under the present configuration that its edges use no quota.
+    // Nothing waits for a removed cell, and its quota goes to others. So it must have no client groups, and have
+    // confirmed under the present configuration that its edges use no quota.
     for (name, report) in cell.others().filter(|(name, _)| new.cell(name).is_none()) {
         let is_idle = report.is_some_and(|report| {
             report.confirmed.revised == cell.head.revised && report.quotas.values().all(|quota| quota.held == 0)

@@ -182,9 +182,9 @@ impl Committer {
         now: Now,
     ) -> Option<CommitOutcome> {
         let mut pending = self.pending.take_if(|p| p.number == number && p.phase == WritePhase::ReadingHead)?;
-        // A change of the cell's state may have no journal entry, so its write leaves the end's value as it was. Another
-        // server's takeover does the same, so finding that value proves nothing. Only on a standalone server, where no
-        // takeover happens, does a new revision show that the write was stored.
+        // A change of the cell's state may have no journal entry, so its write leaves the end's value as it was.
+        // Another server's takeover does the same, so finding that value proves nothing. Only on a standalone server,
+        // where no takeover happens, does a new revision show that the write was stored.
         let is_ambiguous = pending.cell.is_some() && pending.end == out.journal.end;
         let is_written = |revision: u64| !is_ambiguous || (is_standalone && revision != self.end_revision);
         Some(match head {

@@ -155,12 +155,11 @@ impl Rollouts {
         self.record_rollout(row, out, now);
     }
 
-    /// Serves the canary plan now that it is recorded as `decision` at journal entry `sequence`.
+    /// Serves the canary plan now that it is recorded as `decision`.
     pub(crate) fn begin_canary(
         &mut self,
         mut canary: RunningCanary,
         decision: &Decision,
-        sequence: u64,
         fleet: Option<&Fleet>,
         window: &TrafficWindow,
         out: &mut Outbox,
@@ -168,6 +167,7 @@ impl Rollouts {
     ) {
         let ValidatedConfig { row, config_change, .. } = &canary.config;
         let served = canary_plan(row, Arc::clone(&config_change.live.fleet), Arc::clone(&canary.plan));
+        let sequence = row.sequence;
         canary.sent = now.mono;
         canary.before = window.request_stats(&served.edge, now.mono);
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));

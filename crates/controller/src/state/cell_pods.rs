@@ -17,8 +17,8 @@ fn state(model: &Model) -> Option<&CellState> {
 /// The term under which this leader scales the clusters of `region`, or `None` if another cell owns them.
 ///
 /// An agent obeys the highest term that it has seen, but each cell counts terms in its own store. When a region changes
-/// owner, the new owner's term may be the lower one, and the agent would ignore it. So the upper bits hold a number that
-/// rises with each change of owner: the owner's tenure, or the sequence of the head that removed the last cell.
+/// owner, the new owner's term may be the lower one, and the agent would ignore it. So the upper bits hold a number
+/// that rises with each change of owner: the owner's tenure, or the sequence of the head that removed the last cell.
 #[must_use]
 pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
     let Some(state) = state(model) else { return Some(model.term) };
@@ -32,8 +32,8 @@ pub fn scaling_term(model: &Model, region: RegionIx) -> Option<u64> {
     Some((since << TERM_BITS).saturating_add(model.term))
 }
 
-/// The lower bits of a scaling term, which hold the cell's own term. A restore of the store raises that to the Unix time
-/// in tenths of a second, so there must be enough of them for such a number.
+/// The lower bits of a scaling term, which hold the cell's own term. A restore of the store raises that to the Unix
+/// time in tenths of a second, so there must be enough of them for such a number.
 const TERM_BITS: u32 = 36;
 
 /// The replicas that a pool must run, given the `planned` ones of this cell.
@@ -77,8 +77,8 @@ fn worker_replicas_to_run(model: &Model, state: &CellState, pool: PoolIx) -> Opt
     state.worker_replicas(&worker, cluster.name.as_str(), &region_resource(&model.fleet, cluster.region))
 }
 
-/// Maximum layouts written in one call of [`sync_layouts`]. The lock's heartbeat is sent only at the start of a call, and
-/// many writes would delay the next one.
+/// Maximum layouts written in one call of [`sync_layouts`]. The lock's heartbeat is sent only at the start of a call,
+/// and many writes would delay the next one.
 const WRITES_MAX: usize = 8;
 
 /// The name of a worker's layout. It is that of the Deployment: under the placement's name, a rename would start a new
@@ -108,8 +108,8 @@ pub fn sync_layouts(
         }
     };
     if !model.is_leader || !state.may_publish() {
-        // A dead holder's lock can be taken only after it was seen unchanged for a while. This server watches it already,
-        // so that the wait does not begin only once it has become the leader.
+        // A dead holder's lock can be taken only after it was seen unchanged for a while. This server watches it
+        // already, so that the wait does not begin only once it has become the leader.
         lock.release()?;
         lock.observe()?;
         return Ok((None, false));

@@ -52,8 +52,8 @@ impl Model {
         })
     }
 
-    /// Whether the plan was made for the present fleet. Just after a change of the configuration it was not, and an index
-    /// into the last cycle's tables could find another pool, so those must not be read.
+    /// Whether the plan was made for the present fleet. Just after a change of the configuration it was not, and an
+    /// index into the last cycle's tables could find another pool, so those must not be read.
     fn is_planned(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.fleet == self.fleet.revision)
     }

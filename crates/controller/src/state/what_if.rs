@@ -103,8 +103,8 @@ impl Model {
         let mut economy = self.economy.as_ref().clone();
         let before = hourly(&cost_breakdowns(&input, &economy));
         economy.quotes = self.repriced(economics, prices, now.wall)?;
-        // The immediate effect needs only the cheapest regions at the new prices. This evaluation gets a copy of the cost
-        // state, so that the forecast below starts from the real one.
+        // The immediate effect needs only the cheapest regions at the new prices. This evaluation gets a copy of the
+        // cost state, so that the forecast below starts from the real one.
         let mut cost_state = economy.cost_state.as_ref().clone();
         input.view.cost.cheapest =
             cost::evaluate(&cost_input(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;

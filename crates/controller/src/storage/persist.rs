@@ -309,8 +309,8 @@ pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, Jour
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
 }
 
-/// The keys and values that store a cell's state, which can be larger than one value. The last key takes all that is left,
-/// so a state that is too large for all of them is refused by the store instead of being cut short.
+/// The keys and values that store a cell's state, which can be larger than one value. The last key takes all that is
+/// left, so a state that is too large for all of them is refused by the store instead of being cut short.
 pub(crate) fn cell_rows(state: &CellState) -> Vec<(String, Vec<u8>)> {
     let mut rest = codec::encode(state);
     let row = |(at, key): (usize, &str)| {
