@@ -226,22 +226,30 @@ impl Failed {
 
 /// Problems that show in the objects alone, before any write.
 fn setup_problems(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
-    let Some(deployment) = targets.deployment.as_ref().filter(|_| !goal.forbidden) else { return Vec::new() };
+    if goal.forbidden {
+        return Vec::new();
+    }
+    let Some(deployment) = &targets.deployment else { return Vec::new() };
     match (goal.scaler, &targets.autoscaler) {
         (Scaler::Tidegate, None) => problems::set_by_manifest(deployment).into_iter().collect(),
         (Scaler::Tidegate, Some(hpa)) => vec![problems::competing_autoscaler(hpa, deployment)],
         (Scaler::Nobody, _) | (_, None) => Vec::new(),
         (scaler, Some(autoscaler)) => {
             let is_hpa = scaler == Scaler::Hpa;
-            let surplus = is_hpa && goal.replicas == Some(0) && deployment.value > 0;
-            let found = [
-                problems::set_by_manifest(autoscaler),
-                problems::set_by_manifest(deployment).filter(|_| is_hpa),
-                surplus.then(|| problems::floor_cannot_empty(autoscaler)),
-                (goal.replicas > autoscaler.max).then(|| problems::above_maximum(autoscaler)),
-                (autoscaler.pause == Pause::Other).then(|| problems::paused(autoscaler)),
-            ];
-            found.into_iter().flatten().collect()
+            let mut found = Vec::from_iter(problems::set_by_manifest(autoscaler));
+            if is_hpa {
+                found.extend(problems::set_by_manifest(deployment));
+            }
+            if is_hpa && goal.replicas == Some(0) && deployment.value > 0 {
+                found.push(problems::floor_cannot_empty(autoscaler));
+            }
+            if goal.replicas > autoscaler.max {
+                found.push(problems::above_maximum(autoscaler));
+            }
+            if autoscaler.pause == Pause::Other {
+                found.push(problems::paused(autoscaler));
+            }
+            found
         }
     }
 }

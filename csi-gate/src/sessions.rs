@@ -114,7 +114,8 @@ impl Task {
                     tracing::info!(workload, epoch, session = id, grant.lease_ms, "lease granted");
                 }
                 self.update(|session| {
-                    (session.renewed_ns, session.lease_ms) = (Some(sent.0), grant.lease_ms);
+                    session.renewed_ns = Some(sent.0);
+                    session.lease_ms = grant.lease_ms;
                     session.witnesses = grant.witnesses.into_iter().collect();
                     session.witness_version = grant.witness_version;
                     session.error.clear();
@@ -122,7 +123,10 @@ impl Task {
             }
             Err(status) if status.code() == Code::FailedPrecondition => {
                 tracing::warn!(workload, epoch, session = id, reason = status.message(), "lease denied");
-                self.update(|session| (session.ended, session.denial) = (true, Some(status.message().to_owned())));
+                self.update(|session| {
+                    session.ended = true;
+                    session.denial = Some(status.message().to_owned());
+                });
             }
             Err(status) => {
                 if before.error.is_empty() {

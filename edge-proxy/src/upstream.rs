@@ -42,9 +42,12 @@ impl Upstream {
         let http1 =
             |stream: Stream, reused| Self { session: Session::Http1(Box::new(HttpSession::new(stream))), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
-        let pooled = || match spec.http2 {
-            true => pool.take_http2(spec, now_ms).map(|connection| http2(connection, true)),
-            false => pool.take_http1(spec).map(|stream| http1(stream, true)),
+        let pooled = || {
+            if spec.http2 {
+                pool.take_http2(spec, now_ms).map(|connection| http2(connection, true))
+            } else {
+                pool.take_http1(spec).map(|stream| http1(stream, true))
+            }
         };
         if let Some(upstream) = pooled() {
             return Some(upstream);
@@ -101,7 +104,9 @@ impl Upstream {
         let session = match &mut self.session {
             Session::Http1(session) => session,
             Session::Http2(_, stream) => {
-                stream.iter_mut().for_each(|(body, _)| body.queued = Some((data.clone(), end)));
+                if let Some((body, _)) = stream {
+                    body.queued = Some((data.clone(), end));
+                }
                 return Ok(());
             }
         };
@@ -164,8 +169,8 @@ pub(crate) async fn buffered(read: impl Future<Output = Result<Option<Bytes>>>) 
 pub(crate) const REFUSED: ErrorType = ErrorType::ConnectRefused;
 
 fn http2_error(error: h2::Error) -> Box<Error> {
-    let reason = error.reason().filter(|_| error.is_remote());
-    let is_refused = reason == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM });
+    let refusal = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+    let is_refused = error.is_remote() && error.reason() == Some(refusal);
     Error::because(if is_refused { REFUSED } else { ErrorType::H2Error }, "cannot read the response", error)
 }
 

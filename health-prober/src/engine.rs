@@ -55,21 +55,17 @@ impl Engine {
         tls: Connectors,
         sinks: EngineSinks,
     ) -> Self {
-        let requests = Vec::new();
-        let user_paths = Vec::new();
-        let prober = Prober::new(tuning);
-        let running = JoinSet::new();
         Self {
             clock,
             metrics,
             sinks,
             tls,
             verified: BTreeMap::new(),
-            prober,
-            requests,
-            user_paths,
+            prober: Prober::new(tuning),
+            requests: Vec::new(),
+            user_paths: Vec::new(),
             last_report: None,
-            running,
+            running: JoinSet::new(),
         }
     }
 
@@ -90,16 +86,22 @@ impl Engine {
             let wait = Duration::from_nanos((next.0.div_ceil(step) * step).saturating_sub(now.0));
             tokio::select! {
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => {
-                    done.into_iter().for_each(|event| self.feed(event));
+                    if let Ok(event) = done {
+                        self.feed(event);
+                    }
                 }
                 Ok(()) = lists.changed() => {
                     let list = lists.borrow_and_update().clone();
-                    list.into_iter().for_each(|list| self.switch(list));
+                    if let Some(list) = list {
+                        self.switch(list);
+                    }
                 }
                 () = sleep(wait) => {}
             }
             while let Some(done) = self.running.try_join_next() {
-                done.into_iter().for_each(|event| self.feed(event));
+                if let Ok(event) = done {
+                    self.feed(event);
+                }
             }
             self.feed(Event::Tick);
         }
@@ -133,12 +135,10 @@ impl Engine {
                     self.running.spawn(std::future::ready(not_sent(SkipReason::BadName)));
                     return;
                 };
-                let settings =
-                    backend_settings(&self.prober.list().targets[target], matches!(request, ProbeRequest::Grpc { .. }));
+                let settings = backend_settings(&self.prober.list().targets[target], &request);
                 let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
-                let verified = settings.filter(|_| !matches!(request, ProbeRequest::Tcp));
                 let verified =
-                    verified.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
+                    settings.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);

@@ -48,18 +48,17 @@ enum Step {
 
 impl<'a> Forwarding<'a> {
     pub(super) fn new(client: &'a Client, route: &'a Forward) -> Self {
-        let (session_key, whole_body, destination, tried, permit, deadline) = Default::default();
         Self {
             client,
             route,
-            session_key,
-            whole_body,
-            destination,
-            tried,
+            session_key: None,
+            whole_body: None,
+            destination: None,
+            tried: TriedUpstreams::default(),
             retries: 0,
-            permit,
+            permit: None,
             stale_used: false,
-            deadline,
+            deadline: None,
         }
     }
 
@@ -107,16 +106,20 @@ impl<'a> Forwarding<'a> {
     fn pick(&mut self) -> Result<Attempt, LocalReply> {
         let shared = &self.client.shared;
         let cluster = self.cluster()?;
-        let key = self.session_key.as_ref().filter(|_| self.tried.hosts.is_empty());
-        let sticky = key.and_then(|key| cluster.pick_for_session(&key.value, shared.now_ms()));
-        let (locality, host) =
-            sticky.map_or_else(|| cluster.pick(&self.tried, shared.now_ms()), Ok).map_err(|error| match error {
-                PickError::Empty => {
-                    LocalReply::refusal(503, "no-place", "no permitted location can serve this class now")
-                }
-                PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
-            })?;
-        if self.tried.hosts.is_empty() {
+        let is_first_attempt = self.tried.hosts.is_empty();
+        let sticky = match &self.session_key {
+            Some(key) if is_first_attempt => cluster.pick_for_session(&key.value, shared.now_ms()),
+            Some(_) | None => None,
+        };
+        let picked = match sticky {
+            Some(picked) => Ok(picked),
+            None => cluster.pick(&self.tried, shared.now_ms()),
+        };
+        let (locality, host) = picked.map_err(|error| match error {
+            PickError::Empty => LocalReply::refusal(503, "no-place", "no permitted location can serve this class now"),
+            PickError::Full => LocalReply::refusal(503, "overflow", "every backend is at its limit"),
+        })?;
+        if is_first_attempt {
             cluster.localities[locality].meters.picked.inc();
         }
         Ok(Attempt::begin(shared, cluster, locality, host, self.route.timeout.is_none(), self.permit.take()))
@@ -192,7 +195,8 @@ impl<'a> Forwarding<'a> {
             }
             // A pooled connection that the backend had closed says nothing about its health.
             Stop::Backend(Failure::Reset) if reused && is_repeatable && !self.stale_used => {
-                (self.stale_used, self.permit) = (true, attempt.take_permit());
+                self.stale_used = true;
+                self.permit = attempt.take_permit();
                 Ok(Step::Retry)
             }
             Stop::Backend(failure) => self.retry_or_fail(session, attempt, failure),

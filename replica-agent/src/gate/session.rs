@@ -59,7 +59,7 @@ impl ClientConnection<'_> {
         let tls = self.gate.tls.load_full();
         let late = || FatalError::new("08P01", "timed out waiting for the startup packet");
         let negotiated = timeout(STARTUP_TIMEOUT, handshake(client, tls.as_deref())).await;
-        let (mut client, packet, startup) = negotiated.unwrap_or_else(|_| Err(late().into()))?;
+        let Negotiated { mut client, packet, startup } = negotiated.unwrap_or_else(|_| Err(late().into()))?;
         let Some(startup) = startup else { return self.cancel(&packet).await };
         let user = String::from_utf8_lossy(&startup.user);
         let database = String::from_utf8_lossy(&startup.database);
@@ -77,9 +77,9 @@ impl ClientConnection<'_> {
             Err(refused) => return Err(refuse(&mut client, refused).await),
         };
         let mut progress = ReplyProgress::default();
-        let tls = tls.filter(|_| attempt.is_encrypted);
+        let tls = if attempt.is_encrypted { tls } else { None };
         let outcome = match self.connect(&attempt, &packet, tls, &mut client).await {
-            Ok(server) => self.relay((session, &attempt), client, server, &mut progress).await,
+            Ok(server) => self.relay(session, &attempt, client, server, &mut progress).await,
             Err(SessionError::Refused(refused)) => Err(refuse(&mut client, refused).await),
             Err(error) => Err(error),
         };
@@ -128,7 +128,9 @@ impl ClientConnection<'_> {
             server.read_u8().await
         };
         let elsewhere = async {
-            if let Some(member) = self.gate.settings.member.as_ref().filter(|_| self.port == GateAccess::Reader) {
+            if self.port == GateAccess::Reader
+                && let Some(member) = &self.gate.settings.member
+            {
                 member.pass_cancel_on(packet).await;
             }
         };
@@ -165,7 +167,8 @@ impl ClientConnection<'_> {
 
     async fn relay(
         &self,
-        (session, attempt): (GateSession, &Attempt<'_>),
+        session: GateSession,
+        attempt: &Attempt<'_>,
         client: Client,
         server: UnixStream,
         progress: &mut ReplyProgress,
@@ -175,7 +178,7 @@ impl ClientConnection<'_> {
         let outcome = tokio::select! {
             biased;
             () = self.gate.state.revoked(&session) => Err(SessionError::Cut),
-            ended = self.relay_replies((&session, attempt), &mut server_in, &mut client_out, progress) => ended,
+            ended = self.relay_replies(&session, attempt, &mut server_in, &mut client_out, progress) => ended,
             ended = self.forward(&session, &mut client_in, &mut server_out) => ended,
         };
         if matches!(outcome, Err(SessionError::Cut)) {
@@ -214,7 +217,8 @@ impl ClientConnection<'_> {
     /// Relays PostgreSQL's replies, but only those read while the lease was still valid.
     async fn relay_replies<R, W>(
         &self,
-        (session, attempt): (&GateSession, &Attempt<'_>),
+        session: &GateSession,
+        attempt: &Attempt<'_>,
         from: &mut R,
         to: &mut W,
         progress: &mut ReplyProgress,
@@ -264,18 +268,24 @@ impl ReplyProgress {
     }
 }
 
-/// Negotiates encryption and returns the first packet meant for PostgreSQL. No parameters mean that it is a cancel request.
-async fn handshake(
-    plain: TcpStream,
-    tls: Option<&GateTls>,
-) -> Result<(Client, Vec<u8>, Option<StartupParams>), SessionError> {
+/// A connection whose encryption is settled.
+struct Negotiated {
+    client: Client,
+    /// The first packet meant for PostgreSQL.
+    packet: Vec<u8>,
+    /// `None` if the packet is a cancel request.
+    startup: Option<StartupParams>,
+}
+
+/// Negotiates encryption, and reads the first packet meant for PostgreSQL.
+async fn handshake(plain: TcpStream, tls: Option<&GateTls>) -> Result<Negotiated, SessionError> {
     let accept =
         async |tls: &GateTls, plain| TlsAcceptor::from(Arc::clone(&tls.config)).accept(plain).await.map(Box::new);
     let mut first = [0];
     plain.peek(&mut first).await?;
-    let mut client = match tls.filter(|_| first == [TLS_HANDSHAKE]) {
-        Some(tls) => Either::Right(accept(tls, plain).await?),
-        None => Either::Left(plain),
+    let mut client = match tls {
+        Some(tls) if first == [TLS_HANDSHAKE] => Either::Right(accept(tls, plain).await?),
+        Some(_) | None => Either::Left(plain),
     };
     if matches!(&client, Either::Right(direct) if direct.get_ref().1.alpn_protocol() != Some(ALPN)) {
         return Err(
@@ -298,8 +308,8 @@ async fn handshake(
                 client.write_all(b"N").await?;
                 client
             }
-            (Opening::Cancel, _, client) => return Ok((client, packet, None)),
-            (Opening::Session(startup), _, client) => return Ok((client, packet, Some(startup))),
+            (Opening::Cancel, _, client) => return Ok(Negotiated { client, packet, startup: None }),
+            (Opening::Session(startup), _, client) => return Ok(Negotiated { client, packet, startup: Some(startup) }),
         };
     }
     Err(refuse(&mut client, FatalError::new("08P01", "too many encryption requests")).await)

@@ -153,7 +153,10 @@ fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, Probe
 /// Encodes a full report. To make it fit, drops round-trip times, then causes, then user paths. Returns `None` if it is
 /// still too long.
 pub(crate) fn encode_full(vantage: &str, incarnation: u64, sequence: u64, own: &OwnReport) -> Option<Vec<u8>> {
-    let count = u32::try_from(own.states.len()).ok().filter(|_| own.states.len() <= TARGETS_MAX)?;
+    if own.states.len() > TARGETS_MAX {
+        return None;
+    }
+    let count = u32::try_from(own.states.len()).ok()?;
     let mut wire = head(vantage, incarnation, sequence, own.revision_short, &own.own);
     let states = pack_states(&own.states);
     wire.states_hash = states_hash(own.revision_short, count, &states);
@@ -198,8 +201,13 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
     }
 }
 
-/// States, round-trip times and causes.
-pub(crate) type Body = (Vec<TargetState>, Vec<RttClass>, Vec<(u32, ProbeFailure)>);
+/// The part of a full report that a digest leaves out.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct ReportBody {
+    pub(crate) states: Vec<TargetState>,
+    pub(crate) rtt: Vec<RttClass>,
+    pub(crate) causes: Vec<(u32, ProbeFailure)>,
+}
 
 /// A decoded and validated report.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -211,7 +219,7 @@ pub(crate) struct DecodedReport {
     pub(crate) own: VantageHealth,
     pub(crate) hash: u64,
     /// None in a digest.
-    pub(crate) body: Option<Body>,
+    pub(crate) body: Option<ReportBody>,
 }
 
 /// Failure to decode a report.
@@ -254,16 +262,17 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
         if states_hash(wire.revision, wire.target_count, &states) != wire.states_hash {
             return None;
         }
-        let rtt = match wire.rtt.is_empty() {
-            true => Vec::new(),
-            false => unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count),
+        let rtt = if wire.rtt.is_empty() {
+            Vec::new()
+        } else {
+            unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count)
         };
         let mut states = unpack_states(&states, count);
         if !wire.user_paths.is_empty() {
             mark_user_paths(&mut states, &rle_decode(&wire.user_paths, count.div_ceil(8))?);
         }
         let causes = unpack_causes(&states, &wire.causes)?;
-        Some((states, rtt, causes))
+        Some(ReportBody { states, rtt, causes })
     } else {
         None
     };

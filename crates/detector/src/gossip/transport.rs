@@ -59,8 +59,7 @@ impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
         let sealer = Sealer::new(keyring, ours[0]);
-        let peers = PeerTable::default();
-        Self { sealer, own, ours, peers, identities: IdentityCache::default() }
+        Self { sealer, own, ours, peers: PeerTable::default(), identities: IdentityCache::default() }
     }
 
     /// See [`Sealer::set_keyring`].
@@ -168,7 +167,7 @@ impl Transport {
         let meta = DatagramMeta { from: opened.from, counter: opened.counter, addressed_by_identity };
         let src = match sender {
             Some((id, wall_ms)) => {
-                self.peers.admit_full_identity(meta, &id, (wall_ms, at.wall_ms), at.now)?;
+                self.peers.admit_full_identity(meta, &id, wall_ms, at.wall_ms, at.now)?;
                 id
             }
             None => {

@@ -97,7 +97,7 @@ fn left(deadline: Option<Wall>, response: &ProviderResponse, overdue_max: Millis
 fn validated_text(response: &ProviderResponse) -> Result<String, FeedError> {
     let text = response.text();
     let plain = (1..=1024).contains(&text.len()) && !text.contains(|c: char| c.is_control() || "<{".contains(c));
-    plain.then(|| text.to_owned()).ok_or_else(|| malformed("the response is not in the documented format"))
+    if plain { Ok(text.to_owned()) } else { Err(malformed("the response is not in the documented format")) }
 }
 
 #[derive(Deserialize)]
@@ -168,7 +168,12 @@ async fn azure(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeRe
     // Failing hardware is announced days ahead.
     let last = due.iter().flatten().copied().filter(|left| *left <= NOTICE_MAX).max();
     // A stale event must not hide a current one.
-    due.into_iter().find_map(Result::err).filter(|_| last.is_none()).map_or(Ok(last), Err)
+    if last.is_none()
+        && let Some(error) = due.into_iter().find_map(Result::err)
+    {
+        return Err(error);
+    }
+    Ok(last)
 }
 
 /// Clears the cached name: after an outage, another instance may have the address.

@@ -348,9 +348,9 @@ impl Engine {
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
-        self.shared.statuses.progress(|(synced_tag, synced_seq)| match &current {
-            Some(p) if p.tag == tag => synced_seq >= p.seq,
-            _ => synced_tag >= tag,
+        self.shared.statuses.progress(|synced| match &current {
+            Some(p) if p.tag == tag => synced.seq >= p.seq,
+            _ => synced.tag >= tag,
         })
     }
 
@@ -381,7 +381,9 @@ impl Engine {
                 (s.redirect_up_to, s.redirected_at_ms)
             };
             let modified = (s.peer_generation, s.redirect_up_to) != (served, redirect_up_to);
-            (s.peer_generation, s.redirect_up_to, s.redirected_at_ms) = (served, redirect_up_to, at);
+            s.peer_generation = served;
+            s.redirect_up_to = redirect_up_to;
+            s.redirected_at_ms = at;
             modified
         });
     }
@@ -412,7 +414,8 @@ impl Engine {
         self.shared.signal.send_if_modified(|s| {
             let modified = *s.rebalanced != streams;
             if modified {
-                (s.rebalanced, s.rebalance_spread) = (Arc::new(streams), spread);
+                s.rebalanced = Arc::new(streams);
+                s.rebalance_spread = spread;
             }
             modified
         });

@@ -182,8 +182,8 @@ impl GroupQuery<'_> {
             let is_online = view.is_online(*id).unwrap_or(record.membership.acknowledged.contains(*id));
             is_online && view.info(*id).is_some_and(|info| info.promotable)
         };
-        (next.membership.members, next.membership.acknowledged) =
-            (view.ids().collect(), view.ids().filter(serves_readers).collect());
+        next.membership.members = view.ids().collect();
+        next.membership.acknowledged = view.ids().filter(serves_readers).collect();
         next.membership.leaving = record.membership.leaving.iter().filter(|id| !self.runs(*id)).collect();
         if next != *record {
             return Some((next, "the group's membership changed"));
@@ -216,7 +216,10 @@ impl GroupQuery<'_> {
             (Some(_), _) => {
                 let may_retry = self.age() >= SWITCHOVER_TIMEOUT;
                 let target = eligible.iter().find(|id| !record.tried.contains(**id) || may_retry);
-                if let Some(target) = target.filter(|_| (own.is_some() || is_due) && !view.is_changing()) {
+                if let Some(target) = target
+                    && (own.is_some() || is_due)
+                    && !view.is_changing()
+                {
                     let message = "the elected member may not be primary: the group is asked to elect another";
                     return Some((self.fenced(Some(*target)), message));
                 }
@@ -224,7 +227,10 @@ impl GroupQuery<'_> {
                     (id, if reasons.is_empty() { vec![CandidateRejection::NotElected] } else { reasons })
                 };
                 let is_due = is_due && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
-                is_due.then(|| FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect()))?
+                if !is_due {
+                    return None;
+                }
+                FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect())
             }
             // In a new epoch, so that no command to another member is still valid.
             (None, Some(Ok(founder))) if !record.tried.contains(founder) => {
@@ -253,11 +259,17 @@ impl GroupQuery<'_> {
         let record = self.view.record;
         passed_over.retain(|(id, _)| *id != to);
         let loss = if record.accepted_loss.is_some() { DataLoss::Unknown } else { DataLoss::Nothing };
-        let epoch = record.stamp.epoch;
         let from = record.primary;
         let planned = record.switchover_target == Some(to);
-        let promotion =
-            PromotionDecision { epoch, from, to, planned, proof: FenceProof::GroupMajority, loss, passed_over };
+        let promotion = PromotionDecision {
+            epoch: record.stamp.epoch,
+            from,
+            to,
+            planned,
+            proof: FenceProof::GroupMajority,
+            loss,
+            passed_over,
+        };
         // Nobody is replaced when the first primary is opened, or the same member again.
         let is_change = (from != Some(to) && record.sample.is_some()) || loss != DataLoss::Nothing;
         let last_promotion = if is_change { Some(promotion) } else { record.last_promotion.clone() };
