@@ -1,5 +1,6 @@
 //! Checks the repository's own rules. Prints every violation, then fails if there was one.
 
+mod cycles;
 mod dependencies;
 mod fuzz;
 mod pages;
@@ -14,6 +15,7 @@ pub(crate) fn tidy() -> Result<()> {
     let mut violations = Vec::new();
     dependencies::check_crates(&metadata, &mut violations);
     dependencies::check_unused(&root(), &metadata, &mut violations)?;
+    cycles::check(&root(), &metadata, &mut violations)?;
     sources::check(&root(), &mut violations)?;
     pages::check(&root(), &mut violations)?;
     fuzz::check(&root(), &mut violations)?;
