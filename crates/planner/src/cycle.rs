@@ -4,17 +4,12 @@
 //! repeating a cycle with unchanged observations does not change the plan.
 
 use crate::capacity;
+use crate::context::pods::Assume;
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
-use crate::draft::Draft;
+use crate::draft::{Draft, ledger};
 use crate::explain;
-use crate::failback;
-use crate::follow;
-use crate::health;
-use crate::hold_down;
-use crate::ledger;
-use crate::pace;
-use crate::pods::Assume;
-use crate::reversals;
+use crate::health::{self, hold_down};
+use crate::pace::{self, failback, follow, reversals};
 use crate::safety;
 use tidegate_domain::{
     CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,

@@ -1,10 +1,10 @@
 //! Builds a cycle's report from the results of the tiers. Makes no decisions.
 
+use crate::context::pods::LOAD_PER_MILLI_RPS;
+use crate::context::previous::is_displaced;
 use crate::context::{LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
-use crate::ledger::quantum;
-use crate::pods::LOAD_PER_MILLI_RPS;
-use crate::previous::is_displaced;
+use crate::draft::ledger::quantum;
 use tidegate_domain::{
     Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
     PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict, VoteKind,
@@ -186,7 +186,7 @@ pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reas
     let location = cx.location(split, region);
     if location.evicted > 0 {
         let evicted = Reason::Evicted { endpoints: location.evicted, total: location.total };
-        return crate::drain::endpoint_reason(cx, split, region).unwrap_or(evicted);
+        return crate::preview::drain::endpoint_reason(cx, split, region).unwrap_or(evicted);
     }
     let backend = cx.backend_of(split);
     let limit = cx.backend_limit(split, region, false);

@@ -9,16 +9,17 @@ mod need;
 mod problems;
 mod scale;
 mod standby;
-mod supply;
+
 mod volumes;
 mod workers;
 
 pub(crate) use estimate::{assumed_view, late, pod_starts};
-pub use supply::{forbids_region, is_forbidden};
+
 pub(crate) use volumes::endpoints_without_volumes;
 
+use crate::context::pods::Assume;
+use crate::context::supply;
 use crate::context::{PlanQuery, PlanningContext};
-use crate::pods::Assume;
 use need::Needs;
 use scale::Sizer;
 use tidegate_domain::{CycleOutput, CycleReport, Plan, PlannerState, Reason};

@@ -1,9 +1,9 @@
 //! Computes the pods that each pool needs: for the current weights, for the goal, and as standby.
 
-use super::supply::pods_for;
 use super::{standby, workers};
 use crate::context::PlanningContext;
-use crate::pods::{Need, Supply, WorkloadStatus};
+use crate::context::pods::{Need, Supply, WorkloadStatus};
+use crate::context::supply::pods_for;
 use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
 
 #[derive(Debug)]

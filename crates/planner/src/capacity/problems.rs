@@ -3,7 +3,7 @@
 use super::need::Needs;
 use super::scale::Sizer;
 use crate::context::PlanningContext;
-use crate::pods::Ceiling;
+use crate::context::pods::Ceiling;
 use tidegate_domain::{Alarm, ClassIx, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.

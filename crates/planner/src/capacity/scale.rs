@@ -1,10 +1,10 @@
 //! Moves the desired replicas towards the need: up immediately and by priority, down after a delay and in steps (I17).
 
 use super::need::Needs;
-use super::supply::current;
 use crate::context::PlanningContext;
+use crate::context::pods::Supply;
+use crate::context::supply::current;
 use crate::pace::steps_paused;
-use crate::pods::Supply;
 use tidegate_domain::{
     Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
     Scaler, Serving, WorkloadRole,

@@ -1,8 +1,8 @@
 //! Warm standby: the load that each region would receive in the worst loss of one provider.
 
 use crate::context::PlanningContext;
-use crate::ledger::{self, FillPass, Receivers, quantum, receives};
-use crate::pods::Load;
+use crate::context::pods::Load;
+use crate::draft::ledger::{self, FillPass, Receivers, quantum, receives};
 use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
 
 const OUTAGE: FillPass = FillPass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };

@@ -2,8 +2,8 @@
 //! next holder. It sets no replicas for them, because those follow the steps of a move.
 
 use crate::context::PlanningContext;
+use crate::context::pods::Assume;
 use crate::pace::steps_paused;
-use crate::pods::Assume;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Fleet, GroupIx, MoveKind, PodView, PoolIx, PoolReport, PoolStatus, ProblemKind, RegionIx, VolumeSite,
@@ -24,7 +24,7 @@ pub(crate) fn endpoints_without_volumes(fleet: &Fleet, pods: &PodView) -> BTreeS
 
 impl PlanningContext<'_> {
     /// The status of a pool with managed volumes, unless it is forbidden, down or unreachable.
-    pub(super) fn volume_status(&self, pool: PoolIx) -> Option<PoolStatus> {
+    pub(crate) fn volume_status(&self, pool: PoolIx) -> Option<PoolStatus> {
         self.q.fleet.placement_of(pool).volumes.as_ref()?;
         Some(match self.q.view.pods.volume_site(self.q.fleet.kubernetes.pools[pool.at()].placement) {
             None => PoolStatus::Pinned,
@@ -35,7 +35,7 @@ impl PlanningContext<'_> {
 
     /// The pods that weights may count on in a pool with managed volumes. The holder gets the traffic before its pods
     /// are ready, because no other cluster can serve it.
-    pub(super) fn volume_pods(&self, pool: PoolIx, status: Option<PoolStatus>) -> Option<u32> {
+    pub(crate) fn volume_pods(&self, pool: PoolIx, status: Option<PoolStatus>) -> Option<u32> {
         let replicas = self.q.fleet.placement_of(pool).volumes.as_ref()?.replicas;
         let site = self.q.view.pods.volume_site(self.q.fleet.kubernetes.pools[pool.at()].placement)?;
         let may_move = self.q.assume == Assume::PodsStarted && status == Some(PoolStatus::NoVolumes);

@@ -3,11 +3,11 @@
 //! A worker that is safe to run twice starts at its destination before it stops at its source. Any other stops first,
 //! and its replicas in an unreachable cluster are never replaced, because they may still be running.
 
-use super::supply::current;
 use crate::context::PlanningContext;
-use crate::drain::has_break_glass;
+use crate::context::pods::{Need, Supply, WorkloadStatus};
+use crate::context::supply::current;
+use crate::pace::break_glass::has_break_glass;
 use crate::pace::{paused, steps_paused};
-use crate::pods::{Need, Supply, WorkloadStatus};
 use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
 
 /// One pool of the worker.

@@ -3,7 +3,7 @@
 use super::feasible::CostSubject;
 use super::model::CostModel;
 use super::moves::{distance, one_way, push_move};
-use crate::padding::padded;
+use super::padding::padded;
 use tidegate_domain::{CostAccount, CostDecision, CostTotals, Layout, Millis, MoveHistory, PicoDollars, Weight};
 
 /// Maximum number of multi-region layouts to keep. The least recently used one is dropped first.

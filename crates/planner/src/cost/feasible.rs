@@ -4,8 +4,8 @@
 use super::CostContext;
 use super::moves::share;
 use crate::context::LocationStatus;
-use crate::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
-use crate::pods::Load;
+use crate::context::pods::Load;
+use crate::draft::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
 use tidegate_domain::{Bps, ClassIx, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
 
 /// Headroom is rounded down to multiples of this many basis points, so that it does not change with every request.

@@ -11,6 +11,7 @@ mod feasible;
 pub mod forecast;
 mod model;
 mod moves;
+mod padding;
 mod prices;
 mod tick;
 mod veto;
@@ -24,10 +25,10 @@ pub use breakdown::breakdowns;
 pub use prices::{InstancePrice, accept_reading};
 pub use veto::{MovePolicy, ProposedMove, RegionFacts};
 
+use crate::context::pods::{Assume, Load};
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
+use crate::draft::ledger::{self, Ledger, weights};
 use crate::health::{self, HealthAssessment};
-use crate::ledger::{self, Ledger, weights};
-use crate::pods::{Assume, Load};
 use feasible::CostSubject;
 use std::borrow::Cow;
 use tidegate_domain::{

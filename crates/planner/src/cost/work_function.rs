@@ -6,7 +6,7 @@
 
 use super::forecast::QUARTERS;
 use super::moves::{MoveCosts, flap_time_left, push_move};
-use crate::padding::padded;
+use super::padding::padded;
 use std::cmp::Reverse;
 use tidegate_domain::{Bps, CostAccount, Millis, MoveBasis, MoveEvidence, PicoDollars, StayReason};
 

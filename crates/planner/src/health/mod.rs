@@ -10,6 +10,7 @@ mod detectable;
 mod dirty;
 mod evidence;
 mod followed;
+pub(crate) mod hold_down;
 mod idle;
 mod mass_failure;
 mod outliers;
@@ -18,10 +19,12 @@ mod partition;
 mod paths;
 mod quorum;
 mod reachability;
+pub(crate) mod slowdown;
 #[cfg(test)]
 mod tests;
 mod traffic;
 mod transition;
+mod unconfirmed;
 mod visibility;
 
 pub use api::{api_probers, probe_assignments};
@@ -44,6 +47,7 @@ pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
 pub(crate) use transition::PRESUMED_HEALTHY;
 pub use transition::REGION_DOWN_PERCENT;
 use transition::Transition;
+pub use unconfirmed::unconfirmed_failures;
 use visibility::FleetVisibility;
 
 /// The result of a health evaluation, including the state for the next one.

@@ -3,7 +3,7 @@
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
 use super::quorum::{EndpointVotes, VoteOutcome};
-use crate::slowdown::{self, Extent, Probed, Slowdowns};
+use super::slowdown::{self, Extent, Probed, Slowdowns};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, Diversion, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier,

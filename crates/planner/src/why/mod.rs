@@ -212,8 +212,8 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     let probers = probers.chain(state.partition.iter().map(gossip));
     let services = state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet));
     let failures = state.passive_failures.iter().filter_map(passive).chain(state.outliers.iter().filter_map(endpoint));
-    let services = services.chain(crate::slowdown::findings(state, fleet));
-    let failures = failures.chain(crate::hold_down::findings(state, fleet));
+    let services = services.chain(crate::health::slowdown::findings(state, fleet));
+    let failures = failures.chain(crate::health::hold_down::findings(state, fleet));
     probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(failures).chain(services).collect()
 }
 

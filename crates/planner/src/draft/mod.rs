@@ -1,8 +1,10 @@
 //! The plan under construction, which the tiers of one cycle share.
 
+pub(crate) mod ledger;
+
+use crate::context::previous::ramp;
 use crate::context::{PlanningContext, SplitMode};
-use crate::ledger::{self, Ledger};
-use crate::previous::ramp;
+use ledger::Ledger;
 use std::collections::BTreeMap;
 use tidegate_domain::{Mono, MoveKind, PidState, Ramp, RampPhase, Reason};
 

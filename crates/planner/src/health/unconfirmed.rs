@@ -1,6 +1,6 @@
 //! Finds failures that probers see but cannot confirm. They inform messages to operators, and move no traffic.
 
-use crate::health::not_eligible;
+use super::quorum::not_eligible;
 use std::collections::BTreeSet;
 use tidegate_domain::{EndpointIx, Fleet, Health, Mono, PlannerState, TargetState, VantageReport};
 

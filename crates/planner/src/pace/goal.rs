@@ -1,8 +1,8 @@
 //! The goal that the paced tiers move towards.
 
+use super::cost_goal;
 use crate::context::{Location, PlanningContext, SplitMode};
-use crate::cost_goal;
-use crate::ledger::{FillPass, Ledger, Receivers, pinned};
+use crate::draft::ledger::{FillPass, Ledger, Receivers, pinned};
 use tidegate_domain::{Bps, MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned

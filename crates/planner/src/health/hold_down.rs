@@ -1,6 +1,6 @@
 //! Waives and describes the hold-down of flapping endpoints. The delay itself is part of `health::transition`.
 
-use crate::health::PRESUMED_HEALTHY;
+use super::transition::PRESUMED_HEALTHY;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Alarm, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFailure,

@@ -1,6 +1,6 @@
 //! Lookups in the state that earlier cycles left: running ramps and displaced shares.
 
-use crate::context::PlanningContext;
+use super::PlanningContext;
 use tidegate_domain::{Bps, MoveKind, Ramp, RegionIx};
 
 pub(crate) fn is_ramping(cx: &PlanningContext, split: usize, kind: MoveKind) -> bool {

@@ -7,8 +7,8 @@
 
 use crate::context::{LocationStatus, PlanningContext};
 use crate::draft::Draft;
+use crate::draft::ledger::changed;
 use crate::health::ERRORS_MIN;
-use crate::ledger::changed;
 use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
 /// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.

@@ -5,7 +5,7 @@
 
 use crate::context::{LocationStatus, PlanningContext};
 use crate::draft::Draft;
-use crate::ledger::{FillPass, Receivers};
+use crate::draft::ledger::{FillPass, Receivers};
 use tidegate_domain::{ClassIx, Drain, Millis, MoveKind, RegionIx};
 
 /// Minimum size of a partial step, in basis points. Smaller ones would follow every change in demand.

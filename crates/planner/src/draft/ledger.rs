@@ -2,9 +2,9 @@
 //!
 //! This module does the arithmetic of shares, headroom and shedding. The tiers decide when and why to use it.
 
+use crate::context::pods::Load;
+use crate::context::previous::comes_back;
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
-use crate::pods::Load;
-use crate::previous::comes_back;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 

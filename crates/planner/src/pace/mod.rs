@@ -3,18 +3,25 @@
 //! Enforces the share cap, settle time, dwell time, freeze windows and automation switches. It never touches a split
 //! that the safety tier moved in this cycle.
 
+pub(crate) mod break_glass;
+pub(crate) mod cost_goal;
+pub(crate) mod failback;
+pub(crate) mod follow;
+mod goal;
+mod pid;
+pub(crate) mod reversals;
+mod unsettled;
+
+use crate::context::pods::Assume;
+use crate::context::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
-use crate::cost_goal::{is_stepping, returning_shares};
 use crate::draft::Draft;
-use crate::follow::follows;
-use crate::goal::{target, target_ignoring_apis, within_share_max};
-use crate::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
-use crate::pid;
-use crate::pods::Assume;
-use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
-use crate::reversals;
-use crate::unsettled::UnsettledMoves;
+use crate::draft::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
+use cost_goal::{is_stepping, returning_shares};
+use follow::follows;
+use goal::{target, target_ignoring_apis, within_share_max};
 use tidegate_domain::{AutomationSwitch, Millis, Mono, MoveKind, PidState, Reason, RegionIx, StayReason, Wall};
+use unsettled::UnsettledMoves;
 
 /// Minimum size of a partial step, in basis points. Anything smaller is rounding noise and would flap.
 const PARTIAL_STEP_MIN: u16 = 100;
@@ -33,7 +40,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
                 continue;
             }
             draft.waits[split].clear();
-            if crate::drain::evacuate(cx, draft, split) {
+            if break_glass::evacuate(cx, draft, split) {
                 continue;
             }
             if drained(cx, &draft.now, split) > 0 {

@@ -4,10 +4,10 @@
 //! This module searches for such chains, shortest first. A chain ends in free headroom or, failing that, by displacing
 //! the lowest-priority class along it. A class is never shed for one of equal or lower priority.
 
+use crate::context::pods::Load;
 use crate::context::{LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
-use crate::ledger::{FillPass, Ledger, Receivers, pinned, quantum, receives};
-use crate::pods::Load;
+use crate::draft::ledger::{FillPass, Ledger, Receivers, pinned, quantum, receives};
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, MoveKind, RegionIx};
 

@@ -3,9 +3,9 @@
 //! Interference is tracked by class and by receiving region, never for the fleet as a whole.
 
 use crate::context::PlanningContext;
+use crate::context::previous::is_ramping;
 use crate::draft::Draft;
-use crate::ledger::drained;
-use crate::previous::is_ramping;
+use crate::draft::ledger::drained;
 use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
 
 /// An operator's drain or restore waits for other moves for at most this many settle times.

@@ -4,11 +4,12 @@
 //! It vacates, trims, refills and sheds. Policy, the safety switch and the mass-failure hold restrict it; the share
 //! cap, dwell time and freeze windows do not. A returning region receives only load that would otherwise be shed.
 
+mod relocate;
+
+use crate::context::pods::Load;
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
-use crate::ledger::{ActiveLoads, FillPass, Receivers, add_weights, quantum};
-use crate::pods::Load;
-use crate::relocate;
+use crate::draft::ledger::{ActiveLoads, FillPass, Receivers, add_weights, quantum};
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// Runs the tier over every split.
@@ -103,7 +104,7 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     if !active.is_empty() && active.iter().all(may_be_alive) {
         return;
     }
-    let keeps = |r: RegionIx| running(r) && !crate::drain::must_leave(cx, split, r);
+    let keeps = |r: RegionIx| running(r) && !crate::pace::break_glass::must_leave(cx, split, r);
     // A region that is Down only because the rest of its provider is still serves, unlike those that failed.
     let spared = |r: RegionIx| undrained(r) && cx.location(split, r).spared == cx.location(split, r).total;
     let everywhere: Vec<Weight> = cx.all_regions().map(|region| Weight { region, share: Bps::FULL }).collect();

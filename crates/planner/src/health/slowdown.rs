@@ -4,7 +4,7 @@
 //! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
 //! some: a starved host can answer its few probes in time while real requests time out.
 
-use crate::health::not_eligible;
+use super::quorum::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     EndpointHealth, Finding, Fleet, Health, Millis, Mono, Observations, PlannerState, ProbeFailure, RegionIx,

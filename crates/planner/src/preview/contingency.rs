@@ -2,10 +2,10 @@
 
 use crate::capacity;
 use crate::context::PlanQuery;
+use crate::context::pods::Assume;
 use crate::cycle::{decide, plan_weights};
 use crate::health::{self, HealthAssessment};
 use crate::lint;
-use crate::pods::Assume;
 use crate::why;
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! The paced tiers step towards this goal. Whether a move pays off is decided in `cost`.
 
 use crate::context::PlanningContext;
-use crate::ledger::{FillPass, Ledger, Receivers, pinned, receives};
-use crate::previous::{comes_back, displaced_share, ramp};
+use crate::context::previous::{comes_back, displaced_share, ramp};
+use crate::draft::ledger::{FillPass, Ledger, Receivers, pinned, receives};
 use tidegate_domain::{Millis, MoveKind, RegionIx, Weight};
 
 /// Writes the split's goal into `goal`, whose row for it must be empty.

@@ -2,16 +2,14 @@
 //!
 //! Every refusal names the rule behind it and the remedy.
 
-mod break_glass;
 mod endpoint;
 
-pub(crate) use break_glass::{evacuate, has_break_glass, must_leave};
 pub(crate) use endpoint::endpoint_reason;
 
+use crate::context::pods::Assume;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::cycle::plan_weights;
 use crate::health;
-use crate::pods::Assume;
 use tidegate_domain::{
     AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Health, Millis, Mono, Move,
     MoveKind, Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
@@ -239,7 +237,7 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
 /// Names the regions that could take the split's traffic, if probers see every one of them failing.
 fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
     let PlanQuery { fleet, state, view, health, now, .. } = cx.q;
-    let failing = crate::unconfirmed_failures(fleet, state, &view.reports, now);
+    let failing = health::unconfirmed_failures(fleet, state, &view.reports, now);
     let is_failing = |r: &RegionIx| {
         let mut endpoints =
             cx.backends.members(fleet).filter(|(_, e, backend)| e.region == *r && *backend == cx.backend_of(split));

@@ -1,7 +1,7 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
-use crate::context::PlanningContext;
-use crate::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
+use super::PlanningContext;
+use super::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
     PoolStatus, ProblemKind, RegionIx, Scaler, Serving,
@@ -11,14 +11,14 @@ use tidegate_domain::{
 const WRITE_REPORTED: Millis = Millis(2_000);
 
 /// The pods that `load` needs in a region, in addition to its listed endpoints.
-pub(super) fn pods_for(cx: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+pub(crate) fn pods_for(cx: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
     let per_pod = cx.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
     let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
     pods.saturating_sub(cx.pods.listed[cx.pod_cell(placement, region)])
 }
 
 /// The replicas that a pool starts this cycle with. A pool that is scaled for the first time keeps its current count.
-pub(super) fn current(placement: &Placement, supply: &Supply) -> Option<u32> {
+pub(crate) fn current(placement: &Placement, supply: &Supply) -> Option<u32> {
     let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
     match supply.fixed {
         _ if placement.scaled_by == Scaler::Nobody || placement.volumes.is_some() => None,
@@ -43,7 +43,7 @@ pub fn forbids_region(fleet: &Fleet, mask: &PolicyMask, placement: &Placement, r
 }
 
 impl PlanningContext<'_> {
-    pub(super) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
+    pub(crate) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
         placement.at() * self.regions + region.at()
     }
 
@@ -67,7 +67,7 @@ impl PlanningContext<'_> {
 
     /// By cell (placement × region): the load that `plan` sends there at current demand. It is at least 1 in every cell
     /// that gets requests.
-    pub(super) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
+    pub(crate) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
         let fleet = self.q.fleet;
         let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
         for s in plan.splits.iter().filter(|s| s.class.at() < fleet.classes.len() && s.group.at() < self.groups) {
@@ -236,7 +236,7 @@ impl PlanningContext<'_> {
     }
 
     /// The replicas that a more important workload cannot take: the minimum, and every pod that may be getting requests.
-    pub(super) fn reclaim_floor(&self, pool: PoolIx) -> u32 {
+    pub(crate) fn reclaim_floor(&self, pool: PoolIx) -> u32 {
         let fleet = self.q.fleet;
         let observed = &self.pods.supply[pool.at()].observed;
         let placement = fleet.placement_of(pool);
@@ -248,7 +248,7 @@ impl PlanningContext<'_> {
     }
 
     /// Whether `plan` sheds requests of the workload.
-    pub(super) fn sheds(&self, plan: &Plan, placement: PlacementIx) -> bool {
+    pub(crate) fn sheds(&self, plan: &Plan, placement: PlacementIx) -> bool {
         let classes = &self.q.fleet.kubernetes.placements[placement.at()].classes;
         let mut splits =
             classes.iter().flat_map(|class| (0..self.groups).filter_map(|group| plan.split(*class, group.into())));
@@ -262,7 +262,7 @@ impl PlanningContext<'_> {
     }
 
     /// The pools in the cluster of `pool` whose spare replicas it may take, the least important first.
-    pub(super) fn lower_priorities(&self, pool: PoolIx) -> Vec<PoolIx> {
+    pub(crate) fn lower_priorities(&self, pool: PoolIx) -> Vec<PoolIx> {
         let fleet = self.q.fleet;
         let priority = |pool: PoolIx| fleet.workload_priority(fleet.placement_of(pool));
         let cluster = fleet.kubernetes.pools[pool.at()].cluster;

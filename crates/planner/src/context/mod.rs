@@ -3,10 +3,13 @@
 //! It holds feasibility (permitted set, policy, endpoints, the client group's jurisdiction), the status of every
 //! location, and the order of preference. It places no load, and cost never affects feasibility (I7).
 
+pub(crate) mod pods;
+pub(crate) mod previous;
+pub(crate) mod supply;
 mod tables;
 
 use crate::health::HealthAssessment;
-use crate::pods::{Assume, Load, Pods};
+use pods::{Assume, Load, Pods};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use tables::{demand, permission_bits};
