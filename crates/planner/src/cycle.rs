@@ -6,7 +6,7 @@
 use crate::capacity;
 use crate::context::pods::Assume;
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
-use crate::draft::{Draft, ledger};
+use crate::draft::{Draft, plan};
 use crate::explain;
 use crate::health::{self, hold_down};
 use crate::pace::{self, failback, follow, reversals};
@@ -65,7 +65,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     safety::run(&context, &mut draft, before_down);
     pace_all(&mut context, &mut draft);
     draft.round_down(&context);
-    let plan = ledger::write(&context, &draft.before, &draft.now, &draft.vacated);
+    let plan = plan::write(&context, &draft.before, &draft.now, &draft.vacated);
     let report = explain::report(&context, &draft, &plan);
     for (_, alarm) in explain::unknown_alarm_times(&context) {
         draft.wake_at(Some(alarm));

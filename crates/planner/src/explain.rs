@@ -6,8 +6,9 @@ use crate::context::{LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
 use crate::draft::ledger::quantum;
 use tidegate_domain::{
-    Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
-    PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict, VoteKind,
+    Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
+    PassiveFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Scope, ServiceIx, Serving, SplitReport, Subject,
+    Verdict, VoteKind,
 };
 
 pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
@@ -186,7 +187,7 @@ pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reas
     let location = cx.location(split, region);
     if location.evicted > 0 {
         let evicted = Reason::Evicted { endpoints: location.evicted, total: location.total };
-        return crate::preview::drain::endpoint_reason(cx, split, region).unwrap_or(evicted);
+        return endpoint_drain_reason(cx, split, region).unwrap_or(evicted);
     }
     let backend = cx.backend_of(split);
     let limit = cx.backend_limit(split, region, false);
@@ -195,6 +196,15 @@ pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reas
         Some(ready) => Reason::ReadyPods { region, ready },
         None => Reason::Full { limit: MilliRps(u64::try_from(limit / LOAD_PER_MILLI_RPS).unwrap_or(u64::MAX)) },
     }
+}
+
+/// Names the drain that reduces the split's capacity in the region, unless an eviction notice does too.
+fn endpoint_drain_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+    let here = |e: EndpointIx| {
+        cx.q.fleet.endpoints.get(e.at()).is_some_and(|e| (e.service, e.region) == (cx.service_of(split), region))
+    };
+    let drain = cx.q.view.intents.drains.iter().find(|d| matches!(d.scope, Scope::Endpoint(e) if here(e)))?;
+    (!cx.evicting[region.at()]).then_some(Reason::Drained { id: drain.id })
 }
 
 /// The reason a usable region carries nothing. `near` and `far` are the nearest and farthest rings that the split uses.

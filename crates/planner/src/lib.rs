@@ -1,8 +1,35 @@
 //! The planner: all of Tidegate's decisions, as pure functions of complete observations.
 //!
-//! It covers health verdicts ([`health`]), placement, cost evaluation, pacing, the report and the plan linter. A plan
-//! can only be acted on after passing [`authorize`]. The crate uses no I/O, async, clocks, randomness, floats or
-//! serialisation, so the same input gives bit-identical output and every decision can be replayed.
+//! The crate uses no I/O, async, clocks, randomness, floats or serialisation, so the same input gives bit-identical
+//! output and every decision can be replayed. Start reading at [`cycle()`], which runs the steps of one decision. Its
+//! plan can only be acted on after passing [`authorize()`].
+//!
+//! # Layers
+//!
+//! Lowest first. Each module imports only earlier ones, and `cargo xtask tidy` refuses a cycle.
+//!
+//! | Module | Step |
+//! |---|---|
+//! | [`health`] | Turns probers' votes and edges' statistics into verdicts |
+//! | [`why`] | Words reasons, alarms and findings as messages |
+//! | `context` | Builds the tables that the later steps read: permissions, the status of each location, pods and pauses |
+//! | `draft` | Holds the plan under construction, and does the arithmetic of shares and headroom |
+//! | `safety` | Moves traffic at once out of regions that are down, forbidden or overloaded |
+//! | `pace` | Moves traffic in steps: drains, restores, failback and economic moves |
+//! | `explain` | Reports the reason for each share and move, and raises alarms |
+//! | `capacity` | Derives replicas from the weights |
+//! | `cycle` | Runs the steps above, and builds the state for the next cycle |
+//! | [`lint`] | Checks a finished plan. It imports none of the above, so that one bug cannot hide on both sides |
+//! | `authorize` | Admits only a plan that passes the linter |
+//! | `preview` | Plans a drain or an outage before it happens |
+//!
+//! Three modules run outside the cycle, and no other module imports them:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`cost`] | Decides once per tick which moves pay off. Later cycles get its decisions as observations |
+//! | [`canary`] | Detects that an edge's requests get worse under a new configuration |
+//! | `remap` | Carries state over to a new fleet revision |
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 

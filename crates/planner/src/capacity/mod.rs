@@ -15,8 +15,6 @@ mod workers;
 
 pub(crate) use estimate::{assumed_view, late, pod_starts};
 
-pub(crate) use volumes::endpoints_without_volumes;
-
 use crate::context::pods::Assume;
 use crate::context::supply;
 use crate::context::{PlanQuery, PlanningContext};

@@ -2,9 +2,9 @@
 
 use super::need::Needs;
 use crate::context::PlanningContext;
+use crate::context::pauses::steps_paused;
 use crate::context::pods::Supply;
 use crate::context::supply::current;
-use crate::pace::steps_paused;
 use tidegate_domain::{
     Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
     Scaler, Serving, WorkloadRole,

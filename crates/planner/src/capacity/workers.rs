@@ -6,8 +6,8 @@
 use crate::context::PlanningContext;
 use crate::context::pods::{Need, Supply, WorkloadStatus};
 use crate::context::supply::current;
-use crate::pace::break_glass::has_break_glass;
-use crate::pace::{paused, steps_paused};
+
+use crate::context::pauses::{has_break_glass, paused, steps_paused};
 use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
 
 /// One pool of the worker.

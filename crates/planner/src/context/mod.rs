@@ -3,10 +3,12 @@
 //! It holds feasibility (permitted set, policy, endpoints, the client group's jurisdiction), the status of every
 //! location, and the order of preference. It places no load, and cost never affects feasibility (I7).
 
+pub(crate) mod pauses;
 pub(crate) mod pods;
 pub(crate) mod previous;
 pub(crate) mod supply;
 mod tables;
+mod volumes;
 
 use crate::health::HealthAssessment;
 use pods::{Assume, Load, Pods};

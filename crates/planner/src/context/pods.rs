@@ -1,4 +1,4 @@
-//! Pod counts by pool: how many it has, could get and needs. `capacity` computes them.
+//! Pod counts by pool: how many it has, could get and needs. `supply` computes the first two, and `capacity` the need.
 
 use tidegate_domain::{Fleet, PlacementIx, PoolObservation, PoolStatus, RegionIx};
 

@@ -100,7 +100,7 @@ impl PlanningContext<'_> {
     }
 
     /// Fills the pod tables. Must run before the location table is built, which reads them.
-    pub(crate) fn build_pod_tables(&mut self) {
+    pub(super) fn build_pod_tables(&mut self) {
         let fleet = self.q.fleet;
         if fleet.kubernetes.placements.is_empty() {
             return;
@@ -296,7 +296,7 @@ impl PlanningContext<'_> {
 
     /// The (backend, region) pairs where only safety moves may add load, and no economic move may take any away:
     /// the state of the pods is unknown, or they are pinned by their volumes.
-    pub(crate) fn held_pools(&self) -> Vec<(usize, RegionIx)> {
+    pub(super) fn held_pools(&self) -> Vec<(usize, RegionIx)> {
         let fleet = self.q.fleet;
         let held = fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, pool)| {
             let supply = &self.pods.supply[index.at()];

@@ -1,8 +1,8 @@
 //! Builds the tables of a planning context from the fleet, the verdicts and the operators' requests.
 
 use super::pods::Assume;
+use super::volumes::endpoints_without_volumes;
 use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, SplitMode, bit};
-use crate::capacity::endpoints_without_volumes;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mono, Observations, PassiveFailure, PathFrom,

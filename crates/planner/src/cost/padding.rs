@@ -1,4 +1,4 @@
-//! The margin added to the cost of a move, shared by the cost rule and its explanation.
+//! The margin added to the cost of a move before evidence is compared with it.
 
 use tidegate_domain::PicoDollars;
 
@@ -6,6 +6,6 @@ use tidegate_domain::PicoDollars;
 const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
 
 /// The inflated cost of a move, which is the unit in which evidence is measured.
-pub(crate) fn padded(cost: PicoDollars) -> PicoDollars {
+pub(super) fn padded(cost: PicoDollars) -> PicoDollars {
     cost + PicoDollars(cost.0 >> 1).min(PADDING)
 }

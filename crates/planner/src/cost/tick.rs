@@ -8,11 +8,11 @@ use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
 use super::veto::veto;
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
 use super::{CostContext, CostModel, CostOutput};
+use crate::context::pauses::{paused, step_blocker};
 use crate::context::previous::{is_displaced, is_ramping};
 use crate::context::{LocationStatus, SplitMode};
 use crate::draft::ledger::{pinned, weights};
 use crate::pace::cost_goal::is_stepping;
-use crate::pace::{paused, step_blocker};
 use crate::why::reason_message;
 use std::borrow::Cow;
 use tidegate_domain::{

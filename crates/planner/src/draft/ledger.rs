@@ -5,8 +5,8 @@
 use crate::context::pods::Load;
 use crate::context::previous::comes_back;
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
-use std::collections::BTreeSet;
-use tidegate_domain::{Bps, ClassSplit, Health, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
+
+use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// A shed class is refilled only if it gains at least this many basis points. Smaller gains would flap with rounding.
 const REFILL_MIN: u16 = 100;
@@ -442,140 +442,7 @@ pub(crate) fn weights(amounts: &[u64]) -> Vec<Weight> {
     shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
 }
 
-/// Converts one split to the form used in the plan.
-pub(crate) fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Serving, Vec<Weight>) {
-    let amounts: Vec<u64> = ledger.row(split).iter().map(|b| u64::from(*b)).collect();
-    let mut weights = weights(&amounts);
-    if weights.is_empty() {
-        // Everything is shed. The weights say where the first request goes once something fits again.
-        let live = |r: &&RegionIx| {
-            let location = cx.location(split, **r);
-            cx.is_candidate(split, **r)
-                && location.drain.is_none()
-                && !matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable)
-        };
-        weights.extend(cx.ranked(split).iter().find(live).map(|r| Weight { region: *r, share: Bps::FULL }));
-    }
-    (Serving::Routed { shed: Bps::clamped(u64::from(ledger.unplaced[split])) }, weights)
-}
-
 /// Whether the active plan, if there is one, has the region in the split's weights or spill order.
-fn was_listed(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+pub(super) fn was_listed(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
     cx.active_split(split).is_none_or(|s| s.share(region) > Bps::ZERO || s.spill.iter().flatten().any(|r| *r == region))
-}
-
-/// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
-/// Those that are known to fail are listed only when nothing else is left, and then last.
-pub(crate) fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
-    let mut order = Vec::with_capacity(cx.regions);
-    let all_down = cx.mode[split] == SplitMode::AllDown;
-    for region in cx.ranked(split).iter().copied() {
-        let location = cx.location(split, region);
-        let fit = match location.status {
-            LocationStatus::Empty => continue,
-            LocationStatus::Down | LocationStatus::Unreachable => false,
-            // Losing sight of a region does not bring it back.
-            LocationStatus::Unknown if !cx.q.health.awaits_first_quorum(location.first.at()) => {
-                was_listed(cx, split, region)
-            }
-            LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown | LocationStatus::Held => {
-                cx.may_join_spill(split, region) || was_listed(cx, split, region)
-            }
-        };
-        let open = location.drain.is_none() && !location.starting && cx.may(split, region, MoveKind::Safety);
-        if open && (fit || all_down) && !weights.iter().any(|w| w.region == region) {
-            order.push(region);
-        }
-    }
-    let fails = |r: &RegionIx| {
-        all_down && (cx.location(split, *r).status == LocationStatus::Down || cx.failed_path(split, *r).is_some())
-    };
-    if all_down {
-        order.sort_by_key(fails);
-    }
-    let ring = |region: &RegionIx| (fails(region), cx.ring(cx.group_of(split), *region));
-    order.chunk_by(|a, b| ring(a) == ring(b)).map(<[RegionIx]>::to_vec).collect()
-}
-
-/// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
-pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
-    let mut splits = Vec::with_capacity(cx.splits());
-    for (split, rewrite) in rewrite.iter().enumerate() {
-        let class = cx.class_of(split);
-        let group = cx.group_of(split);
-        let closed = |serving| ClassSplit { class, group, serving, weights: Vec::new(), spill: Vec::new() };
-        splits.push(match cx.mode[split] {
-            SplitMode::WrongJurisdiction => closed(Serving::WrongJurisdiction),
-            SplitMode::NoRegion => closed(Serving::NoRegion),
-            SplitMode::Open | SplitMode::AllDown => {
-                let same = !rewrite
-                    && before.row(split) == after.row(split)
-                    && before.unplaced[split] == after.unplaced[split];
-                let old = cx.active_split(split).filter(|_| same);
-                let (serving, weights) =
-                    old.map_or_else(|| shares(cx, after, split), |s| (s.serving, s.weights.clone()));
-                let spill = spill(cx, split, &weights);
-                ClassSplit { class, group, serving, weights, spill }
-            }
-        });
-    }
-    let excluded_endpoints = excluded_endpoints(cx, &splits);
-    Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, replicas: Vec::new() }
-}
-
-/// The endpoints to exclude in regions that the plan uses: those that are Down or ejected as outliers while siblings
-/// are alive.
-///
-/// During a mass-failure hold, only endpoints that were already excluded stay so. An endpoint that responds again is
-/// not newly excluded. An excluded endpoint stays excluded while it is Unknown. The last endpoint of a region is never
-/// excluded.
-fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidegate_domain::EndpointIx> {
-    let before = cx.q.state.plan.as_ref().map(|p| p.excluded_endpoints.as_slice()).unwrap_or_default();
-    if cx.all_up && before.is_empty() {
-        return Vec::new();
-    }
-    let mut used = vec![false; cx.backends.count() * cx.regions];
-    for s in splits {
-        let backend = cx.backends.of_class(s.class);
-        for r in s.weights.iter().map(|w| w.region).chain(s.spill.iter().flatten().copied()) {
-            used[backend * cx.regions + r.at()] = true;
-        }
-    }
-    let is = |i: usize, health: Health| cx.health_of(i.into()) == health;
-    let was_excluded = |i: &usize| before.binary_search(&(*i).into()).is_ok();
-    let idle = cx.q.health.idle_endpoints(cx.q.fleet);
-    let members = || cx.backends.members(cx.q.fleet).filter(|(i, ..)| !idle.contains(i));
-    let mut all: Vec<usize> = members()
-        .filter(|(i, ..)| !is(*i, Health::Healthy))
-        .filter(|(i, e, backend)| {
-            let location = cx.location_of(*backend, e.region);
-            let has_live_sibling =
-                !matches!(location.status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
-            let answers = cx.q.health.endpoints.get(*i).is_some_and(|h| h.healthy_since.is_some());
-            let acted = !(cx.is_held(e.service) || answers)
-                || was_excluded(i)
-                || cx.q.view.is_endpoint_drained((*i).into())
-                || (cx.safety_on && cx.q.view.cost.is_evicted((*i).into()));
-            let ejected = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || was_excluded(i));
-            let newly_excluded = (is(*i, Health::Down) && acted || ejected) && has_live_sibling;
-            let undetermined =
-                is(*i, Health::Unknown) || (is(*i, Health::Down) && location.status == LocationStatus::Held);
-            let stays = undetermined
-                && was_excluded(i)
-                && !matches!(location.status, LocationStatus::Down | LocationStatus::Empty);
-            used[backend * cx.regions + e.region.at()] && (newly_excluded || stays)
-        })
-        .map(|(i, ..)| i)
-        .collect();
-    all.sort_unstable();
-    all.dedup();
-    if all.iter().any(|i| !is(*i, Health::Down)) {
-        let sites = || members().map(|(i, e, backend)| (i, backend * cx.regions + e.region.at()));
-        let mut remains = vec![false; used.len()];
-        sites().filter(|(i, _)| all.binary_search(i).is_err()).for_each(|(_, site)| remains[site] = true);
-        let last: BTreeSet<usize> =
-            sites().filter(|(_, site)| used[*site] && !remains[*site]).map(|(i, _)| i).collect();
-        all.retain(|i| is(*i, Health::Down) || !last.contains(i));
-    }
-    all.into_iter().map(Into::into).collect()
 }

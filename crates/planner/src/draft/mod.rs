@@ -1,6 +1,7 @@
 //! The plan under construction, which the tiers of one cycle share.
 
 pub(crate) mod ledger;
+pub(crate) mod plan;
 
 use crate::context::previous::ramp;
 use crate::context::{PlanningContext, SplitMode};

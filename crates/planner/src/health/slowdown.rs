@@ -15,7 +15,7 @@ use tidegate_domain::{
 const AFTERMATH: Millis = Millis(3 * TrafficStats::WINDOW.0);
 /// For this long, a slowdown that was seen everywhere goes on while several domains have symptoms, since its weaker
 /// bursts miss some. After that they must be everywhere again, or those domains are to blame after all.
-pub(crate) const PARTIAL_MAX: Millis = Millis(120_000);
+pub(super) const PARTIAL_MAX: Millis = Millis(120_000);
 /// A failure domain is affected if one in this many of the responses to its probes is slow.
 const SLOW_ONE_IN: u64 = 10;
 /// An endpoint whose probes time out for longer than this is failing, even if all others are too.
@@ -27,20 +27,20 @@ const TIMEOUT_AFTERMATH: Millis = Millis(2_000);
 type Prober<'a> = (RegionIx, &'a VantageReport);
 
 /// What the probers see of an endpoint.
-pub(crate) struct Probed {
+pub(super) struct Probed {
     /// Most of them get a response.
-    pub(crate) responds: bool,
+    pub(super) responds: bool,
     /// At least one sees a problem.
-    pub(crate) is_suspect: bool,
+    pub(super) is_suspect: bool,
 }
 
 /// The result of [`evaluate`].
-pub(crate) struct Slowdowns {
-    pub(crate) services: Vec<SharedSlowdown>,
+pub(super) struct Slowdowns {
+    pub(super) services: Vec<SharedSlowdown>,
     /// The indexes of the endpoints whose only failures are timeouts that a slowdown explains.
-    pub(crate) stalled: Vec<usize>,
+    pub(super) stalled: Vec<usize>,
     /// When either list could next change.
-    pub(crate) wake: Option<Mono>,
+    pub(super) wake: Option<Mono>,
 }
 
 /// The extent of the symptoms that probers see.
@@ -55,7 +55,7 @@ struct Extents {
 
 /// `probed` describes the endpoint of that index, or is `None` for one that does not count. `measured` is what
 /// the edges see. `first_signs` has the services with a sign that could soon make a region or endpoint Degraded.
-pub(crate) fn evaluate(
+pub(super) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
@@ -124,7 +124,7 @@ fn advance(
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is
 /// everywhere if it is in half of them and in each of their providers or, with one provider, in every region.
-pub(crate) fn measured(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> Extent {
+pub(super) fn measured(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> Extent {
     let affected = regions.iter().filter(|(_, affected)| *affected).count();
     if affected < 2 {
         return Extent::Local;
@@ -191,7 +191,7 @@ fn probed_extents(fleet: &Fleet, probers: &[Prober<'_>], is_suspect: &impl Fn(us
 
 /// How many failure domains have slow responses or timeouts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Extent {
+pub(super) enum Extent {
     /// At most one.
     #[default]
     Local,

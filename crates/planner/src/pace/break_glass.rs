@@ -3,37 +3,17 @@
 //! Freeze windows, paused ramps, impaired provider APIs, the share cap, the settle time and `minRegionsOn` do not apply,
 //! and regions of unknown health may receive the traffic. The permitted set, policy and capacity limits still do.
 
-use crate::context::{LocationStatus, PlanningContext};
+use crate::context::PlanningContext;
+use crate::context::pauses::has_break_glass;
 use crate::draft::Draft;
 use crate::draft::ledger::{FillPass, Receivers};
-use tidegate_domain::{ClassIx, Drain, Millis, MoveKind, RegionIx};
+use tidegate_domain::{Millis, MoveKind, RegionIx};
 
 /// Minimum size of a partial step, in basis points. Smaller ones would follow every change in demand.
 const PARTIAL_STEP_MIN: u16 = 100;
 
-/// Whether an active break-glass drain covers the location.
-pub(crate) fn has_break_glass(cx: &PlanningContext, class: ClassIx, region: RegionIx) -> bool {
-    let view = cx.q.view;
-    let service = cx.q.fleet.classes[class.at()].service;
-    let applies = |d: &Drain| d.break_glass && d.is_active(view.wall) && d.covers(cx.q.fleet, service, region);
-    view.intents.drains.iter().any(applies)
-}
-
-/// Whether a split that fails open must still leave the region, because another one may be alive.
-pub(crate) fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
-    let may_serve = |r: RegionIx| {
-        let location = cx.location(split, r);
-        cx.is_candidate(split, r)
-            && location.drain.is_none()
-            && !location.starting
-            && location.status != LocationStatus::Down
-            && cx.failed_path(split, r).is_none()
-    };
-    has_break_glass(cx, cx.class_of(split), region) && cx.all_regions().any(may_serve)
-}
-
 /// Moves as much as fits out of the split's break-glass locations. Returns whether anything moved.
-pub(crate) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) -> bool {
+pub(super) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) -> bool {
     if !cx.q.view.intents.drains.iter().any(|d| d.break_glass) {
         return false;
     }

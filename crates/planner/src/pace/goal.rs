@@ -7,12 +7,12 @@ use tidegate_domain::{Bps, MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
 /// shares of the current one.
-pub(crate) fn target(cx: &PlanningContext, now: &Ledger) -> Ledger {
+pub(super) fn target(cx: &PlanningContext, now: &Ledger) -> Ledger {
     target_for(cx, now, Receivers::Goal)
 }
 
 /// Like [`target`], but ignoring API impairments.
-pub(crate) fn target_ignoring_apis(cx: &PlanningContext, now: &Ledger) -> Ledger {
+pub(super) fn target_ignoring_apis(cx: &PlanningContext, now: &Ledger) -> Ledger {
     target_for(cx, now, Receivers::GoalIgnoringApis)
 }
 
@@ -48,7 +48,7 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
 /// The split's row of `goal`, without the gains that would take a provider further beyond the class's maximum share. The
 /// goal exceeds that share to make room for other classes, which does not justify a paced move. A restore is exempt,
 /// and so is a class that must run in a single site.
-pub(crate) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger, goal: &Ledger) -> Vec<u16> {
+pub(super) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger, goal: &Ledger) -> Vec<u16> {
     let row = now.row(split);
     let mut want = goal.row(split).to_vec();
     let fleet = cx.q.fleet;

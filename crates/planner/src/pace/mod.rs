@@ -2,8 +2,11 @@
 //!
 //! Enforces the share cap, settle time, dwell time, freeze windows and automation switches. It never touches a split
 //! that the safety tier moved in this cycle.
+//!
+//! `goal` and `cost_goal` say where a split should end up, and `pid` sizes an economic step. `unsettled`, `reversals`
+//! and `follow` can each refuse a step, and `break_glass` bypasses them. `failback` remembers what has to move back.
 
-pub(crate) mod break_glass;
+mod break_glass;
 pub(crate) mod cost_goal;
 pub(crate) mod failback;
 pub(crate) mod follow;
@@ -12,6 +15,7 @@ mod pid;
 pub(crate) mod reversals;
 mod unsettled;
 
+use crate::context::pauses::{paused, step_blocker};
 use crate::context::pods::Assume;
 use crate::context::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
@@ -61,27 +65,6 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
             return;
         }
     }
-}
-
-/// The reason the split cannot take a paced step now, and when that ends.
-pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<(Reason, Option<Mono>)> {
-    steps_paused(cx).or_else(|| {
-        let next = cx.next_step(split)?;
-        Some((Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) }, Some(next)))
-    })
-}
-
-/// The pause or freeze window that holds paced steps everywhere, and when it ends.
-pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<(Reason, Option<Mono>)> {
-    let view = cx.q.view;
-    if view.intents.ramps_paused {
-        return Some((Reason::RampHeld, None));
-    }
-    if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
-        return Some((Reason::RampHeld, Some(cx.q.now + (until - view.wall))));
-    }
-    let window = cx.q.fleet.rules.freeze.iter().find(|w| w.from <= view.wall && view.wall < w.until)?;
-    Some((Reason::Frozen { reason: window.reason.clone() }, Some(cx.q.now + (window.until - view.wall))))
 }
 
 /// The first matching region, in the split's order, that cannot change because its provider's API is impaired.
@@ -337,19 +320,6 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, want: &[u16], kin
         }
         draft.stepped(cx, split, kind, more.then_some(pid));
     }
-}
-
-/// The reason and end time, if automation is paused for this kind of move.
-pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
-    let view = cx.q.view;
-    let automation = match kind {
-        MoveKind::Safety => &view.intents.automation.safety,
-        MoveKind::Economic => &view.intents.automation.economic,
-        MoveKind::Voluntary => return None,
-    };
-    let AutomationSwitch::Paused { until, .. } = automation else { return None };
-    let resumes_at = until.map(|until| cx.q.now + (until - view.wall));
-    (!automation.is_on(view.wall)).then_some((Reason::AutomationPaused { kind }, resumes_at))
 }
 
 /// The reason an economic move must wait, if any.

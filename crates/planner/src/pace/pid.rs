@@ -6,14 +6,14 @@
 use tidegate_domain::PidState;
 
 /// Headroom is capped at three times the split's demand.
-pub(crate) const HEADROOM_MAX: u16 = 30_000;
+pub(super) const HEADROOM_MAX: u16 = 30_000;
 /// The minimum step, and the minimum remainder after a step, in basis points.
 const DEAD_BAND: u16 = 100;
 /// Proportional, integral and derivative gain, in per cent.
 const GAINS: (i64, i64, i64) = (50, 10, 10);
 
 /// Returns the step, at most `cap` and `left`, and the next state. Values are basis points of the split's demand.
-pub(crate) fn step(pid: PidState, headroom: u16, left: u16, cap: u16) -> (u16, PidState) {
+pub(super) fn step(pid: PidState, headroom: u16, left: u16, cap: u16) -> (u16, PidState) {
     let error = u32::from(headroom);
     let change = if pid.error == 0 { 0 } else { i64::from(error) - i64::from(pid.error) };
     let desired = (GAINS.0 * i64::from(error) + GAINS.1 * i64::from(pid.integral) + GAINS.2 * change) / 100;

@@ -13,7 +13,7 @@ const WAIT_MAX_SETTLES: u64 = 3;
 
 /// The moves made within the settle time, and those that are about to be made.
 #[derive(Debug)]
-pub(crate) struct UnsettledMoves {
+pub(super) struct UnsettledMoves {
     /// Per class: its latest non-economic move. Steps of economic moves do not delay other moves.
     class: Vec<Option<Mono>>,
     /// Per region: the latest Down of an endpoint there, or non-economic move of a class that has load there.
@@ -26,7 +26,7 @@ pub(crate) struct UnsettledMoves {
 
 impl UnsettledMoves {
     /// Collects the safety tier's moves in this cycle, and those from earlier cycles.
-    pub(crate) fn of(cx: &PlanningContext, draft: &Draft) -> Self {
+    pub(super) fn of(cx: &PlanningContext, draft: &Draft) -> Self {
         let settle = cx.q.fleet.rules.settle;
         let recent = |at: &Mono| *at + settle > cx.q.now;
         let mut class: Vec<Option<Mono>> = vec![None; cx.q.fleet.classes.len()];
@@ -66,7 +66,7 @@ impl UnsettledMoves {
     }
 
     /// The time until which moves affecting the split's class or destinations are still settling.
-    pub(crate) fn until(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Mono> {
+    pub(super) fn until(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Mono> {
         let there = gains.iter().filter_map(|r| self.region[r.at()]);
         let newest = there.chain(self.class[cx.class_of(split).at()]).max()?;
         Some(newest + cx.q.fleet.rules.settle).filter(|until| *until > cx.q.now)
@@ -74,7 +74,7 @@ impl UnsettledMoves {
 
     /// The time until which a drain or restore requested at `since` must wait to begin. One that is already running
     /// continues, and the wait is bounded.
-    pub(crate) fn delays(
+    pub(super) fn delays(
         &self,
         cx: &PlanningContext,
         split: usize,
@@ -93,7 +93,7 @@ impl UnsettledMoves {
 
     /// Whether economic moves are blocked by something without a known end: a mass-failure hold, a drain, shed load
     /// that could use the same regions, or recovering endpoints that are about to change their capacity.
-    pub(crate) fn forbids(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> bool {
+    pub(super) fn forbids(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> bool {
         self.all_blocked
             || cx.has_recovering_location(cx.service_of(split))
             || gains.iter().any(|r| self.wanted[r.at()] || cx.region_is_recovering(*r))

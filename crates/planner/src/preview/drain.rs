@@ -4,8 +4,6 @@
 
 mod endpoint;
 
-pub(crate) use endpoint::endpoint_reason;
-
 use crate::context::pods::Assume;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::cycle::plan_weights;

@@ -6,6 +6,7 @@
 
 mod relocate;
 
+use crate::context::pauses::has_break_glass;
 use crate::context::pods::Load;
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
@@ -104,7 +105,7 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     if !active.is_empty() && active.iter().all(may_be_alive) {
         return;
     }
-    let keeps = |r: RegionIx| running(r) && !crate::pace::break_glass::must_leave(cx, split, r);
+    let keeps = |r: RegionIx| running(r) && !must_leave(cx, split, r);
     // A region that is Down only because the rest of its provider is still serves, unlike those that failed.
     let spared = |r: RegionIx| undrained(r) && cx.location(split, r).spared == cx.location(split, r).total;
     let everywhere: Vec<Weight> = cx.all_regions().map(|region| Weight { region, share: Bps::FULL }).collect();
@@ -123,6 +124,19 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     }
     add_weights(cx, &mut draft.now, split, &held, Bps::ZERO);
     draft.touched[split] = true;
+}
+
+/// Whether a split that fails open must still leave the region, because another one may be alive.
+fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let may_serve = |r: RegionIx| {
+        let location = cx.location(split, r);
+        cx.is_candidate(split, r)
+            && location.drain.is_none()
+            && !location.starting
+            && location.status != LocationStatus::Down
+            && cx.failed_path(split, r).is_none()
+    };
+    has_break_glass(cx, cx.class_of(split), region) && cx.all_regions().any(may_serve)
 }
 
 fn narrow(weights: &[Weight], keep: impl Fn(RegionIx) -> bool) -> Vec<Weight> {

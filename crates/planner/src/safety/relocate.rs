@@ -58,7 +58,7 @@ enum ChainEnd {
 }
 
 /// Tries chains for every split that would be shed, highest priority first.
-pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
+pub(super) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
     let slack = slack.iter().copied().max().unwrap_or(0);
     let any_cap = cx.q.fleet.classes.iter().any(|class| class.provider_share_max < Bps::FULL);
     let mut searches = (CELLS_MAX / (cx.sequence.len() * cx.regions).max(1)).clamp(2, SEARCHES_MAX);

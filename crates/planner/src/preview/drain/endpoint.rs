@@ -1,20 +1,11 @@
 //! Drains of one endpoint. It leaves routing at once, and its region loses that part of its capacity.
 
 use super::{DrainError, DrainPreview, DrainStep};
+use crate::context::pauses::steps_paused;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext};
 use crate::cycle::plan_weights;
-use crate::pace::steps_paused;
 use crate::why::reason_message;
-use tidegate_domain::{Drain, EndpointIx, Millis, Move, MoveKind, Plan, Reason, RegionIx, Scope, Serving};
-
-/// Names the drain that reduces the split's capacity in the region, unless an eviction notice does too.
-pub(crate) fn endpoint_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
-    let here = |e: EndpointIx| {
-        cx.q.fleet.endpoints.get(e.at()).is_some_and(|e| (e.service, e.region) == (cx.service_of(split), region))
-    };
-    let drain = cx.q.view.intents.drains.iter().find(|d| matches!(d.scope, Scope::Endpoint(e) if here(e)))?;
-    (!cx.evicting[region.at()]).then_some(Reason::Drained { id: drain.id })
-}
+use tidegate_domain::{Drain, EndpointIx, Millis, Move, MoveKind, Plan, Serving};
 
 /// Compares the next cycle `without` and `with` the drain.
 pub(super) fn check(

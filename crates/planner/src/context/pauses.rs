@@ -1,0 +1,48 @@
+//! The switches, freeze windows and waits that hold moves back, and the break-glass drains that override them.
+//!
+//! Weights, replicas and cost decisions obey the same holds, so each of those steps looks them up here.
+
+use super::PlanningContext;
+use tidegate_domain::{AutomationSwitch, ClassIx, Drain, Mono, MoveKind, Reason, RegionIx};
+
+/// The reason and end time, if automation is paused for this kind of move.
+pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
+    let view = cx.q.view;
+    let automation = match kind {
+        MoveKind::Safety => &view.intents.automation.safety,
+        MoveKind::Economic => &view.intents.automation.economic,
+        MoveKind::Voluntary => return None,
+    };
+    let AutomationSwitch::Paused { until, .. } = automation else { return None };
+    let resumes_at = until.map(|until| cx.q.now + (until - view.wall));
+    (!automation.is_on(view.wall)).then_some((Reason::AutomationPaused { kind }, resumes_at))
+}
+
+/// The pause or freeze window that holds paced steps everywhere, and when it ends.
+pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<(Reason, Option<Mono>)> {
+    let view = cx.q.view;
+    if view.intents.ramps_paused {
+        return Some((Reason::RampHeld, None));
+    }
+    if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
+        return Some((Reason::RampHeld, Some(cx.q.now + (until - view.wall))));
+    }
+    let window = cx.q.fleet.rules.freeze.iter().find(|w| w.from <= view.wall && view.wall < w.until)?;
+    Some((Reason::Frozen { reason: window.reason.clone() }, Some(cx.q.now + (window.until - view.wall))))
+}
+
+/// The reason the split cannot take a paced step now, and when that ends.
+pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<(Reason, Option<Mono>)> {
+    steps_paused(cx).or_else(|| {
+        let next = cx.next_step(split)?;
+        Some((Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) }, Some(next)))
+    })
+}
+
+/// Whether an active break-glass drain covers the location.
+pub(crate) fn has_break_glass(cx: &PlanningContext, class: ClassIx, region: RegionIx) -> bool {
+    let view = cx.q.view;
+    let service = cx.q.fleet.classes[class.at()].service;
+    let applies = |d: &Drain| d.break_glass && d.is_active(view.wall) && d.covers(cx.q.fleet, service, region);
+    view.intents.drains.iter().any(applies)
+}
